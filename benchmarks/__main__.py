@@ -22,16 +22,20 @@ from benchmarks import (
     operations,
     pages,
     rates,
+    replay,
+    shares,
     workers,
 )
 from benchmarks.databases import SQL_STORES, STORES
-from benchmarks.harness import Bench
+from benchmarks.harness import Bench, Replay
 from benchmarks.results import BenchmarkFailed, Result, table
 
 BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]] = {
     "throughput": (workers.throughput, list(workers.PEERS)),
     "pickup": (workers.pickup, list(workers.PEERS)),
     "waits": (workers.waits, list(workers.PEERS)),
+    "replay": (replay.measure, STORES),
+    "shares": (shares.measure, STORES),
     "slots": (workers.slots, STORES),
     "neighbors": (neighbors.measure, STORES),
     "rates": (rates.measure, STORES),
@@ -74,7 +78,8 @@ def main() -> int:
             if store not in stores:
                 continue
             print(f"{store}: {name} ...", flush=True)
-            bench = Bench(store, scale=options.scale, rounds=options.rounds, only=options.only)
+            played = Replay(options.trace, options.every, options.slots, options.speed)
+            bench = Bench(store, options.scale, options.rounds, options.only, played)
             try:
                 results += [(store, result) for result in measure(bench)]
             except BenchmarkFailed as error:  # Print the other results anyway.
@@ -82,8 +87,12 @@ def main() -> int:
                 status = 1
     print(f"\n{table(results)}")
     points = [point for _, result in results for point in result.points]
+    curves = [curve for _, result in results for curve in result.curves]
     if options.chart and points:
         options.chart.write_text(chart.draw(points))
+    elif options.chart and curves:
+        first = [curve for curve in curves if curve.store == curves[0].store]
+        options.chart.write_text(chart.draw_curves(first))
     return status
 
 
@@ -112,16 +121,33 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--only",
         default="",
-        help="use only pages, rates, neighbors or parts of batches with this in their names; "
+        help="use only the parts of pages, rates, neighbors, batches, replay or shares with this "
+        "in their names; "
         "make_fair limits waits to Celery with and without make_fair()",
     )
-    parser.add_argument("--chart", type=Path, help="write the waits benchmark to this SVG file")
+    parser.add_argument(
+        "--chart",
+        type=Path,
+        help="draw waits, or else replay on the first database, in this SVG file",
+    )
+    group = parser.add_argument_group("replay")
+    group.add_argument(
+        "--trace", type=Path, help="a CSV file of arrival,tenant,seconds (default: generate one)"
+    )
+    group.add_argument(
+        "--every", type=int, default=1, metavar="N", help="keep one in N of each tenant's jobs"
+    )
+    group.add_argument("--slots", type=int, default=16, help="jobs at once (default: 16)")
+    group.add_argument(
+        "--speed", type=float, default=300, help="times as fast as real time (default: 300)"
+    )
     options = parser.parse_args()
     for given, allowed in ((options.names, BENCHMARKS), (options.database, STORES)):
         if wrong := [item for item in given if item not in allowed]:
             parser.error(f"{wrong[0]!r} is not one of: {', '.join(allowed)}")
-    if options.scale <= 0 or options.rounds <= 0:
-        parser.error("--scale and --rounds must be positive")
+    for name in ("scale", "rounds", "every", "slots", "speed"):
+        if not getattr(options, name) > 0:
+            parser.error(f"--{name} must be positive")
     options.names = options.names or list(BENCHMARKS)
     return options
 

@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from benchmarks import databases, peers
 from benchmarks.agents import Agent
@@ -75,13 +75,15 @@ class Deployment:
         self.producer.call("migrate")
 
     @contextlib.contextmanager
-    def worker(self, **options: Any) -> Iterator[Agent]:
-        """Run a new worker process. Delete all jobs after it has stopped."""
+    def worker(self, count: int = 1, **options: Any) -> Iterator[Agent]:
+        """Run new worker processes, and yield the last. Delete all jobs after they have stopped."""
         for log in self.logs.iterdir():
             log.unlink()
-        with Agent(self._interpreter, self._environment) as worker:
-            worker.call("gather_statistics")
-            worker.start("work", **options)
+        with contextlib.ExitStack() as stack:
+            for _ in range(count):
+                worker = stack.enter_context(Agent(self._interpreter, self._environment))
+                worker.call("gather_statistics")
+                worker.start("work", **options)
             yield worker
         self.producer.call("reset")
 
@@ -113,6 +115,15 @@ class Deployment:
         return found
 
 
+class Replay(NamedTuple):
+    """The command-line options of the benchmark ``replay``."""
+
+    trace: Path | None
+    every: int
+    slots: int
+    speed: float
+
+
 @dataclass(frozen=True)
 class Bench:
     """One benchmark's store and command-line options."""
@@ -121,6 +132,7 @@ class Bench:
     scale: float
     rounds: int
     only: str
+    replay: Replay
 
     def size(self, full: int, step: int = 1, least: int = 1) -> int:
         """Apply ``--scale`` to a count, and round it to a multiple of ``step``."""

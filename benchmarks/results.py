@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from statistics import median, quantiles
 from typing import NamedTuple
 
-from benchmarks.chart import Point
+from benchmarks.chart import Curve, Point
 
 
 class BenchmarkFailed(Exception):
@@ -14,13 +14,14 @@ class BenchmarkFailed(Exception):
 
 
 class Result(NamedTuple):
-    """One row of the table. ``ratios`` has one item for each round, and ``points`` are charted."""
+    """One row of the table. ``ratios`` has one item for each round. The last two are charted."""
 
     what: str
     ours: str
     other: str = ""
     ratios: Sequence[float] = ()
     points: Sequence[Point] = ()
+    curves: Sequence[Curve] = ()
 
 
 def compare(

@@ -17,6 +17,7 @@ app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True
 
 no_op, timed, sleep = app.task(jobs.no_op), app.task(jobs.timed), app.task(jobs.sleep)
 stamp, short, bad = app.task(jobs.stamp), app.task(jobs.short), app.task(jobs.bad)
+played = app.task(jobs.played)
 
 _FAILURES = Path(settings.LOGS, "failures")
 
@@ -38,6 +39,10 @@ def send_no_op(tenant: str) -> None:
 
 def send_timed(tenant: str, seconds: float) -> None:
     timed.delay(tenant, time.time(), seconds)
+
+
+def send_played(tenant: str, seconds: float) -> None:
+    played.delay(tenant, time.time(), seconds)
 
 
 def flood(n: int, seconds: float) -> None:

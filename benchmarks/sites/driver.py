@@ -47,6 +47,23 @@ def trickle(n: int, pause: float, seconds: float) -> None:
         library.send_timed("small", seconds)
 
 
+def play(jobs: list[tuple[float, str, float]]) -> None:
+    """Enqueue each of a trace's jobs when it arrives."""
+    started = time.monotonic()
+    for arrival, tenant, seconds in jobs:
+        if (early := started + arrival - time.monotonic()) > 0:
+            time.sleep(early)
+        library.send_played(tenant, seconds)
+
+
+def pause() -> None:
+    library.queue.pause()
+
+
+def resume() -> None:
+    library.queue.resume()
+
+
 def enqueue_in_turns(n: int, fault: str, bad_jobs: int) -> None:
     """Enqueue short and bad jobs in fair order, so that every library starts with that order."""
     for number in range(n):

@@ -30,6 +30,11 @@ def send_timed(key: str, seconds: float) -> None:
         plain.send_timed(key, seconds)
 
 
+def send_played(key: str, seconds: float) -> None:
+    with tenant(key):
+        plain.send_played(key, seconds)
+
+
 def flood(n: int, seconds: float) -> None:
     """Send one task, and copy its job with new task ids, which is much faster than sending all."""
     with tenant("large"):

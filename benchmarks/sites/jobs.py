@@ -55,6 +55,14 @@ def timed(tenant: str, sent_at: float, seconds: float) -> None:
     time.sleep(seconds)
 
 
+def played(tenant: str, sent_at: float, seconds: float) -> None:
+    """Report the fields of ``traces.Played``, and sleep."""
+    now = time.time()
+    os.write(_log("played"), f"{json.dumps([tenant, sent_at, now, now + seconds])}\n".encode())
+    if seconds:
+        time.sleep(seconds)
+
+
 def call_service(tenant: str, seconds: float) -> None:
     """Report the time in a file for the tenant, and then sleep."""
     report(time.time(), tenant)

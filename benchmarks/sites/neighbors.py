@@ -63,14 +63,6 @@ def analyze() -> None:
             cursor.execute("VACUUM ANALYZE")
 
 
-def pause() -> None:
-    queue.pause()
-
-
-def resume() -> None:
-    queue.resume()
-
-
 def flood(n: int, tenants: int) -> None:
     for tenant in range(tenants):
         no_op.queue(f"tenant {tenant}", [{}] * (n // tenants))

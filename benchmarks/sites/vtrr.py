@@ -24,6 +24,11 @@ def timed(self: Any, tenant: str, sent_at: float, seconds: float) -> None:
 
 
 @queue.task
+def played(self: Any, tenant: str, sent_at: float, seconds: float) -> None:
+    jobs.played(tenant, sent_at, seconds)
+
+
+@queue.task
 def compute(self: Any, steps: int) -> None:
     jobs.compute(steps)
 
@@ -46,6 +51,10 @@ def send_no_op(tenant: str) -> None:
 
 def send_timed(tenant: str, seconds: float) -> None:
     timed.enqueue(tenant, time.time(), seconds, partition_key=tenant)
+
+
+def send_played(tenant: str, seconds: float) -> None:
+    played.enqueue(tenant, time.time(), seconds, partition_key=tenant)
 
 
 def flood(n: int, seconds: float) -> None:

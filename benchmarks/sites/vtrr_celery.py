@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 import django
@@ -14,13 +15,33 @@ from vtrr_django import get_queue
 django.setup()
 app = Celery("benchmark", broker=settings.REDIS_URL)
 app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True)
+queue = get_queue("default")
 
 
-@get_queue("default").task
-def stamp(self: Any) -> None:
-    jobs.stamp()
+@queue.task
+def played(self: Any, tenant: str, sent_at: float, seconds: float) -> None:
+    """Without a tenant, only report the time. A second task would change the kind of trigger."""
+    if tenant:
+        jobs.played(tenant, sent_at, seconds)
+    else:
+        jobs.stamp()
+
+
+def clear() -> None:
+    app.control.purge()
+    if queue.config.engine == "redis":
+        queue.engine.commands.call("FLUSHDB")
+
+
+def send_played(tenant: str, seconds: float) -> None:
+    played.enqueue(tenant, time.time(), seconds, partition_key=tenant)
 
 
 def send_stamps(n: int) -> None:
     for tenant in range(20):
-        stamp.queue(f"tenant {tenant}", [{}] * (n // 20))
+        played.queue(f"tenant {tenant}", [{"args": ["", 0, 0]}] * (n // 20))
+
+
+def work(pool: str) -> None:
+    options = f"{pool} --loglevel WARNING --without-gossip --without-mingle --without-heartbeat"
+    app.worker_main(["--quiet", "worker", "--queues", "celery", *options.split()])

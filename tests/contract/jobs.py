@@ -10,6 +10,7 @@ from tests.contract.stores import Store
 from vtrr_django.domain.job import JobInfo, LeasedJob, NewJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.job.states import State
+from vtrr_django.domain.leasing.demand import DEMAND, Demand
 from vtrr_django.engines.base import Engine
 from vtrr_django.models import FailedJob
 
@@ -69,6 +70,15 @@ def haunt(store: Store, engine: Engine, like: str, ids: list[str]) -> None:
     del values["seq"]
     values["failed_at"] -= timedelta(hours=1)
     rows.bulk_create(FailedJob(**(values | {"id": job_id})) for job_id in ids)
+
+
+def take_batches(engine: Engine, *batches: int, capacity: int = 0) -> list[LeasedJob]:
+    """Lease as a worker does: a batch for each free slot, knowing the slots of all workers."""
+    outer = DEMAND.set(Demand(batches, capacity))
+    try:
+        return take(engine, sum(batches))
+    finally:
+        DEMAND.reset(outer)
 
 
 def drain(engine: Engine, batch: int = 1) -> list[LeasedJob]:

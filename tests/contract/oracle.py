@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from vtrr_django.domain.job.states import State
@@ -12,8 +12,7 @@ from vtrr_django.domain.leasing.fairness import (
     after_charge,
     after_lease,
     after_release,
-    initial_charge,
-    new_average,
+    overhead,
 )
 
 TRANSITIONS: dict[State, frozenset[State]] = {
@@ -33,16 +32,17 @@ class _Job:
     partition: str
     weight: int
     priority: int
-    task: str
     position: int
     charged: float = 0.0
+    contested: bool = False
+    slot: object = None
 
     @property
     def order(self) -> tuple[int, int]:
         return (-self.priority, self.position)
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Partition:
     ready: list[tuple[tuple[int, int], str]] = field(default_factory=list)
     leased: set[str] = field(default_factory=set)
@@ -70,7 +70,10 @@ class FairQueue:
         default_limit: int | None = None,
         measured: bool = False,
         default_rate: tuple[float, int] | None = None,
+        max_concurrency: int = 8,
+        reserve: int = 0,
     ) -> None:
+        self.max_concurrency, self.reserve = max_concurrency, reserve
         self.default_rate = default_rate
         self.now = self.throttled_until = 0.0
         self.default_limit = default_limit
@@ -80,7 +83,6 @@ class FairQueue:
         self._partitions: dict[str, _Partition] = {}
         self._jobs: dict[str, _Job] = {}
         self._scheduled: set[str] = set()
-        self._averages: dict[tuple[str, str], float] = {}
         self._positions = 0
 
     # -- jobs ----------------------------------------------------------------------
@@ -92,11 +94,10 @@ class FairQueue:
         *,
         weight: int = 1,
         priority: int = 0,
-        task: str = "",
         scheduled: bool = False,
     ) -> None:
         """Add a job at the end of its partition's line, or outside it until :meth:`promote`."""
-        job = _Job(job_id, partition, weight, priority, task, 0)
+        job = _Job(job_id, partition, weight, priority, 0)
         self._jobs[job_id] = job
         if scheduled:
             self._scheduled.add(job_id)
@@ -105,35 +106,36 @@ class FairQueue:
 
     def lease(self) -> str | None:
         """Lease the next job and return its id; None when nothing may run."""
+        return next(iter(self.lease_batches([1])), None)
+
+    def lease_batches(self, sizes: Sequence[int], capacity: int = 0) -> list[str]:
+        """Lease a batch for each free slot, a job at a time. ``capacity`` counts all slots."""
         if self.paused or self.now < self.throttled_until:
-            return None
+            return []
         for key in self._partitions:
             self._update(key)
-        heads = [
-            (part.virtual_time, part.ready[0][1], key)
-            for key, part in self._partitions.items()
-            if part.candidate
-        ]
-        if not heads:
-            return None
-        tag, job_id, key = min(heads)
-        part, job = self._partitions[key], self._jobs[job_id]
-        heapq.heappop(part.ready)
-        part.leased.add(job_id)
-        if part.rate or self.default_rate:
-            part.starts.append(self.now)
-        self.virtual_time = max(self.virtual_time, tag)
-        cost = float(job.weight)
-        if self.measured:
-            cost = job.charged = initial_charge(self._averages.get((key, job.task)))
-        part.virtual_time = after_lease(tag, cost, part.share)
-        self._update(key)
-        return job_id
+        busy = len({self._jobs[job_id].slot for job_id in self.leased()})
+        capacity = capacity and max(capacity, self.max_concurrency)
+        slots = [(object(), 0 < capacity - busy - n <= self.reserve) for n in range(len(sizes))]
+        turns = sorted((turn, n) for n, size in enumerate(sizes) for turn in range(size))
+        jobs = []
+        for _, number in turns:
+            if (job := self._lease(*slots[number])) is None:
+                break
+            jobs.append(job)
+        for job in jobs:
+            job.contested = self._others_wait(job)
+        return [job.id for job in jobs]
 
     def renew(self, job_id: str, runtime: float) -> None:
-        """Charge a running job for what has elapsed (measured cost only)."""
-        if self.measured and runtime > self._jobs[job_id].charged:
-            self._charge(self._jobs[job_id], runtime)
+        """Charge for the time so far, unless the job is using a slot that no one else wants."""
+        job = self._jobs[job_id]
+        if self.measured and runtime > job.charged:
+            job.contested &= self._others_wait(job)
+            if job.contested:
+                self._charge(job, runtime)
+            else:
+                job.charged = 0.0
 
     def finish(self, job_id: str, runtime: float = 0.0) -> None:
         """End a lease for good: completed or failed."""
@@ -152,7 +154,7 @@ class FairQueue:
 
     def release(self, job_id: str, runtime: float = 0.0) -> None:
         """End a lease with the job back at its old place in the line."""
-        job = self._end_lease(job_id, runtime, ran=False)
+        job = self._end_lease(job_id, runtime)
         part = self._partitions[job.partition]
         heapq.heappush(part.ready, (job.order, job_id))
         self._settled(job.partition)
@@ -261,6 +263,8 @@ class FairQueue:
     def _update(self, key: str) -> None:
         part = self._partition(key)
         limit = self.default_limit if part.limit is None else part.limit
+        if self.reserve:
+            limit = min(limit or self.max_concurrency, self.max_concurrency - self.reserve)
         below = limit is None or len(part.leased) < limit
         candidate = bool(part.ready) and not part.paused and below and self._is_allowed(part)
         if candidate and not part.candidate:
@@ -279,21 +283,57 @@ class FairQueue:
             for count, start in enumerate(reversed(part.starts), 2)
         )
 
+    def _lease(self, slot: object, reserved: bool) -> _Job | None:
+        waiting = [part for part in self._partitions.values() if part.candidate]
+        waiting.sort(key=lambda part: (part.virtual_time, part.ready[0][1]))
+        if (part := self._choose(waiting, slot, reserved)) is None:
+            return None
+        job = self._jobs[heapq.heappop(part.ready)[1]]
+        job.slot, job.charged = slot, 0.0
+        part.leased.add(job.id)
+        if part.rate or self.default_rate:
+            part.starts.append(self.now)
+        tag = part.virtual_time
+        if self.measured:
+            self.virtual_time = max(self.virtual_time, waiting[0].virtual_time)
+            part.virtual_time = after_charge(tag, overhead(0), 0.0, part.share, self.virtual_time)
+        else:
+            self.virtual_time = max(self.virtual_time, tag)
+            for passed_over in waiting[: waiting.index(part)]:
+                passed_over.virtual_time = tag
+            part.virtual_time = after_lease(tag, job.weight, part.share)
+        self._update(job.partition)
+        return job
+
+    def _choose(self, waiting: list[_Partition], slot: object, reserved: bool) -> _Partition | None:
+        """Return the first partition that may have a slot."""
+        held = [len({self._jobs[one].slot for one in part.leased} - {slot}) for part in waiting]
+        rivals = list(zip(waiting, held, strict=True))[: held.index(0) + 1 if 0 in held else None]
+        for part, own in rivals:
+            has_more = any((its + 1) / rival.share <= own / part.share for rival, its in rivals)
+            if not ((reserved and own) or (self.measured and has_more)):
+                return part
+        return None
+
+    def _others_wait(self, job: _Job) -> bool:
+        return any(part.candidate for key, part in self._partitions.items() if key != job.partition)
+
     def _charge(self, job: _Job, runtime: float) -> None:
         part = self._partitions[job.partition]
         part.virtual_time = after_charge(
-            part.virtual_time, runtime - job.charged, part.share, self.virtual_time
+            part.virtual_time, runtime - job.charged, runtime, part.share, self.virtual_time
         )
         job.charged = runtime
 
-    def _end_lease(self, job_id: str, runtime: float, *, ran: bool = True) -> _Job:
+    def _end_lease(self, job_id: str, runtime: float) -> _Job:
         job = self._jobs[job_id]
-        self._partitions[job.partition].leased.remove(job_id)
-        if self.measured:
+        part = self._partitions[job.partition]
+        part.leased.remove(job_id)
+        if self.measured and not self._others_wait(job):
             self._charge(job, runtime)
-            if ran:
-                key = (job.partition, job.task)
-                self._averages[key] = new_average(self._averages.get(key), runtime)
+            self.virtual_time = part.virtual_time  # Nothing is owed for capacity that was idle.
+        elif self.measured and job.contested:
+            self._charge(job, runtime)
         return job
 
     def _settled(self, key: str) -> None:

@@ -19,7 +19,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from tests.contract.jobs import LEASE_SECONDS, all_pages, job, outcome
+from tests.contract.jobs import LEASE_SECONDS, all_pages, job, outcome, take_batches
 from tests.contract.oracle import TRANSITIONS, FairQueue
 from tests.contract.stores import Store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, NewJob, OutcomeKind, Renewal
@@ -69,6 +69,8 @@ class Machine(RuleBasedStateMachine):
             default_limit=self.config.get("partition_limit"),
             measured=measured,
             default_rate=rate and RATES[rate.text],
+            max_concurrency=self.engine.config.max_concurrency,
+            reserve=self.engine.config.reserve,
         )
         self.clock = 0.0
         self.turn = 0
@@ -123,10 +125,10 @@ class Machine(RuleBasedStateMachine):
             return
         for key, weight, delay in (("a", 1, None), ("b", 2, None), ("", 7, None), ("A", 1, 25.0)):
             self.enqueue(key, weight, priority=0, count=6, delay=delay)
-        self.lease(3)
+        self.lease((1, 1, 1))
         self.tick()
         self.tick()
-        self.lease(3)
+        self.lease((2, 1))
 
     @rule(
         key=PARTITIONS,
@@ -158,21 +160,18 @@ class Machine(RuleBasedStateMachine):
             one.partition_key,
             weight=one.weight,
             priority=one.priority,
-            task=one.task_name,
             scheduled=scheduled,
         )
 
-    @rule(n=st.sampled_from([1, 1, 1, 2, 5]))
-    def lease(self, n: int) -> None:
-        self._lease(n)
-
-    def _lease(self, n: int) -> list[LeasedJob]:
-        leased = self.engine.lease(n, worker_id="w", lease_seconds=LEASE_SECONDS)
+    @rule(
+        batches=st.sampled_from([(1,), (1,), (1,), (1, 1), (1,) * 5, (4,), (3, 1, 2)]),
+        capacity=st.sampled_from([0, 1, 1, 9]),
+    )
+    def lease(self, batches: tuple[int, ...], capacity: int = 0) -> None:
+        leased = take_batches(self.engine, *batches, capacity=capacity)
         self._return_jobs()
-        expected = [x for x in (self.oracle.lease() for _ in range(n)) if x is not None]
-        assert [one.id for one in leased] == expected
+        assert [one.id for one in leased] == self.oracle.lease_batches(batches, capacity)
         self._mark(leased)
-        return leased
 
     def _mark(self, leased: list[LeasedJob]) -> None:
         self.turn += 1
@@ -386,6 +385,8 @@ CONFIGS: dict[str, Callable[[], dict[str, Any]]] = {
     "weights": dict,
     "limited": lambda: {"partition_limit": 2},
     "measured": lambda: {"cost": "runtime"},
+    "reserve": lambda: {"max_concurrency": 7, "reserve": 2},
+    "measured reserve": lambda: {"cost": "runtime", "max_concurrency": 7, "reserve": 2},
     "rates": lambda: {"partition_rate": check_rate("3/m burst 4", "rate"), "partition_limit": 3},
 }
 

@@ -12,6 +12,7 @@ from typing import Any
 
 from django.http import HttpResponse
 
+from vtrr_django.api.demand import demand_of
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.maintenance import maintain
 from vtrr_django.api.polling import polls
@@ -44,7 +45,8 @@ def claim(call: ApiCall) -> HttpResponse:
     """Lease jobs, and wait for them if requested."""
     queue, data = call.queue, call.data
     lease = partial(_lease, queue, data)
-    jobs, retry_after = polls.poll(queue, lease, data.get("wait", 0), call.request)
+    with demand_of(call, data["worker_id"], _limit(queue, data)):
+        jobs, retry_after = polls.poll(queue, lease, data.get("wait", 0), call.request)
     return _jobs_response(queue, jobs, retry_after)
 
 
@@ -52,9 +54,16 @@ def finish(call: ApiCall) -> Any:
     """End leases and lease more jobs in one transaction."""
     queue, claim = call.queue, call.data.get("claim", {})
     requested = _outcomes(queue, call.data["outcomes"], claim.get("worker_id", ""))
-    outcomes = [outcome for outcome in requested if outcome is not None]
     if not claim:
+        outcomes = [outcome for outcome in requested if outcome is not None]
         return {"done": _align(requested, _finish(queue, outcomes)), "jobs": []}
+    with demand_of(call, claim["worker_id"], _limit(queue, claim)):
+        return _finish_and_claim(call, requested)
+
+
+def _finish_and_claim(call: ApiCall, requested: list[Outcome | None]) -> HttpResponse:
+    queue, claim = call.queue, call.data["claim"]
+    outcomes = [outcome for outcome in requested if outcome is not None]
     queue.recorder.seen(claim["worker_id"])
 
     def lease() -> list[LeasedJob]:

@@ -19,7 +19,9 @@ import httpx
 from vtrr_django.client.connections import Connections
 from vtrr_django.client.errors import parse_response
 from vtrr_django.client.serialization import ResponseBody
+from vtrr_django.domain.http.protocol import CONCURRENCY_HEADER
 from vtrr_django.domain.http.signature import signed_headers
+from vtrr_django.domain.leasing.demand import DEMAND
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.throttles import parse_retry_after
 
@@ -144,6 +146,8 @@ class Transport:
             headers={"content-type": "application/json"} if step.content else None,
             timeout=httpx.Timeout(self.timeout, connect=connect, read=self.timeout + step.wait),
         )
+        if slots := DEMAND.get().capacity:  # Older servers would reject a new field in the body.
+            request.headers[CONCURRENCY_HEADER] = str(slots)
         # Every attempt needs a new nonce. An httpx.Auth would replace the one in http_options.
         if self.secret is not None:
             headers = signed_headers(self.secret, request.method, request.url.path, step.content)

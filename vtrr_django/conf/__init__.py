@@ -133,6 +133,7 @@ setting_changed.connect(_forget, dispatch_uid="vtrr_django.conf")
 
 
 COMMON: Mapping[str, Parser] = {
+    "COST": parsers.choice("weight", "runtime"),
     "ENQUEUE_ON_COMMIT": parsers.boolean,
     "MAX_PAYLOAD_BYTES": parsers.integer(100),
     "MAX_RESULT_BYTES": parsers.integer(100),
@@ -158,7 +159,6 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
     "RATE": rates.rate_or_name,
     "RESERVE": parsers.integer(0),
     "SHARES": parsers.shares,
-    "COST": parsers.choice("weight", "runtime"),
     "COMPLETED_RETENTION": parsers.integer(0, optional=True),
     "FAILED_RETENTION": parsers.integer(0, optional=True),
     "RETRY": parsers.retry,

@@ -45,6 +45,11 @@ class Cursor:
         self._needs_settings = dialect.order_selects_index
         self._callers_settings: Sequence[str] = ()
 
+    @property
+    def in_callers_transaction(self) -> bool:
+        """Whether locks are kept until the project commits."""
+        return self._transaction == "caller"
+
     def _execute(self, sql: str, params: Sequence[Any]) -> None:
         if self._needs_settings and planner.HINT in sql:
             self._needs_settings = self._transaction is None

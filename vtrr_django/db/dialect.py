@@ -44,6 +44,7 @@ class Dialect:
         lateral: Whether to read several partitions with one LATERAL join instead of a UNION.
         union_part: Wraps a SELECT that has a LIMIT, for use in a UNION.
         notifies: Whether the database has LISTEN and NOTIFY.
+        payload_size: The length of a job's payload, in bytes or characters.
         token: Builds a lease token from a prefix parameter and the row's ``seq``.
     """
 
@@ -65,6 +66,7 @@ class Dialect:
     lateral: bool = False
     union_part: str = "({})"
     notifies: bool = False
+    payload_size: str = "OCTET_LENGTH(payload)"
     token: str = "CONCAT(%s, seq)"
 
     def using(self, index: str) -> str:
@@ -110,6 +112,7 @@ SQLITE = Dialect(
     lock_wait="",
     serial=True,
     union_part="SELECT * FROM ({})",
+    payload_size="LENGTH(payload)",
     token="%s || seq",
 )
 

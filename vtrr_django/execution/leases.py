@@ -15,6 +15,7 @@ from typing import TypeVar
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.batch_status import owners
+from vtrr_django.domain.leasing.demand import DEMAND, Demand
 from vtrr_django.domain.leasing.tokens import PREFIX
 from vtrr_django.domain.leasing.waits import Wait, wait_of
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
@@ -63,6 +64,7 @@ class Lease:
         saved: The store already has the outcome.
         unanswered: A call with the outcome got no reply, so the store may have it.
         dropped_as: The reason given to :meth:`LeaseTracker.drop`.
+        batch: Is the same object for jobs that must run one after another, in one slot.
     """
 
     job: LeasedJob
@@ -77,6 +79,7 @@ class Lease:
     saved: bool = False
     unanswered: bool = False
     dropped_as: str = ""
+    batch: object = None
     save_attempts: int = 0
     received_at: float = field(init=False)
 
@@ -114,6 +117,7 @@ class LeaseTracker:
         on_wait: Called by a lease if a rate limit or throttle is holding jobs back.
         before_mark: Called before leases are marked because the worker is shutting down.
         grants_grace: Whether other workers get time to reconnect after a possible outage.
+        slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
     """
 
     def __init__(
@@ -130,6 +134,7 @@ class LeaseTracker:
         self.on_wait: Callable[[Wait], object] = lambda wait: None
         self.before_mark: Callable[[Collection[Lease]], object] = lambda leases: None
         self.grants_grace = False
+        self.slots = self._capacity = 0
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
         self.monitor = Monitor(source, hooks, worker_id, self.log_extra)
@@ -141,10 +146,11 @@ class LeaseTracker:
         self._counts: Counter[str] = Counter()
 
     def finish_and_lease(
-        self, finished: list[Lease], count: int, *, stale: bool = False
+        self, finished: list[Lease], *batches: int, stale: bool = False
     ) -> list[Lease]:
-        """Save the outcomes of ``finished`` and lease up to ``count`` jobs in one call.
+        """Save the outcomes of ``finished`` and lease jobs in one call.
 
+        ``batches`` has the number of jobs for each free slot. ``Demand.slots()`` divides them.
         Pass ``stale`` if this thread's connections have been idle and need a check.
         """
         if self._pending:
@@ -155,7 +161,7 @@ class LeaseTracker:
                     self.hooks.before_store()
                 if self._suspects:
                     self._save_suspects()
-                return self._save(finished, count)
+                return self._save(finished, batches)
         except StoreUnavailable:
             for lease in finished:
                 is_large = lease.outcome and len(lease.outcome.result or "") > LARGE_RESULT
@@ -165,11 +171,11 @@ class LeaseTracker:
             self._suspects.extend(finished)
             raise
 
-    def _save(self, finished: Sequence[Lease], count: int = 0) -> list[Lease]:
+    def _save(self, finished: Sequence[Lease], batches: Sequence[int] = ()) -> list[Lease]:
         """Send outcomes together, or one at a time if the store rejects any of them."""
         finished = [lease for lease in finished if not lease.saved]
         try:
-            return self._send(finished, count)
+            return self._send(finished, batches)
         except DataRejected:
             if not finished:
                 raise
@@ -179,7 +185,7 @@ class LeaseTracker:
             except DataRejected as error:
                 self._send_fallback(lease, error)
             lease.saved = True
-        return self._send([], count)
+        return self._send([], batches)
 
     def _send_fallback(self, lease: Lease, error: BaseException) -> None:
         original = lease.outcome
@@ -197,12 +203,16 @@ class LeaseTracker:
             extra=lease.log_extra,
         )
 
-    def _send(self, finished: Sequence[Lease], count: int = 0) -> list[Lease]:
+    def _send(self, finished: Sequence[Lease], batches: Sequence[int] = ()) -> list[Lease]:
+        count = sum(batches)
         if not finished and not count:
             return []
         outcomes = [lease.outcome or lease.release_outcome() for lease in finished]
         send = partial(self.source.finish_and_lease, outcomes, count, worker_id=self.worker_id)
-        outer = PREFIX.set(self._prefix)
+        demand = Demand(
+            tuple(filter(None, batches)), self.slots and max(self.slots, self._capacity)
+        )
+        outer_prefix, outer_demand = PREFIX.set(self._prefix), DEMAND.set(demand)
         try:
             results, jobs = self.source.with_grace(send) if count and self.grants_grace else send()
         except StoreUnavailable:
@@ -210,13 +220,18 @@ class LeaseTracker:
                 lease.unanswered = True
             raise
         finally:
-            PREFIX.reset(outer)
+            PREFIX.reset(outer_prefix)
+            DEMAND.reset(outer_demand)
         now = time.monotonic()
         leases = [Lease(job, self, now) for job in jobs]
         self.settle(finished, outcomes, results, leases)
         if wait := wait_of(jobs):
             self.on_wait(wait)
         return leases
+
+    def report_slots(self) -> None:
+        """Exchange the numbers of slots with other workers. A stopping one has no free slots."""
+        self._capacity = self.source.report_slots(self.worker_id, self.slots or len(self.held()))
 
     def save_now(self, lease: Lease, outcome: Outcome) -> None:
         """Save an outcome ahead of its batch. If that fails, it is saved with the batch."""

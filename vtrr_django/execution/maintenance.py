@@ -16,6 +16,7 @@ from functools import partial
 from typing import Final
 
 from vtrr_django.domain.context.tracing import untraced
+from vtrr_django.domain.leasing.demand import REPORT_SECONDS
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -24,6 +25,7 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
 
 STEPS: Final = {
+    "slots": "reporting worker slots",
     "reclaim": "reclaiming leases",
     "fire": "firing schedules",
     "archive": "saving history",
@@ -32,7 +34,8 @@ STEPS: Final = {
     "measure": "saving statistics",
     "prune": "pruning history",
 }
-"""The steps in order. Only a queue with schedules has "fire", and only a worker has "stop"."""
+"""The steps in order. Only a queue with schedules has "fire", and only a worker has "stop", or
+"slots" if the queue has a ``RESERVE``."""
 
 OPTIONAL_STEPS: Final = {"fire", "finish", "measure"}
 """Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
@@ -99,7 +102,7 @@ def create_steps(
     worker_id: str = "",
     beat: bool = False,
     run: RunStep | None = None,
-    stop: Callable[[], object] | None = None,
+    tracker: LeaseTracker | None = None,
     hooks: WorkerHooks | None = None,
 ) -> dict[str, Step]:
     """Return a queue's steps by name, in order. A remote queue has none.
@@ -109,7 +112,7 @@ def create_steps(
         worker_id: The worker to record as alive.
         beat: Whether Celery beat runs the steps.
         run: Lets a worker start the jobs itself, instead of sending triggers for them.
-        stop: Reads stop requests.
+        tracker: The worker's leases on the queue.
         hooks: Prepare the connections for each step.
     """
     if (queue := source.maintained) is None:
@@ -137,11 +140,13 @@ def create_steps(
         finish(changed_only=True)  # This makes no query unless members have ended.
 
     now, interval = time.monotonic(), source.config.reclaim_interval
+    reserving = tracker if source.config.reserve else None
     actions: dict[str, tuple[Callable[[], object] | None, float, float]] = {
+        "slots": (reserving.report_slots if reserving else None, 0.0, REPORT_SECONDS),
         "reclaim": (partial(source.with_grace, partial(call, source, reclaim)), 0.0, interval),
         "fire": (fire if queue.scheduler.schedules else None, 0.0, RETRY_SECONDS),
         "archive": (archive, 0.0, ARCHIVE_INTERVAL),
-        "stop": (stop, 0.0, interval),
+        "stop": (tracker.monitor.poll if tracker else None, 0.0, interval),
         "finish": (finish, 0.0, interval),
         "measure": (partial(queue.measure, worker_id, beat=beat), FIRST_MEASURE, MEASURE_INTERVAL),
         "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
@@ -166,7 +171,8 @@ class MaintenanceThread(BackgroundThread):
         first = trackers[0]
         super().__init__(f"vtrr-maintenance-{first.name}", first.hooks, first.worker_id)
         create = partial(create_steps, worker_id=self.worker_id, run=run, hooks=self.hooks)
-        self._queues = [create(one.source, stop=one.monitor.poll) for one in trackers]
+        self._queues = [create(one.source, tracker=one) for one in trackers]
+        self._trackers = trackers
         self._schedulers = [
             (one.source.maintained.scheduler, steps["fire"].outage)
             for one, steps in zip(trackers, self._queues, strict=True)
@@ -194,6 +200,12 @@ class MaintenanceThread(BackgroundThread):
             except Exception as error:  # noqa: BLE001 - the claim expires instead
                 outage.failed(error)
 
+    def withdraw_slots(self) -> None:
+        """Let other workers know that this one will run no more jobs."""
+        for tracker in self._trackers:
+            tracker.slots = 0
+        self.run_now("slots")
+
     def steps(self, names: Iterable[str] = STEPS) -> list[Step]:
         """Order by step, then by queue, so that slow history writes delay no queue's reclaim."""
         return [steps[name] for name in names for steps in self._queues if name in steps]
@@ -209,5 +221,6 @@ class MaintenanceThread(BackgroundThread):
         return min((step.due for step in self.steps()), default=math.inf)
 
     def finalize(self) -> None:
+        self.withdraw_slots()
         self.run_now(*self.final_steps)
         self.stop_firing()

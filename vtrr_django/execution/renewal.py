@@ -43,6 +43,8 @@ class LeaseRenewer(BackgroundThread):
 
     def record_shutdown(self) -> None:
         """Mark the leases from the next tick on, because the worker may be killed soon."""
+        for tracker in self._trackers:
+            tracker.slots = 0
         self._marks = self._marks or [ShutdownMarks(tracker) for tracker in self._trackers]
 
     def tick(self) -> float:

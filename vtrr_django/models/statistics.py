@@ -103,6 +103,9 @@ class WorkerSighting(models.Model):
     leased_at = InstantField(null=True, help_text="When the worker last leased a job.")
     jobs = models.BigIntegerField(default=0, help_text="Total number of leases.")
     holding = models.IntegerField(default=0, help_text="Leases it held when last seen.")
+    slots = models.IntegerField(
+        null=True, help_text="Jobs it can run at once, on a queue with RESERVE."
+    )
 
     class Meta:
         constraints: ClassVar = [

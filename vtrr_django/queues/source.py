@@ -71,6 +71,11 @@ class LocalSource(JobSource):
         engines = [one.queue.engine for one in sources if one.config.notify]
         return engines[0].open_listener(engines) if engines else None
 
+    def report_slots(self, worker_id: str, slots: int) -> int:
+        from vtrr_django.stats.capacity import report_slots  # noqa: PLC0415 - it imports models
+
+        return report_slots(Store(self.config.database), self.name, worker_id, slots)
+
     def lease(self, n: int, worker_id: str, seconds: float) -> list[LeasedJob]:
         """Lease up to ``n`` jobs that may start."""
         for _ in range(MAX_LEASE_ATTEMPTS):

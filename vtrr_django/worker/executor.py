@@ -40,7 +40,7 @@ class Executor(threading.Thread):
     A batch starts as one job and doubles, up to ``PREFETCH``, while batches take less than half of
     ``BATCH_SECONDS``. If a batch exceeds that limit, its outcomes are saved, its unstarted jobs
     are released, and the size returns to one. The lease renewer does this if a job is still
-    running, so a slow job delays the rest of its batch only briefly.
+    running, so a slow job delays the rest of its batch only briefly. The engine limits its bytes.
 
     A job that may have crashed a worker gets its own process, or else the other executors wait.
 

@@ -7,7 +7,6 @@ to get connections makes one call for all that are waiting on its queue.
 from __future__ import annotations
 
 import threading
-from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -17,6 +16,7 @@ from typing import cast
 
 from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
 from vtrr_django.connections.shared import SharedConnections
+from vtrr_django.domain.leasing.demand import Demand
 from vtrr_django.execution.leases import Lease, LeaseTracker
 
 CONNECTIONS = 3
@@ -55,8 +55,11 @@ class SharedStore:
             try:
                 with shared.installed() as stale:
                     outcomes = [lease for one in requests for lease in one.finished]
-                    total = sum(one.count for one in requests)
-                    _distribute(tracker.finish_and_lease(outcomes, total, stale=stale), requests)
+                    leasing = [one for one in requests if one.count]
+                    batches = tuple(one.count for one in leasing)
+                    leases = tracker.finish_and_lease(outcomes, *batches, stale=stale)
+                    for lease, slot in zip(leases, Demand(batches).slots(len(leases)), strict=True):
+                        leasing[slot].leases.append(lease)
             except BaseException as error:  # noqa: BLE001 - each executor raises it below
                 for one in requests:
                     one.error = error
@@ -114,16 +117,6 @@ class SharedStore:
             self._free.append(shared)
             if self._closed:
                 shared.close()
-
-
-def _distribute(leases: list[Lease], requests: Sequence[_Request]) -> None:
-    """Give each executor one job at a time, so that a few jobs run in parallel."""
-    unfilled = deque(request for request in requests if request.count)
-    for lease in leases:
-        request = unfilled.popleft()
-        request.leases.append(lease)
-        if len(request.leases) < request.count:
-            unfilled.append(request)
 
 
 def share_stores(stores: Iterable[Sequence[LeaseTracker]]) -> dict[LeaseTracker, SharedStore]:

@@ -73,6 +73,8 @@ class Supervisor:
         self._worker_id = trackers[0].worker_id
         self._extra = {"worker_id": self._worker_id}
         hooks = trackers[0].hooks
+        for tracker in trackers:
+            tracker.slots = concurrency
         watchdog = Watchdog(self._on_overdue, hooks, self._worker_id)
         runner = Runner(watchdog) if parent is None else parent.start(trackers, watchdog)
         self._stores = group_by_store(trackers)

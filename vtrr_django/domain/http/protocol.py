@@ -19,6 +19,9 @@ MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 1, 86_400
 MAX_WAIT: Final = 20.0
 """The longest long poll in seconds. It is below the timeouts of common proxies."""
 
+CONCURRENCY_HEADER: Final = "Vtrr-Concurrency"
+"""How many jobs a worker runs at once. It runs the jobs of one claim one after another."""
+
 QUOTA_STATUS: Final = 422
 """The status for ``QuotaExceeded``. Released clients would retry a 429."""
 

@@ -7,20 +7,46 @@ the "Virtual-Time Round-Robin" of Nieh, Vaill and Zhong (2001).
 
 Each partition has a virtual time, which is the start tag of its next job. The smallest tag is
 leased first. When a partition becomes eligible, its virtual time is raised to the queue's, which is
-the largest tag leased so far. Only the next job has a tag, so changing a share or limit also
-affects waiting jobs.
+the largest of those smallest tags so far. Only the next job has a tag, so changing a share or limit
+also affects waiting jobs.
+
+``COST="runtime"`` charges seconds instead of weights. They are only known afterwards, so the slots
+that partitions hold decide first, in :func:`choose`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 FIRST_TAG = 1.0
 """The start tag of the first job of a busy period, and virtual time when it begins."""
 
-ESTIMATE_SMOOTHING = 0.2
-"""The weight of the latest run in the average run time."""
+UNCONTESTED = -1.0
+"""Replaces a lease's charged seconds if it is using a slot that no other partition wanted."""
 
-INITIAL_ESTIMATE = 1.0
-"""The assumed run time, in seconds, of a task that a partition has not run yet."""
+_OVERHEAD, _OVERHEAD_BYTES = 0.001, 16 * 1024
+"""The seconds to lease a job and save its outcome, and the payload that takes as long again."""
+
+_MAX_LEAD_RUNS, _MAX_LEAD_SECONDS = 4, 60.0
+"""The seconds allow for other partitions' running jobs, which are only charged at renewals."""
+
+
+def choose(waiting: Iterable[tuple[int, float]], *, reserved: bool) -> int | None:
+    """Return the index of the partition that gets a free slot, or None to keep it free.
+
+    ``waiting`` has the slots held and the share of each eligible partition, in the order of their
+    tags. One is passed over if another would hold no more for its share even with this slot. The
+    first that holds nothing is never passed over, so the partitions behind it are not read.
+    """
+    front = []
+    for held, share in waiting:
+        front.append((held, share))
+        if not held:
+            break
+    if reserved:
+        return None if front[-1][0] else len(front) - 1
+    least = min((held + 1) / share for held, share in front)
+    return next(index for index, (held, share) in enumerate(front) if held / share < least)
 
 
 def after_lease(tag: float, cost: float, share: float) -> float:
@@ -37,27 +63,19 @@ def after_release(virtual_time: float, weight: float, share: float) -> float:
     return virtual_time - weight / share
 
 
+def overhead(payload_bytes: int) -> float:
+    """Return the seconds to charge at a lease, for the work that a job's run time leaves out."""
+    return _OVERHEAD * (1 + payload_bytes // _OVERHEAD_BYTES)
+
+
 def after_charge(
-    virtual_time: float, seconds: float, share: float, current_virtual_time: float
+    virtual_time: float, seconds: float, runtime: float, share: float, current: float
 ) -> float:
-    """Return a partition's virtual time after a charge, or a refund if ``seconds`` is negative.
+    """Return a partition's virtual time after a charge for a job that has run for ``runtime``.
 
-    A refund stops at the queue's virtual time, so that unused time can't be saved up.
+    Its lead over the queue's ``current`` time is limited to a few such jobs. A partition that keeps
+    getting slots because it holds few would otherwise build up a debt without end.
     """
-    moved = virtual_time + seconds / share
-    if seconds < 0:
-        return max(moved, min(virtual_time, current_virtual_time))
-    return moved
-
-
-def initial_charge(average: float | None) -> float:
-    """Return the seconds to charge when a job is leased, which is half of the average.
-
-    Charging the whole average and refunding the difference would break the fairness bound.
-    """
-    return (INITIAL_ESTIMATE if average is None else average) / 2
-
-
-def new_average(average: float | None, runtime: float) -> float:
-    """Return the exponentially weighted running average after one more run."""
-    return runtime if average is None else average + ESTIMATE_SMOOTHING * (runtime - average)
+    start = max(virtual_time, current)
+    most = current + (_MAX_LEAD_RUNS * runtime + _MAX_LEAD_SECONDS) / share
+    return max(start, min(start + seconds / share, most))

@@ -89,6 +89,11 @@ class QueueConfig:
         return cap if limit is None else min(limit, cap)
 
     @property
+    def counts_slots(self) -> bool:
+        """Whether a lease depends on the worker slots that tenants hold."""
+        return self.cost == "runtime" or self.reserve > 0
+
+    @property
     def partition_cap(self) -> int | None:
         """The cap that ``RESERVE`` puts on every partition's limit, if it is set."""
         return max(1, self.max_concurrency - self.reserve) if self.reserve else None

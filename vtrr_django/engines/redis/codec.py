@@ -20,7 +20,9 @@ from vtrr_django.domain.job import (
     Reclaimed,
     check_same_job,
 )
+from vtrr_django.domain.leasing.demand import Demand
 from vtrr_django.domain.payloads.payload import load_payload
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_ID_LENGTH, MAX_PARTITION_KEY_LENGTH, MAX_TASK_NAME_LENGTH
 from vtrr_django.engines.sql.history import EndedJob, Failure, timeout_failure
 
@@ -191,6 +193,13 @@ def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) 
     declared = "-" if share is None else f"{share:.17g}"
     head = f"{declared} {len(encoded_key)} ".encode()
     return PackedBatch(tasks[::2], tasks, metas, head + encoded_key + b"".join(entries))
+
+
+def encode_demand(demand: Demand, n: int, config: QueueConfig) -> str:
+    """Return the argument of ``lease.lua`` that describes the slots for ``n`` jobs."""
+    reserved = demand.reserved(config)
+    slots = demand.slots(n) if len(demand.batches) < min(n, sum(demand.batches)) else ()
+    return " ".join(map(str, (reserved.start, reserved.stop, *slots)))
 
 
 def encode_outcome(outcome: Outcome) -> tuple[str, ...]:

@@ -33,6 +33,7 @@ from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.leasing.contact import RECLAIM_DEADLINE
+from vtrr_django.domain.leasing.demand import DEMAND
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.tokens import new_token
 from vtrr_django.domain.leasing.waits import Wait, wait_of, with_wait
@@ -135,8 +136,9 @@ class RedisEngine(Engine):
         args = [value for outcome in outcomes for value in codec.encode_outcome(outcome)]
         token = new_token() + "-" if n else ""
         reclaim = _RECLAIMS_PER_SCRIPT, self._reclaim_deadline()
+        demand = codec.encode_demand(DEMAND.get(), n, self.config)
         done, now, leased, reclaimed, *limited = self.commands.run(
-            "lease", len(outcomes), n, lease_seconds, token, worker_id, *reclaim, *args
+            "lease", len(outcomes), n, lease_seconds, token, worker_id, *reclaim, demand, *args
         )
         self._clock_offset = int(now) / SECOND - time.monotonic()
         if reclaimed:

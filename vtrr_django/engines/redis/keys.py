@@ -29,6 +29,7 @@ KEYS: Final = {
     "details": "hash",
     "lease_info": "hash",
     "lease_marks": "hash",
+    "prefetched": "hash",
     "attempts": "hash",
     "average": "hash",
     "state": "hash",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -21,6 +21,7 @@ from vtrr_django.models.tables import PARTITION, QUEUE
 
 # Most candidates have the same flags, and each column costs time in the MySQL driver.
 _COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
+_KEY = 1 + _COLUMNS.split(", ").index("partition_key")  # Its place in a row of _eligible().
 
 # The queue's row exists, because creating a partition creates it.
 _PERIOD = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
@@ -29,7 +30,10 @@ _MAX_LOCK_WAITS = 5
 
 
 class ReadyJob(NamedTuple):
-    """The columns that a lease reads from a job, and the database's time."""
+    """The columns that a lease reads from a job, and the database's time.
+
+    ``payload`` is empty if it is too large for a batch, because the job may not be chosen.
+    """
 
     now: int
     partition_key: str
@@ -61,11 +65,18 @@ class Candidate(PartitionRow):
 
 
 def lock_candidates(
-    cursor: Cursor, queue: str, n: int, outdated: set[str], stuck: StuckPartitions
+    cursor: Cursor,
+    queue: str,
+    n: int,
+    outdated: set[str],
+    stuck: StuckPartitions,
+    *,
+    busy: Collection[str] = (),
 ) -> tuple[list[Candidate], int]:
     """Lock the ``outdated`` partitions and the next ``n`` eligible ones. Also return the period.
 
-    Partitions that other transactions have locked are skipped, unless there are no others.
+    Partitions that other transactions have locked are skipped, unless there are no others. The
+    ``busy`` ones don't count toward ``n``, because the lease may pass them over.
     """
     by_id: dict[int, Candidate] = {}
     period, current, has_eligible = 0, 0.0, True
@@ -77,7 +88,7 @@ def lock_candidates(
         by_id[candidate.id] = candidate
     # An outdated partition has its old place in the index, and must not displace another.
     count = n + sum(bool(one.eligible) for one in by_id.values())
-    rows = _eligible(cursor, queue, count, cursor.dialect.lock_skip) if has_eligible else []
+    rows = _front(cursor, queue, count, busy) if has_eligible else []
     if not rows and not by_id:
         rows = _wait_for_eligible(cursor, queue, n, stuck)
     # A new period may have begun while this transaction waited for a lock.
@@ -98,6 +109,16 @@ def lock_candidates(
         current = current or current_virtual_time(cursor, queue, period)
         candidate.virtual_time = max(candidate.virtual_time, current)
     return list(by_id.values()), period
+
+
+def _front(cursor: Cursor, queue: str, n: int, busy: Collection[str]) -> list[Row]:
+    """Lock eligible partitions in order, until ``n`` of them are not ``busy``."""
+    rows = _eligible(cursor, queue, n, cursor.dialect.lock_skip)
+    if not busy or len(rows) < n or not any(row[_KEY] in busy for row in rows):
+        return rows
+    rows = _eligible(cursor, queue, n + len(busy), cursor.dialect.lock_skip)
+    ends = [end for end, row in enumerate(rows, 1) if row[_KEY] not in busy]
+    return rows[: ends[n - 1]] if len(ends) >= n else rows
 
 
 def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
@@ -128,7 +149,7 @@ def _wait_for_eligible(cursor: Cursor, queue: str, n: int, stuck: StuckPartition
             break
         # Other workers hold every eligible partition. Waiting for one is cheaper than polling.
         # It may be empty by then, so check the others again too.
-        keys, rows = [Candidate(*first[0][1:]).partition_key], []
+        keys, rows = [first[0][_KEY]], []
         if excluded:  # InnoDB would wait for a stuck row before excluding it.
             stuck.lock(cursor, keys)
         else:

@@ -49,6 +49,7 @@ from vtrr_django.engines.sql.lease import Leaser, LeaseResult
 from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
+from vtrr_django.engines.sql.slots import QueueLock
 from vtrr_django.engines.sql.stuck import StuckPartitions, find_stuck
 from vtrr_django.exceptions import VTRRError, count_progress
 from vtrr_django.models.tables import JOB, SCHEDULED
@@ -93,7 +94,7 @@ class SQLEngine(Engine):
         self._history = History(name, config, self.store, self.changed_batches)
         self._enqueuer = Enqueuer(name, config, self.store, self._partitions)
         self._leaser = Leaser(name, config, stuck)
-        self._finisher = Finisher(name, config, self._history, stuck)
+        self._finisher = Finisher(name, config, self._history, stuck, QueueLock(name))
         self._reclaimer = Reclaimer(name, config, self.store, self._partitions, self._history)
         self._browser = Browser(name, self.store)
         self._in_flood = False
@@ -124,9 +125,12 @@ class SQLEngine(Engine):
     ) -> tuple[list[bool], list[LeasedJob]]:
         arrivals = self._prepare_lease(n) if n else Arrivals()
         leasing = n > 0 and not arrivals.paused
+        if outcomes:
+            self._before_charge(arrivals if n else None)
 
         def work(cursor: Cursor) -> tuple[FinishResult, LeaseResult]:
             finished = self._finisher.finish(cursor, outcomes) if outcomes else FinishResult()
+            self._finisher.settle(cursor, finished, leasing=leasing)
             if not leasing:
                 return finished, LeaseResult()
             if outcomes:
@@ -170,9 +174,21 @@ class SQLEngine(Engine):
         """Update the job's partition, which its own transaction must not lock or wait for."""
         with self._report_errors(done=True):
             if self.config.cost == "runtime":
-                settle = partial(self._finisher.settle_cost, outcomes=[outcome], accepted={0: job})
+                self._before_charge()
+                settle = partial(self._finisher.settle, finished=FinishResult(ended=[job]))
                 self.store.transact(settle, durable=False)
             self._partitions.after_finish({job.partition_key})
+
+    def _before_charge(self, arrivals: Arrivals | None = None) -> None:
+        """Activate the partitions of new jobs, because a charge depends on whether others wait."""
+        if self.config.cost != "runtime":
+            return
+        if arrivals is None:
+            self.store.lock_for_writing()
+            arrivals = read_arrivals(self.store, self.name)
+            arrivals.outdated |= arrivals.missing
+        self._partitions.refresh(arrivals.outdated - arrivals.unblocked)
+        arrivals.outdated &= arrivals.unblocked
 
     @contextlib.contextmanager
     def _report_errors(self, done: bool) -> Iterator[None]:
@@ -195,16 +211,20 @@ class SQLEngine(Engine):
         # A rate makes most leases empty, and a sweep would read every blocked partition each time.
         # In a test's transaction, it is the only way to activate partitions.
         waits, swept = leased.waits, False
-        may_sweep = self.store.in_transaction or not (waits or arrivals.blocked_for is not None)
+        held_back = waits or arrivals.blocked_for is not None or leased.kept_reserve
+        may_sweep = self.store.in_transaction or not held_back
+
+        def work(cursor: Cursor) -> LeaseResult:
+            self._finisher.settle(cursor, FinishResult(), leasing=True)
+            return self._leaser.lease(cursor, n, worker_id, lease_seconds, Arrivals())
+
         for _ in range(_EMPTY_ROUNDS):
             if not (leased.deactivated or leased.waits):
                 # Another worker may have activated the partitions that were outdated.
                 if swept or not ((may_sweep and self._reclaimer.sweep()) or arrivals.outdated):
                     break
                 swept = True
-            leased = self.store.transact(
-                lambda cursor: self._leaser.lease(cursor, n, worker_id, lease_seconds, Arrivals())
-            )
+            leased = self.store.transact(work)
             waits |= leased.waits
             with self._report_errors(bool(leased.jobs)):
                 stranded = self._partitions.stranded(leased.deactivated)
@@ -272,6 +292,7 @@ class SQLEngine(Engine):
             )
             if self.store.call(one):
                 return [True]
+        self._before_charge()
         return self.store.transact(
             lambda cursor: self._finisher.renew(cursor, renewals, lease_seconds)
         )

@@ -76,8 +76,7 @@ class Enqueuer:
                 lambda cursor: self._insert_all(cursor, jobs), timeouts=slow(len(jobs))
             )
         else:
-            # Run time is charged between leases, so it matters when the partition is activated.
-            marked = not (jobs[0].delay or jobs[0].due_at or self.config.cost == "runtime")
+            marked = not (jobs[0].delay or jobs[0].due_at)
             self.store.call(lambda cursor: self._insert_one(cursor, jobs[0], mark=marked))
         precedences: dict[str, int | None] = {}
         for job in stored:
@@ -95,7 +94,8 @@ class Enqueuer:
                 lambda: self.partitions.refresh(self._outdated(precedences, shares), shares),
             )
         if marked:
-            self.partitions.notifier.send(unless_busy=True)
+            # A reserved slot is idle although other tenants are waiting.
+            self.partitions.notifier.send(unless_busy=not self.config.reserve)
         return ids
 
     def _outdated(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import starmap
@@ -10,8 +10,9 @@ from itertools import starmap
 from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.domain.attempts import append_attempt, encode_error
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.leasing.fairness import after_charge, new_average
+from vtrr_django.domain.leasing.fairness import UNCONTESTED
 from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.engines.sql.cost import charge, is_contested
 from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, Failure, History
 from vtrr_django.engines.sql.lookups import (
     Lookup,
@@ -21,9 +22,9 @@ from vtrr_django.engines.sql.lookups import (
     update_by_id,
     update_each,
 )
-from vtrr_django.engines.sql.partition_rows import current_period, current_virtual_time
+from vtrr_django.engines.sql.slots import QueueLock
 from vtrr_django.engines.sql.stuck import StuckPartitions
-from vtrr_django.models.tables import AVERAGE, CLEAR_LEASE, JOB, LEASED, PARTITION, READY, SCHEDULED
+from vtrr_django.models.tables import CLEAR_LEASE, JOB, LEASED, PARTITION, READY, SCHEDULED
 
 _FINAL = (OutcomeKind.ACK, OutcomeKind.FAIL)
 _WITHOUT_PAYLOAD = ENDED_COLUMNS.replace("payload", "''")
@@ -41,12 +42,15 @@ class FinishResult:
     """Which outcomes were accepted, which partitions had a lease end, and which can start more.
 
     ``refunds`` has the weight of each partition's jobs that were released without starting.
+    ``ended`` has the jobs of the accepted outcomes, and ``unstarted`` those that never started.
     """
 
     done: list[bool] = field(default_factory=list)
     freed: set[str] = field(default_factory=set)
     returned: set[str] = field(default_factory=set)
     refunds: Counter[str] = field(default_factory=Counter)
+    ended: list[EndedJob] = field(default_factory=list)
+    unstarted: list[EndedJob] = field(default_factory=list)
 
 
 @dataclass
@@ -57,26 +61,34 @@ class Finisher:
     config: QueueConfig
     history: History
     stuck: StuckPartitions
+    queue_lock: QueueLock
 
     def finish(self, cursor: Cursor, outcomes: Sequence[Outcome]) -> FinishResult:
+        """Change the jobs' rows. :meth:`settle` then changes their partitions'."""
         result = FinishResult(done=[False] * len(outcomes))
         accepted: dict[int, EndedJob] = {}
         if final := {i: o for i, o in enumerate(outcomes) if o.kind in _FINAL}:
             accepted |= self.move_to_history(cursor, final)
         if others := {i: o for i, o in enumerate(outcomes) if i not in final}:
             accepted |= self._reschedule(cursor, others, result.returned)
-        if unstarted := [job for i, job in accepted.items() if outcomes[i].is_unstarted]:
-            result.returned |= self._refund(cursor, unstarted)
         for index, job in accepted.items():
             result.done[index] = True
             result.freed.add(job.partition_key)
-        if self.config.cost == "runtime":
-            self.settle_cost(cursor, outcomes, accepted)
-        elif result.returned:
-            for index, job in accepted.items():
-                if outcomes[index].kind is OutcomeKind.RELEASE and outcomes[index].is_unstarted:
+            result.ended.append(job)
+            if outcomes[index].is_unstarted:
+                result.unstarted.append(job)
+                if outcomes[index].kind is OutcomeKind.RELEASE and self.config.cost == "weight":
                     result.refunds[job.partition_key] += job.weight
         return result
+
+    def settle(self, cursor: Cursor, finished: FinishResult, *, leasing: bool = False) -> None:
+        """Charge for run time and refund tokens. With ``leasing``, also prepare for a lease."""
+        if finished.ended and self.config.cost == "runtime":
+            charge(cursor, self.stuck, self.queue_lock.acquire(cursor), finished.ended)
+        elif leasing and self.config.counts_slots:
+            self.queue_lock.acquire(cursor)
+        if finished.unstarted:
+            finished.returned |= self._refund(cursor, finished.unstarted)
 
     def move_to_history(self, cursor: Cursor, outcomes: dict[int, Outcome]) -> dict[int, EndedJob]:
         """Complete or fail jobs. Return the accepted ones by the index of their outcome."""
@@ -193,8 +205,7 @@ class Finisher:
         self, cursor: Cursor, renewals: Sequence[Renewal], lease_seconds: float
     ) -> list[bool]:
         jobs = self._lock(cursor, [renewal.job_id for renewal in renewals])
-        owed: dict[str, list[float]] = defaultdict(list)
-        done, updates = [], []
+        done, renewed = [], []
         for renewal in renewals:
             job, token = jobs.get(renewal.job_id), renewal.new_token or renewal.token
             if job is None or job.token not in (renewal.token, token):
@@ -205,16 +216,28 @@ class Finisher:
             if renewal.delivery_count is not None:
                 job.delivery_count = renewal.delivery_count
             reported = renewal.runtime
-            elapsed = (job.ended_at - job.claimed_at) / 1e6 if reported is None else reported
-            if self.config.cost == "runtime" and elapsed > job.charged:
-                owed[job.partition_key].append(elapsed - job.charged)
-                job.charged = elapsed
-            expires = job.ended_at + round(lease_seconds * 1_000_000)
-            updates.append((expires, token, job.delivery_count, job.charged, job.seq))
-        assignments = "lease_expires_at = %s, token = %s, delivery_count = %s, charged = %s"
-        update_each(cursor, assignments, updates)
-        self._charge(cursor, owed)
+            job.runtime = (job.ended_at - job.claimed_at) / 1e6 if reported is None else reported
+            renewed.append(job)
+        if self.config.cost == "runtime":
+            self._charge_running(cursor, {job.id: job for job in renewed}.values())
+        length = round(lease_seconds * 1_000_000)
+        update_each(
+            cursor,
+            "lease_expires_at = %s, token = %s, delivery_count = %s, charged = %s",
+            [
+                (job.ended_at + length, job.token, job.delivery_count, job.charged, job.seq)
+                for job in renewed
+            ],
+        )
         return done
+
+    def _charge_running(self, cursor: Cursor, jobs: Iterable[EndedJob]) -> None:
+        """Charge for the time so far. Once no other partition waits, the rest of a job is free."""
+        if owing := [job for job in jobs if UNCONTESTED < job.charged < job.runtime]:
+            front = self.queue_lock.acquire(cursor)
+            charge(cursor, self.stuck, front, [job for job in owing if is_contested(job, front)])
+            for job in owing:
+                job.charged = job.runtime if is_contested(job, front) else UNCONTESTED
 
     def mark_stopping(
         self, cursor: Cursor, leases: Mapping[str, str], stopping: bool, lock: str
@@ -231,57 +254,6 @@ class Finisher:
         seqs = [job.seq for job in self._lock(cursor, [job_id]).values()]
         update_all(cursor, "payload = %s", [payload], seqs)
         return bool(seqs)
-
-    def settle_cost(
-        self, cursor: Cursor, outcomes: Sequence[Outcome], accepted: dict[int, EndedJob]
-    ) -> None:
-        """Charge or refund the difference from the actual run time, and update the averages."""
-        owed: dict[str, list[float]] = defaultdict(list)
-        samples: dict[tuple[str, str], list[float]] = defaultdict(list)
-        for index, job in accepted.items():
-            owed[job.partition_key].append(job.runtime - job.charged)
-            if outcomes[index].kind is not OutcomeKind.RELEASE:
-                samples[job.partition_key, job.task_name].append(job.runtime)
-        stuck = self._charge(cursor, owed)
-        self._update_averages(cursor, {key: samples[key] for key in samples if key[0] not in stuck})
-
-    def _charge(self, cursor: Cursor, owed: dict[str, list[float]]) -> set[str]:
-        """Charge seconds to partitions, and return those that were skipped as stuck."""
-        if not owed:
-            return set()
-        current = current_virtual_time(cursor, self.name, current_period(cursor, self.name))
-        updates = []
-        rows, stuck = self.stuck.lock(cursor, list(owed))
-        for row in rows:
-            virtual_time = row.virtual_time
-            for seconds in owed[row.partition_key]:
-                virtual_time = after_charge(virtual_time, seconds, row.effective_share, current)
-            updates.append((virtual_time, row.id))
-        cursor.run_each(f"UPDATE {PARTITION} SET virtual_time = %s WHERE id = %s", updates)
-        return stuck
-
-    def _update_averages(self, cursor: Cursor, samples: dict[tuple[str, str], list[float]]) -> None:
-        for (key, task), runtimes in sorted(samples.items()):
-            where = "queue = %s AND partition_key = %s AND task_name = %s"
-            found = cursor.rows(
-                f"SELECT seconds FROM {AVERAGE} WHERE {where}{cursor.dialect.lock_wait}",
-                [self.name, key, task],
-            )
-            average = found[0][0] if found else None
-            for runtime in runtimes:
-                average = new_average(average, runtime)
-            if found:
-                cursor.run(
-                    f"UPDATE {AVERAGE} SET seconds = %s WHERE {where}",
-                    [average, self.name, key, task],
-                )
-            else:
-                cursor.run(
-                    f"{cursor.dialect.insert_new} {AVERAGE} "
-                    "(queue, partition_key, task_name, seconds) VALUES (%s, %s, %s, %s)"
-                    + cursor.dialect.ignore_conflict,
-                    [self.name, key, task, average],
-                )
 
 
 def _runtime(job: EndedJob, outcome: Outcome) -> float:

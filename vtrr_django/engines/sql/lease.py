@@ -4,36 +4,48 @@ One transaction leases up to ``n`` jobs in the same order as ``n`` single leases
 ``n`` eligible partitions with the smallest start tags and applies the fairness rule to their jobs
 in memory. No other partition can be among the first ``n``, because each locked one has a job with
 a smaller tag. Partitions with new jobs join them, and are activated by the same transaction.
+If the queue counts slots, partitions that hold some may be passed over, so it locks more.
 """
 
 from __future__ import annotations
 
-import heapq
 import json
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import cache, partial
 from operator import attrgetter
 
-from vtrr_django.db.cursor import Cursor, Row
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.dialect import Dialect
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.leasing.fairness import after_lease, initial_charge
+from vtrr_django.domain.leasing.demand import BATCH_BYTES, DEMAND
+from vtrr_django.domain.leasing.fairness import UNCONTESTED
 from vtrr_django.domain.leasing.tokens import new_token
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, ReadyJob, lock_candidates
 from vtrr_django.engines.sql.heads import first_jobs
-from vtrr_django.engines.sql.lookups import Lookup, update_all, update_each
+from vtrr_django.engines.sql.lookups import select_jobs, update_all
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
+from vtrr_django.engines.sql.picking import Pick, Picker
+from vtrr_django.engines.sql.slots import read_held
 from vtrr_django.engines.sql.stuck import StuckPartitions
-from vtrr_django.models.tables import AVERAGE, JOB, JOB_ORDER, LEASED, READY
+from vtrr_django.models.tables import JOB, JOB_ORDER, LEASED, READY
 
-_COLUMNS = ", ".join(name for name in ReadyJob._fields if name != "now")
 _job_order = attrgetter("precedence", "scheduled_at", "seq")
+
+
+@cache
+def _columns(dialect: Dialect) -> str:
+    """Return the columns of ``ReadyJob``."""
+    small = f"CASE WHEN {dialect.payload_size} <= {BATCH_BYTES} THEN payload ELSE '' END"
+    special = {"now": dialect.clock, "payload": small}
+    return ", ".join(special.get(name, name) for name in ReadyJob._fields)
 
 
 @dataclass(slots=True)
@@ -46,6 +58,7 @@ class LeaseResult:
     jobs: list[LeasedJob] = field(default_factory=list)
     period: int = 0
     has_limits: bool = False
+    kept_reserve: bool = False
     activated: list[str] = field(default_factory=list)
     deactivated: list[str] = field(default_factory=list)
     still_active: set[str] = field(default_factory=set)
@@ -65,19 +78,32 @@ class Leaser:
         self, cursor: Cursor, n: int, worker_id: str, lease_seconds: float, arrivals: Arrivals
     ) -> LeaseResult:
         """Lease up to ``n`` jobs, and activate the partitions of the jobs in ``arrivals``."""
-        candidates, period = lock_candidates(cursor, self.name, n, arrivals.outdated, self.stuck)
+        demand, measured = DEMAND.get(), self.config.cost == "runtime"
+        counts = measured or demand.reserved(self.config)
+        held = read_held(cursor, self.name) if counts else None
+        candidates, period = lock_candidates(
+            cursor,
+            self.name,
+            n + measured,  # One more shows whether a partition is left waiting.
+            arrivals.outdated,
+            self.stuck,
+            busy=held.by_key if held else (),
+        )
         result = LeaseResult(period=period)
-        picks: list[tuple[ReadyJob, float]] = []
+        picks: list[Pick] = []
         if candidates:
             self._apply_limits(cursor, candidates)
             result.has_limits = any(one.capacity < math.inf for one in candidates)
-            now = self._fetch_jobs(cursor, candidates, n // len(candidates) + 1)
+            now = self._fetch_jobs(cursor, candidates, max(2, n // len(candidates) + 1))
             for candidate in candidates:
                 if candidate.is_timed(self.config):
                     tokens = candidate.tokens(self.config, now)
                     candidate.capacity = min(candidate.capacity, tokens)
-            picks = self._pick(cursor, candidates, n)
-            result.jobs = self._mark_leased(cursor, picks, now, worker_id, lease_seconds)
+            readers = partial(self._fetch_more, cursor), partial(self._fetch_payload, cursor)
+            picker = Picker(self.config, demand, held, *readers)
+            picker.pick(candidates, n)
+            picks, result.kept_reserve = picker.picks, picker.kept_reserve
+            result.jobs = self._mark_leased(cursor, picker, now, worker_id, lease_seconds)
             self._save_partitions(cursor, candidates, now, result)
         if arrivals.jobs:
             skipped = arrivals.outdated - {candidate.partition_key for candidate in candidates}
@@ -98,9 +124,8 @@ class Leaser:
     def _fetch_jobs(self, cursor: Cursor, candidates: Sequence[Candidate], count: int) -> int:
         """Read the first ``count`` jobs of each partition. Return the database's time."""
         by_key = {candidate.partition_key: candidate for candidate in candidates}
-        columns = f"{cursor.dialect.clock}, {_COLUMNS}"
         params = [*cursor.dialect.clock_params(), self.name]
-        rows = first_jobs(cursor, columns, params, list(by_key), count)
+        rows = first_jobs(cursor, _columns(cursor.dialect), params, list(by_key), count)
         jobs = sorted(map(ReadyJob._make, rows), key=_job_order)
         for job in jobs:
             by_key[job.partition_key].jobs.append(job)
@@ -111,7 +136,7 @@ class Leaser:
     def _fetch_more(self, cursor: Cursor, candidate: Candidate, count: int) -> None:
         params = [self.name, READY, candidate.partition_key, count, candidate.taken]
         rows = cursor.rows(
-            f"SELECT {cursor.dialect.clock}, {_COLUMNS} "
+            f"SELECT {_columns(cursor.dialect)} "
             f"FROM {JOB}{cursor.dialect.using('vtrr_job_line')} "
             "WHERE queue = %s AND state = %s AND partition_key = %s "
             f"ORDER BY {JOB_ORDER} LIMIT %s OFFSET %s",
@@ -120,62 +145,34 @@ class Leaser:
         candidate.jobs.extend(map(ReadyJob._make, rows))
         candidate.has_more = len(rows) >= count
 
-    def _pick(
-        self, cursor: Cursor, candidates: Sequence[Candidate], n: int
-    ) -> list[tuple[ReadyJob, float]]:
-        """Apply the fairness rule. Return each chosen job with the seconds charged for it."""
-        averages = self._averages(cursor, candidates) if self.config.cost == "runtime" else None
-        heap = [
-            (candidate.virtual_time, candidate.jobs[0].id, index)
-            for index, candidate in enumerate(candidates)
-            if candidate.jobs and candidate.capacity > 0
-        ]
-        heapq.heapify(heap)
-        picks: list[tuple[ReadyJob, float]] = []
-        while heap and len(picks) < n:
-            tag, _, index = heapq.heappop(heap)
-            candidate = candidates[index]
-            job = candidate.jobs.popleft()
-            candidate.taken += 1
-            charged, cost = 0.0, float(job.weight)
-            if averages is not None:
-                charged = cost = initial_charge(averages.get((job.partition_key, job.task_name)))
-            picks.append((job, charged))
-            candidate.leased_tag = max(candidate.leased_tag, tag)
-            candidate.virtual_time = after_lease(tag, cost, candidate.effective_share)
-            if not candidate.jobs and candidate.has_more:
-                self._fetch_more(cursor, candidate, n - len(picks) + 1)
-            if candidate.jobs and candidate.taken < candidate.capacity:
-                heapq.heappush(heap, (candidate.virtual_time, candidate.jobs[0].id, index))
-        return picks
-
-    def _averages(self, cursor: Cursor, candidates: Sequence[Candidate]) -> dict[Row, float]:
-        averages = Lookup(AVERAGE, "partition_key", "partition_key, task_name, seconds")
-        rows = averages.rows(cursor, self.name, [one.partition_key for one in candidates])
-        return {(key, task): seconds for key, task, seconds in rows}
+    def _fetch_payload(self, cursor: Cursor, job: ReadyJob) -> str:
+        for (payload,) in cursor.rows(select_jobs(cursor.dialect, "payload", f"{job.seq:d}")):
+            return str(payload)
+        raise Conflict("A job was removed while it was being leased.")
 
     def _mark_leased(
-        self,
-        cursor: Cursor,
-        picks: Sequence[tuple[ReadyJob, float]],
-        now: int,
-        worker_id: str,
-        lease_seconds: float,
+        self, cursor: Cursor, picker: Picker, now: int, worker_id: str, lease_seconds: float
     ) -> list[LeasedJob]:
-        if not picks:
+        if not (picks := picker.picks):
             return []
         expires = now + round(lease_seconds * 1_000_000)
         prefix = f"{new_token()}-"
         seqs = [job.seq for job, _ in picks]
         assignments = (
-            f"state = {LEASED}, token = {cursor.dialect.token}, claimed_by = %s, claimed_at = %s, "
-            "lease_expires_at = %s"
+            f"state = {LEASED}, token = {cursor.dialect.token}, claimed_by = %s, "
+            "lease_expires_at = %s, claimed_at = %s"
         )
-        params = [prefix, worker_id, now, expires]
+        if self.config.counts_slots:  # Each slot gets its own microsecond.
+            assignments += f" - {_by_seq({job.seq: slot for job, slot in picks})}"
+        if self.config.cost == "runtime":
+            waiting = {candidate.partition_key for candidate in picker.waiting[:2]}
+            charged = {
+                job.seq: 0 if waiting - {job.partition_key} else UNCONTESTED for job, _ in picks
+            }
+            assignments += f", charged = {_by_seq(charged)}"
+        params = [prefix, worker_id, expires, now]
         if update_all(cursor, assignments, params, seqs, f" AND state + 0 = {READY}") != len(seqs):
             raise Conflict("A job was changed while it was being leased.")
-        if self.config.cost == "runtime":
-            update_each(cursor, "charged = %s", [(charged, job.seq) for job, charged in picks])
         expires_at = from_microseconds(expires)
         return [self._leased_job(job, prefix, expires_at) for job, _ in picks]
 
@@ -231,3 +228,10 @@ class Leaser:
             head = (jobs[0].id, jobs[0].precedence) if jobs else None
             updates.append(candidate.update(head, full, result.period, blocked))
         save_partitions(cursor, updates)
+
+
+def _by_seq(values: Mapping[int, float]) -> str:
+    """Return an expression for each job's value."""
+    if len(distinct := set(values.values())) == 1:
+        return str(distinct.pop())
+    return f"CASE seq {' '.join(f'WHEN {seq:d} THEN {one}' for seq, one in values.items())} END"

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor, placeholders
@@ -82,16 +82,6 @@ _LEASED_COUNTS = Lookup(
 
 _SAVED = [name for name in PartitionUpdate._fields if name != "id"]
 _saved_values = attrgetter(*_SAVED)
-_SAVE_ONE = f"UPDATE {PARTITION} SET {', '.join(f'{name} = %s' for name in _SAVED)} WHERE id = %s"
-_SAVE_JSON = (
-    f"UPDATE {PARTITION} p SET {', '.join(f'{name} = new.{name}' for name in _SAVED)} "
-    f"FROM json_populate_recordset(NULL::{PARTITION}, %s::json) new "
-    "WHERE p.id = new.id AND p.id = ANY(%s::bigint[])"  # The array lets it use the index.
-)
-_SAVE_JOINED = (
-    f"UPDATE ({{}}) saved STRAIGHT_JOIN {PARTITION} p FORCE INDEX (PRIMARY) ON p.id = saved.id "
-    f"SET {', '.join(f'p.{name} = saved.{name}' for name in _SAVED)}"
-)
 _NEW = Table(PARTITION, ["queue", "paused", "partition_key", "declared_share", *_SAVED])
 
 
@@ -125,18 +115,30 @@ def lock_partitions(cursor: Cursor, queue: str, keys: Sequence[str]) -> list[Par
     return [PartitionRow(*row) for row in lookup.rows(cursor, queue, keys)]
 
 
-def save_partitions(cursor: Cursor, rows: Sequence[PartitionUpdate]) -> None:
-    """Update locked partitions."""
+def save_partitions(cursor: Cursor, rows: Sequence[Any]) -> None:
+    """Update locked partitions, given named tuples of columns that end with ``id``."""
+    if not rows:
+        return
+    names = rows[0]._fields[:-1]
     if len(rows) <= 2 or cursor.dialect.serial:
-        cursor.run_each(_SAVE_ONE, rows)
+        assignments = ", ".join(f"{name} = %s" for name in names)
+        cursor.run_each(f"UPDATE {PARTITION} SET {assignments} WHERE id = %s", rows)
     elif cursor.dialect.json_rows:
         objects = [row._asdict() for row in rows]
-        ids = "{" + list_seqs(row.id for row in rows) + "}"
-        cursor.run(_SAVE_JSON, [json.dumps(objects), ids])
+        cursor.run(
+            f"UPDATE {PARTITION} p SET {', '.join(f'{name} = new.{name}' for name in names)} "
+            f"FROM json_populate_recordset(NULL::{PARTITION}, %s::json) new "
+            "WHERE p.id = new.id AND p.id = ANY(%s::bigint[])",  # The array lets it use the index.
+            [json.dumps(objects), "{" + list_seqs(row.id for row in rows) + "}"],
+        )
     else:  # MySQL's drivers would send one statement for each row.
-        first = "SELECT " + ", ".join(f"%s AS {name}" for name in PartitionUpdate._fields)
+        first = "SELECT " + ", ".join(f"%s AS {name}" for name in rows[0]._fields)
         others = f" UNION ALL SELECT {placeholders(rows[0])[1:-1]}" * (len(rows) - 1)
-        cursor.run(_SAVE_JOINED.format(first + others), [value for row in rows for value in row])
+        cursor.run(
+            f"UPDATE ({first}{others}) saved STRAIGHT_JOIN {PARTITION} p FORCE INDEX (PRIMARY) "
+            f"ON p.id = saved.id SET {', '.join(f'p.{name} = saved.{name}' for name in names)}",
+            [value for row in rows for value in row],
+        )
 
 
 def save_or_create(

@@ -53,6 +53,8 @@ class Feeder(BackgroundThread):
         self._wanted, consumed = 0, self._consumed(consumer)
         if consumed and not (was_closed or self.slots.is_stopped):
             self.slots.size = internals.pool_size(consumer)
+            for feed in self._feeds.values():
+                feed.tracker.slots = self.slots.size if feed in consumed.values() else 0
             if order is not None and len(consumed_queues(consumer)) > 1:
                 # An earlier queue's new task waits for no more than Celery would have prefetched.
                 most = (consumer.prefetch_multiplier or self.slots.ahead + 1) - 1
@@ -80,9 +82,15 @@ class Feeder(BackgroundThread):
                 count = max(0, math.ceil(self._wanted / len(due)))
                 due.remove(feed)
             if count or (feed.tracker.has_pending and feed.paused_until <= time.monotonic()):
-                self._wanted -= sum(map(self._accept, feed.call(count)))
+                self._lease(feed, count)
             while feed.unsaved and not feed.tracker.has_pending:  # A crash would lose the outcome.
                 gate.leave(feed.unsaved.pop())
+
+    def _lease(self, feed: Feed, count: int) -> None:
+        before = self.slots.load()
+        for lease in feed.call(count, 1 + self.slots.ahead):
+            self._accept(lease)
+        self._wanted -= self.slots.load() - before
 
     def empty(self, feed: Feed) -> bool:
         """Give a feed all of the pool's room. Return whether it has no more jobs to offer."""
@@ -90,7 +98,7 @@ class Feeder(BackgroundThread):
             return True
         if self._wanted <= 0:
             return False
-        self._wanted -= sum(map(self._accept, feed.call(self._wanted)))
+        self._lease(feed, self._wanted)
         if not feed.poll_at and self._wanted > 0:
             self.wake()
         return bool(feed.poll_at)
@@ -131,6 +139,8 @@ class Feeder(BackgroundThread):
                 store = queue.config.place, queue.config.database
                 stores.setdefault(store, []).append(Feed(queue, self, self._fair))
         for feeds in stores.values():
+            for feed in feeds:
+                feed.tracker.slots = internals.pool_size(consumer)
             self._threads.append(start_threads(feeds, self.wake))
             self._feeds |= {feed.queue.name: feed for feed in feeds}
         return {name: self._feeds[queue.name] for name, queue in queues.items()}

@@ -13,6 +13,7 @@ from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.gate import Slot
 from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.domain.job import Renewal
+from vtrr_django.domain.leasing.demand import Demand
 from vtrr_django.domain.leasing.waits import Wait
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.store_threads import StoreThreads
@@ -57,23 +58,28 @@ class Feed:
     def _on_wait(self, wait: Wait) -> None:
         self.poll_at = min(self.poll_at, time.monotonic() + max(wait.seconds, MIN_WAIT_SECONDS))
 
-    def call(self, count: int) -> list[Lease]:
-        """Save the pending outcomes, and lease up to ``count`` jobs."""
-        now = time.monotonic()
+    def call(self, count: int, batch_size: int = 1) -> list[Lease]:
+        """Save the pending outcomes, and lease up to ``count`` jobs in batches for one slot."""
+        now, count = time.monotonic(), min(count, MAX_PER_LEASE)
+        batches = tuple(min(batch_size, left) for left in range(count, 0, -batch_size))
         stale, self.called_at = now - self.called_at > RETRY_SECONDS, now
         if count:
             self.poll_at = now + POLL_SECONDS
         try:
-            leases = self.tracker.finish_and_lease([], min(count, MAX_PER_LEASE), stale=stale)
+            leases = self.tracker.finish_and_lease([], *batches, stale=stale)
         except Exception as error:  # noqa: BLE001 - the outcomes stay pending
             self.paused_until = time.monotonic() + self.tracker.outage.failed(error)
             return []
         self.tracker.outage.recovered()
+        if self.tracker.config.counts_slots:
+            marks = [object() for _ in batches]
+            for lease, slot in zip(leases, Demand(batches).slots(len(leases)), strict=True):
+                lease.batch = marks[slot]
         if count:
             self.priority = max((lease.job.priority for lease in leases), default=None)
         if leases:
             self.served_at = now
-        if count and len(leases) == min(count, MAX_PER_LEASE):
+        if count and len(leases) == count:
             self.poll_at = 0.0
         return leases
 

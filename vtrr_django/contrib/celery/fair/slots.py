@@ -16,6 +16,9 @@ from vtrr_django.execution.leases import drain
 AHEAD_SECONDS: Final = 1.0
 """A job that was leased ahead is released if the pool has no room for it by then."""
 
+IN_BATCH_SECONDS: Final = 0.3
+"""The same for a job that waits behind others in its batch."""
+
 
 class Turn(Protocol):
     """A delivery, or a message from the broker that must not overtake any."""
@@ -26,6 +29,9 @@ class Turn(Protocol):
 
 class Slots:
     """Connects the feeder's thread to Celery's threads, without making either wait.
+
+    Jobs that were leased ahead normally take any free place in the pool. If their queue counts the
+    slots that tenants hold, each batch must stay in one.
 
     Attributes:
         consumer: Celery's consumer while it is connected.
@@ -43,7 +49,7 @@ class Slots:
         self._all: dict[Delivery, None] = {}  # In the order of their leases.
         self._undelivered: deque[Turn] = deque()
         self._ready: deque[Turn] = deque()
-        self._in_pool: set[Turn] = set()
+        self._in_pool: dict[object, Turn] = {}  # By _slot_of().
         self._loop: int | None = None  # The thread that fills the pool, unless it is doing so.
 
     @property
@@ -55,10 +61,19 @@ class Slots:
 
     def wanted(self, prefetch_count: int) -> int:
         """Return how many jobs to lease. Parked jobs use no slot, up to Celery's prefetch count."""
-        deliveries = self._all.copy()
-        parked = sum(delivery.is_parked for delivery in deliveries)
+        parked = sum(delivery.is_parked for delivery in self._all.copy())
         parked = min(parked, prefetch_count or parked)
-        return self.size * (1 + self.ahead) + parked - len(deliveries)
+        return self.size * (1 + self.ahead) + parked - self.load()
+
+    def load(self) -> int:
+        """Count the leased jobs. A batch is full until it ends, and a large job counts more."""
+        count, batches = 0, set()
+        for delivery in self._all.copy():
+            if delivery.lease.batch is None or delivery.is_parked:
+                count += 1 + int(self.ahead * delivery.fullness)
+            else:
+                batches.add(delivery.lease.batch)
+        return count + len(batches) * (1 + self.ahead)
 
     def add(self, delivery: Delivery) -> None:
         """Accept a leased job. Call :meth:`notify` afterwards."""
@@ -76,10 +91,15 @@ class Slots:
 
     def withdraw_stuck(self) -> None:
         """Release the jobs that wait behind long tasks, or for a worker that has stopped."""
-        stopped, limit = self.is_stopped, time.monotonic() - AHEAD_SECONDS
-        unparked = [delivery for delivery in self._all.copy() if not delivery.is_parked]
-        for delivery in unparked if stopped else unparked[self.size :]:
-            if stopped or delivery.lease.received_at < limit:
+        stopped, now = self.is_stopped, time.monotonic()
+        slots: set[object] = set()
+        for delivery in self._all.copy():
+            if delivery.is_parked:
+                continue
+            slot, age = _slot_of(delivery), now - delivery.lease.received_at
+            is_behind = slot in slots and age > IN_BATCH_SECONDS
+            slots.add(slot)
+            if stopped or is_behind or (len(slots) > self.size and age > AHEAD_SECONDS):
                 delivery.withdraw()
 
     def release_all(self) -> None:
@@ -116,10 +136,12 @@ class Slots:
         """Save an outcome now if the pool has room, or else with the next batch."""
         self.ended.append(delivery)
         self._all.pop(delivery, None)
-        self._in_pool.discard(delivery)
+        if self._in_pool.get(slot := _slot_of(delivery)) is delivery:
+            del self._in_pool[slot]
         if self._ready:
             self._fill_pool()
-        if len(self._all) < self.size or not self.ahead:
+        ends_batch = slot is not delivery and slot not in self._in_pool
+        if len(self._all) < self.size or ends_batch or not self.ahead:
             self.wake_feeder()
 
     def _fill_pool(self) -> None:
@@ -129,8 +151,19 @@ class Slots:
         self._loop = None
         try:
             while self._ready and len(self._in_pool) < self.size and not self.is_stopped:
-                self._in_pool.add(delivery := self._ready.popleft())
-                if not delivery.start():
-                    self._in_pool.discard(delivery)
+                turn = next(
+                    (one for one in self._ready if _slot_of(one) not in self._in_pool), None
+                )
+                if turn is None:
+                    break
+                self._ready.remove(turn)
+                self._in_pool[_slot_of(turn)] = turn
+                if not turn.start():
+                    self._in_pool.pop(_slot_of(turn), None)
         finally:
             self._loop = threading.get_ident()
+
+
+def _slot_of(turn: Turn) -> object:
+    """Return what is the same for turns that must not run at once."""
+    return (turn.lease.batch or turn) if isinstance(turn, Delivery) else turn

@@ -17,7 +17,12 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.hooks import prepare_thread
 from vtrr_django.connections.shared import SharedConnections
-from vtrr_django.contrib.celery.internals import current_app, warn_if_untested, widen_result_pipe
+from vtrr_django.contrib.celery.internals import (
+    current_app,
+    pool_size,
+    warn_if_untested,
+    widen_result_pipe,
+)
 from vtrr_django.contrib.celery.pool import (
     SoftTimeLimitExceeded,
     has_processes,
@@ -107,6 +112,7 @@ class Consumer:
             return
         with _lock:
             if self.renewer.ident is None:
+                self.tracker.slots = _slots
                 self._threads.start()
 
     def stop(self) -> None:
@@ -146,6 +152,8 @@ def _on_overdue(lease: Lease) -> None:
 _consumers: dict[Queue, Consumer] = {}
 _shared: dict[Hashable, tuple[threading.Lock, SharedConnections]] = {}
 _lock = fork_safe_lock()
+_slots = 1
+"""How many triggers this process can run at once."""
 
 
 def get_consumer(queue: Queue) -> Consumer:
@@ -167,10 +175,12 @@ def _on_process_init(**kwargs: object) -> None:
 
 
 def _on_ready(sender: Any, **kwargs: object) -> None:
+    global _slots  # noqa: PLW0603 - a process has one worker
     if any(hasattr(task, "vtrr_queue") for task in sender.app.tasks.values()):
         warn_if_untested()
     # The main process of a prefork pool runs no tasks, and must not fork with connections.
     if not has_processes(sender.pool):
+        _slots = pool_size(sender)
         _start_consumed(sender.app)
 
 
@@ -184,6 +194,7 @@ def _start_consumed(app: Any) -> None:
 def _on_shutdown(**kwargs: object) -> None:
     for consumer in list(_consumers.values()):
         consumer.flush()
+        consumer.maintenance.withdraw_slots()
         # A process that is being replaced waits longer, because its successor may live no longer.
         replaced = is_prefork() and not is_shutting_down()
         consumer.maintenance.stop_firing(

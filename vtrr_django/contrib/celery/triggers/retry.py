@@ -191,10 +191,10 @@ def _send(
 
 
 def _has_limit(attempt: Attempt) -> bool:
-    """Return whether a message would bypass a rate or pause, or use up a concurrency limit."""
+    """Return whether a message would bypass a rate or pause, or seem to occupy a worker."""
     queue = attempt.task.vtrr_queue
     config = queue.config
-    if config.effective_limit(None) is not None or config.rate is not None:
+    if config.counts_slots or config.effective_limit(None) is not None or config.rate is not None:
         return True
     try:
         attempt.lease.tracker.hooks.before_store()

@@ -3,7 +3,7 @@
 --
 -- NEEDS    partitions
 -- USES     rates
--- KEYS     queue partition partition_virtual_time settings average limits
+-- KEYS     queue partition partition_virtual_time settings average limits prefetched
 -- ARGV     2... partition keys
 -- RETURNS  the number deleted
 
@@ -20,6 +20,7 @@ for index = 2, #ARGV do
     call('HDEL', key.partition_virtual_time, name)
     call('HDEL', key.average, name)
     call('HDEL', key.limits, name)
+    call('HDEL', key.prefetched, name)
     count = count + 1
     touched[name] = nil
   elseif part.head ~= '' and not call('ZSCORE', key.queue, part.head) then

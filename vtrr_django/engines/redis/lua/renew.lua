@@ -35,8 +35,8 @@ for index = 3, #ARGV, 5 do
       string.match(call('HGET', key.lease_info, id) or '', '^(%d+) (%S+) (.*)$')
     ran = ran or (claimed and (now - tonumber(claimed)) / 1e6)
     if claimed and ran > tonumber(charged) then
-      cost().charge(partition_of(read_meta(id).name), ran - tonumber(charged))
-      call('HSET', key.lease_info, id, claimed .. ' ' .. text(ran) .. ' ' .. worker)
+      charged = cost().renew(partition_of(read_meta(id).name), ran, tonumber(charged))
+      call('HSET', key.lease_info, id, claimed .. ' ' .. text(charged) .. ' ' .. worker)
     end
   end
 end

@@ -16,6 +16,7 @@ local has_plans = limit_varies or rule_rate == '?'
 rule_limit, rule_cap = tonumber(rule_limit), tonumber(rule_cap)
 rule_max_timeouts, rule_outbox_size = tonumber(rule_max_timeouts), tonumber(rule_outbox_size)
 local measured = rule_measured == '1'
+local counts_slots = measured or rule_cap ~= nil
 
 local EPOCH = 1577836800000000 -- 2020-01-01, in microseconds
 local clock = call('TIME')

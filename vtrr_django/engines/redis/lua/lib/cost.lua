@@ -1,40 +1,49 @@
 -- Module: charge partitions for run time (COST="runtime"), as in domain/leasing/fairness.py.
 --
--- NEEDS    meta
--- KEYS     average
---
--- average  hash: partition key -> for each task: JSON name, \31, average seconds, \30
+-- NEEDS    partitions
+-- KEYS     queue current_virtual_time
 
-local SMOOTHING, FIRST_ESTIMATE = 0.2, 1
+local UNCONTESTED = -1
+local OVERHEAD, OVERHEAD_BYTES = 0.001, 16384
+local MAX_LEAD_RUNS, MAX_LEAD_SECONDS = 4, 60
 
--- Return the task's average (or nil), the partition's other entries, and this entry's prefix.
-local function read_average(job)
-  local name = (string.match(job.task or '', '^{"task_name": ?("[^"]*")') or '""') .. '\31'
-  local all = call('HGET', key.average, job.name) or ''
-  local from = string.find('\30' .. all, '\30' .. name, 1, true)
-  if not from then return nil, all, name end
-  local ends = string.find(all, '\30', from, true) or #all
-  return tonumber(string.sub(all, from + #name, ends - 1)),
-    string.sub(all, 1, from - 1) .. string.sub(all, ends + 1), name
+-- Return a partition's virtual time after a charge for a job that has run for `runtime`.
+local function after_charge(part, seconds, runtime)
+  local current, share = current_virtual_time(), share_of(part)
+  local start = math.max(virtual_time_of(part), current)
+  local most = current + (MAX_LEAD_RUNS * runtime + MAX_LEAD_SECONDS) / share
+  return math.max(start, math.min(start + seconds / share, most))
 end
 
--- Charge half of the average. Charging all of it and refunding would break the fairness bound.
-local function first_charge(job)
-  return (read_average(job) or FIRST_ESTIMATE) / 2
+local function after_lease(part, bytes)
+  return after_charge(part, OVERHEAD * (1 + math.floor(bytes / OVERHEAD_BYTES)), 0)
 end
 
--- Charge a partition. A negative value is a refund, which stops at the queue's virtual time.
-local function charge(part, seconds)
-  local before = virtual_time_of(part)
-  local tag = before + seconds / share_of(part)
-  if seconds < 0 then tag = math.max(tag, math.min(before, current_virtual_time())) end
-  move(part, tag)
+local function others_wait(part)
+  return call('ZCARD', key.queue) > (part.head == '' and 0 or 1)
 end
 
-local function update_average(job, runtime)
-  local average, others, name = read_average(job)
-  average = average and average + SMOOTHING * (runtime - average) or runtime
-  call('HSET', key.average, job.name, others .. name .. text(average) .. '\30')
+-- Return the seconds to record as charged for a new lease.
+local function start(part)
+  return others_wait(part) and 0 or UNCONTESTED
 end
 
-return { first_charge = first_charge, charge = charge, update_average = update_average }
+-- Charge for a running job, and return the same. Once no other partition waits, the rest is free.
+local function renew(part, runtime, charged)
+  if charged == UNCONTESTED or not others_wait(part) then return UNCONTESTED end
+  move(part, after_charge(part, runtime - charged, runtime))
+  return runtime
+end
+
+-- If no other partition is waiting, the queue's virtual time advances too, so nothing is owed.
+local function finish(part, runtime, charged)
+  local alone = not others_wait(part)
+  if charged == UNCONTESTED and not alone then return end
+  move(part, after_charge(part, runtime - math.max(0, charged), runtime))
+  if alone then
+    virtual_time = part.virtual_time
+    call('SET', key.current_virtual_time, text(virtual_time))
+  end
+end
+
+return { after_lease = after_lease, start = start, renew = renew, finish = finish }

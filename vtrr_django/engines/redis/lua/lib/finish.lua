@@ -1,7 +1,7 @@
 -- Shared: finish leases by completing, failing, retrying, snoozing or releasing their jobs.
 --
 -- NEEDS    meta
--- USES     records cost delays rates
+-- USES     records cost delays rates slots
 -- KEYS     lease lease_info inflight inflight_task meta details timeouts task
 --          attempts finished outbox_completed outbox_failed outbox_results
 --
@@ -9,7 +9,8 @@
 -- inflight       sorted set: id, scored by lease expiry in seconds
 -- inflight_task  hash: id -> the JSON moved from `task`
 -- lease          hash: id -> token
--- lease_info     hash: id -> "claimed charged worker_id" (microseconds, seconds)
+-- lease_info     hash: id -> "claimed charged worker_id" (microseconds, and seconds or -1 if the
+--                job took an idle slot)
 -- outbox_*       streams of ended jobs. The "job" field has these values, separated by \31:
 --                id, task, meta, lease_info, runtime in seconds, end time, details, timeouts
 --                Jobs with a result or a batch have their own stream, which is never trimmed.
@@ -31,8 +32,10 @@ local function end_leases(ids)
     if not tonumber(string.match(job.info, '^%d+ (%S+) ')) then job.info = text(now) .. ' 0 ' end
     local part = partition_of(job.name)
     part.leased = math.max(0, part.leased - 1)
+    if counts_slots then job.claimed = string.match(job.info, '^%d+') end
     jobs[index] = job
   end
+  if counts_slots then slots().record(jobs, -1) end
   return jobs
 end
 
@@ -134,8 +137,7 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
   if not ran then ran = kind == 'release' and 0 or math.max(0, (now - lease_of(job)) / 1e6) end
   if measured then
     local _, charged = lease_of(job)
-    cost().charge(part, ran - charged)
-    if kind ~= 'release' then cost().update_average(job, ran) end
+    cost().finish(part, ran, charged)
   end
   if part.limits and unstarted == '1' then rates().refund(part, (lease_of(job))) end
   if kind == 'ack' then

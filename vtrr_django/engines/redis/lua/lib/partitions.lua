@@ -3,7 +3,7 @@
 -- NEEDS    ready
 -- USES     rates
 -- KEYS     queue current_virtual_time partition_virtual_time partition settings waiting inflight
---          line backlog state limits
+--          line backlog state limits prefetched
 --
 -- partition  hash: key -> "leased ready scheduled packed first_packed head". `packed` counts the
 --            ready jobs in blocks, and `first_packed` is the first one's position or "-". `head` is
@@ -86,6 +86,8 @@ local function refresh(part, first)
   if part.head ~= '' then
     call('ZREM', key.queue, part.head)
   else
+    -- A reserved slot is idle although other partitions are eligible.
+    if rule_cap and part.leased == 0 then was_empty = true end
     if was_empty == nil then was_empty = call('EXISTS', key.queue) == 0 end
     part.virtual_time = math.max(virtual_time_of(part), current_virtual_time())
     part.time_changed = true
@@ -113,7 +115,7 @@ end
 local function end_busy_period()
   if call('EXISTS', key.line, key.backlog, key.inflight, key.queue) == 0 then
     -- UNLINK frees a large hash without blocking Redis.
-    call('UNLINK', key.partition_virtual_time, key.current_virtual_time)
+    call('UNLINK', key.partition_virtual_time, key.current_virtual_time, key.prefetched)
     virtual_time = 1
     for _, part in pairs(touched) do part.virtual_time, part.time_changed = 0, false end
   end

@@ -1,26 +1,25 @@
 -- Shared: choose and lease jobs in fair order.
 --
 -- NEEDS    finish
--- USES     legacy cost rates
+-- USES     legacy cost rates slots
 -- KEYS     current_virtual_time queue line task inflight inflight_task lease lease_info details
 --          timeouts attempts blocked
 
 local ADOPTIONS, UNBLOCKED = 500, 100
+local BATCH_BYTES = 65536 -- See domain/leasing/demand.py.
 
--- Remove a partition's next job from the ready jobs, and advance the virtual times.
-local function take(job, part, tag)
+-- Remove a partition's next job from the ready jobs, and advance the virtual times. `current` is
+-- the smallest tag of the partitions that are waiting.
+local function take(job, part, tag, current)
   was_empty = was_empty or false
+  if counts_slots then slots().fill(part, job.slot) end
   call('ZREM', key.queue, job.id)
   local first = first_ready(part, 2)
   if first[1] then call('ZREM', key.line, first[1]) end -- It may have been deleted manually.
   part.head, part.leased, part.ready = '', part.leased + 1, part.ready - 1
-  virtual_time = math.max(virtual_time, tag)
-  job.cost = job.weight
-  if measured then
-    job.task = call('HGET', key.task, job.id)
-    job.cost = cost().first_charge(job)
-  end
-  local next_tag = tag + job.cost / share_of(part)
+  virtual_time, part.virtual_time = math.max(virtual_time, current), tag
+  local next_tag = measured and cost().after_lease(part, job.bytes or 0)
+    or tag + job.weight / share_of(part)
   part.virtual_time, part.time_changed = next_tag, true
   if part.limits then rates().spend(part) end
   refresh(part, first[2])
@@ -46,9 +45,11 @@ local function save_leases(jobs, expires, worker, token)
     ids[index] = job.id
     ends[pair], ends[pair + 1] = expires, job.id
     tokens[pair], tokens[pair + 1] = job.id, token .. index
-    infos[pair], infos[pair + 1] =
-      job.id, string.format('%d %.17g %s', now, measured and job.cost or 0, worker)
+    job.claimed = string.format('%d', now - (counts_slots and job.slot or 0))
+    local charged = measured and cost().start(partition_of(job.name)) or 0
+    infos[pair], infos[pair + 1] = job.id, string.format('%s %d %s', job.claimed, charged, worker)
   end
+  if counts_slots then slots().record(jobs, 1) end
   local tasks = call('HMGET', key.task, unpack(ids))
   for index, id in ipairs(ids) do
     tasks[index] = tasks[index] or '' -- A missing task must not fail the other leases.
@@ -62,25 +63,52 @@ local function save_leases(jobs, expires, worker, token)
   return tasks
 end
 
+-- Return the entry of `queue` that is next for a slot, or nil. Also return the smallest tag.
+local function next_entry(slot, reserved)
+  if not (measured or reserved) then
+    local first = call('ZRANGE', key.queue, 0, 0, 'WITHSCORES')
+    local tag = tonumber(first[2] or '')
+    return tag and { id = first[1], tag = tag, job = read_meta(first[1]) }, tag
+  end
+  local front, index = slots().choose(slot, reserved)
+  local entry = front[index]
+  if measured or not entry then return entry, entry and front[1].tag end
+  entry.passed = front
+  return entry, entry.tag
+end
+
 -- Lease up to `n` jobs; return for each: id, task, meta, timeouts, details, attempts ("" where
--- there are none), token.
-local function lease(n, worker, seconds, token)
-  local jobs, adoptions, adopted = {}, 0, nil
+-- there are none), token. `demand` is described in lease.lua.
+local function lease(n, worker, seconds, token, demand)
+  local jobs, sizes, adoptions, adopted = {}, {}, 0, nil
   local before = current_virtual_time()
+  local numbers = {}
+  for number in string.gmatch(demand, '%S+') do numbers[#numbers + 1] = tonumber(number) end
+  local from, to = numbers[1], numbers[2]
+  local busy = from < to and slots().count_busy() or to
   while #jobs < n and adoptions < ADOPTIONS do
-    local front = call('ZRANGE', key.queue, 0, 0, 'WITHSCORES')
-    if #front == 0 then break end
-    local job = read_meta(front[1])
+    local slot = numbers[#jobs + 3] or #jobs
+    local entry, current = next_entry(slot, from <= busy + slot and busy + slot < to)
+    if not entry then break end
+    local job = entry.job
     local part = job and partition_of(job.name)
     if part and part.head == job.id and part.limits and rates().blocked_until(part) then
       call('ZREM', key.queue, job.id) -- A process with other settings made it eligible.
       refresh(part)
       adoptions = adoptions + 1
     elseif part and part.head == job.id then
-      take(job, part, tonumber(front[2]))
+      if measured or numbers[3] then
+        job.bytes = call('HSTRLEN', key.task, job.id)
+        if sizes[slot] and sizes[slot] + job.bytes > BATCH_BYTES then break end
+        sizes[slot] = (sizes[slot] or 0) + job.bytes
+      end
+      -- Like partitions at their limit, those that were passed over save up no turns.
+      for _, other in ipairs(entry.passed or {}) do move(other.part, entry.tag) end
+      job.slot = slot
+      take(job, part, entry.tag, current)
       jobs[#jobs + 1] = job
     else
-      part = legacy().adopt(front[1])
+      part = legacy().adopt(entry.id)
       if part and part.head ~= '' then adopted = adopted or part end
       adoptions = adoptions + 1
     end
@@ -88,7 +116,8 @@ local function lease(n, worker, seconds, token)
   -- An empty reply would make the worker treat the queue as idle.
   if #jobs == 0 and adopted and adoptions == ADOPTIONS then
     jobs[1] = read_meta(adopted.head)
-    take(jobs[1], adopted, virtual_time_of(adopted))
+    jobs[1].slot = 0
+    take(jobs[1], adopted, virtual_time_of(adopted), virtual_time_of(adopted))
   end
   if #jobs == 0 then return {} end
   if virtual_time ~= before then call('SET', key.current_virtual_time, text(virtual_time)) end

@@ -1,0 +1,78 @@
+"""Play a workload against real workers in compressed time, and compare the tenants' waits."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterator, Sequence
+from statistics import median
+from typing import Any
+
+from benchmarks import databases, traces
+from benchmarks.chart import Curve
+from benchmarks.harness import Bench
+from benchmarks.results import Result
+from benchmarks.stage import PLAIN_CELERY, WORKER, stage
+from benchmarks.traces import Job, Played
+
+GENERATED_SECONDS = 6 * 3600
+
+SETTINGS: dict[str, dict[str, Any]] = {
+    '"runtime", RESERVE=1': {"COST": "runtime", "RESERVE": 1},
+    '"runtime"': {"COST": "runtime"},
+    '"weight", RESERVE=1': {"RESERVE": 1},
+    '"weight"': {},
+}
+
+_STAGGER = 2.0
+"""The seconds between the sides' starts, so that their bursts don't compete for the processors."""
+
+
+def measure(bench: Bench) -> Iterator[Result]:
+    """Play a trace of long and unequal jobs, and report each kind of tenant's waits.
+
+    The jobs only sleep, so all sides run at the same time.
+    """
+    path, every, slots, speed = bench.replay
+    jobs = (
+        traces.read(path, every) if path else traces.generate(slots, bench.size(GENERATED_SECONDS))
+    )
+    sides = {
+        WORKER.library(name, slots, **queue): WORKER
+        for name, queue in SETTINGS.items()
+        if bench.only in name and queue.get("RESERVE", 0) < slots
+    }
+    if not databases.why_missing("redis"):
+        sides[PLAIN_CELERY.library(PLAIN_CELERY.name, slots)] = PLAIN_CELERY
+    numbers = {tenant: f"{n}" for n, tenant in enumerate(dict.fromkeys(job.tenant for job in jobs))}
+    fast = [Job(job.arrival / speed, numbers[job.tenant], job.seconds / speed) for job in jobs]
+    longest = 60 + fast[-1].arrival + sum(job.seconds for job in fast)
+    print(f"{len(jobs):,} jobs arrive in {fast[-1].arrival:.0f} s.", flush=True)
+    with bench.deploy_all(list(sides)) as deployments, contextlib.ExitStack() as stack:
+        stages = {
+            library.name: stack.enter_context(stage(deployments[library], runner, slots))
+            for library, runner in sides.items()
+        }
+        for one in stages.values():
+            one.send(fast, wait=False)
+            time.sleep(min(_STAGGER, fast[-1].arrival))
+        time.sleep(max(0.0, fast[-1].arrival - len(stages) * _STAGGER))
+        played = {name: one.played(len(jobs), longest) for name, one in stages.items()}
+    seconds = [job.seconds for job in jobs]
+    yield Result(
+        f"replay on {slots} slots, {speed:g} times as fast",
+        f"{len(jobs):,} jobs of {min(seconds):,.0f} to {max(seconds):,.0f} s "
+        f"(median {median(seconds):,.0f} s), {len(numbers):,} tenants",
+    )
+    for name, found in played.items():
+        yield from _report(bench, name, jobs, sorted(found, key=lambda job: job.sent))
+
+
+def _report(bench: Bench, name: str, jobs: Sequence[Job], played: list[Played]) -> Iterator[Result]:
+    for kind, indexes in traces.kinds(jobs).items():
+        waits = sorted((played[i].started - played[i].sent) * bench.replay.speed for i in indexes)
+        spread = ", ".join(f"p{p} {waits[len(waits) * p // 100]:,.0f} s" for p in (50, 90, 99))
+        curve = Curve(kind, name, bench.store, waits)
+        yield Result(f"{name}: wait of {kind} ({len(waits):,})", spread, curves=[curve])
+    busy = traces.busy_while_waiting(played, bench.replay.slots)
+    yield Result(f"{name}: slots in use while jobs wait", f"{busy:.0%}")

@@ -1,0 +1,122 @@
+-- Module: count the worker slots that partitions hold, for COST="runtime" and RESERVE.
+--
+-- NEEDS    meta
+-- KEYS     prefetched inflight queue
+--
+-- A leased job holds one slot, except that the jobs of a batch share one. They have the same
+-- `claimed` time in `lease_info`.
+--
+-- prefetched  hash: partition key -> "claimed count ..." for each batch with several of its jobs.
+--             The field NUL has the same for all partitions together.
+
+local ALL = NUL
+local loaded, changed = {}, {}
+
+local function batches_of(name)
+  if not loaded[name] then
+    local counts = {}
+    for claimed, count in string.gmatch(call('HGET', key.prefetched, name) or '', '(%d+) (%d+)') do
+      counts[claimed] = tonumber(count)
+    end
+    loaded[name] = counts
+  end
+  return loaded[name]
+end
+
+-- Return the number of slots that `leased` jobs hold.
+local function count_slots(name, leased)
+  if leased == 0 and name ~= ALL then return 0 end
+  local jobs, batches = 0, 0
+  for _, count in pairs(batches_of(name)) do jobs, batches = jobs + count, batches + 1 end
+  if jobs <= leased then return leased - jobs + batches end
+  loaded[name], changed[name] = {}, true -- An older worker has ended some of those leases.
+  return leased
+end
+
+local function save_batches()
+  for name in pairs(changed) do
+    local fields = {}
+    for claimed, count in pairs(loaded[name]) do
+      if count > 1 then fields[#fields + 1] = claimed .. ' ' .. count end
+    end
+    if fields[1] then
+      call('HSET', key.prefetched, name, table.concat(fields, ' '))
+    else
+      call('HDEL', key.prefetched, name)
+    end
+  end
+  changed = {}
+end
+
+local function change(name, claimed, by)
+  local counts = batches_of(name)
+  local count = (counts[claimed] or 0) + by
+  if count > 1 or counts[claimed] then changed[name] = true end
+  counts[claimed] = count > 0 and count or nil
+end
+
+-- Record that jobs' leases have begun (1) or ended (-1). Each job has its `claimed` time as text.
+local function record(jobs, by)
+  for _, job in ipairs(jobs) do
+    change(job.name, job.claimed, by)
+    if rule_cap then change(ALL, job.claimed, by) end
+  end
+  save_batches()
+end
+
+local function count_busy()
+  return count_slots(ALL, call('ZCARD', key.inflight))
+end
+
+-- Return the slots that a partition holds. This leaves out the one that is being filled, so that
+-- its whole batch is chosen as its first job was. The scheduler sets `held` and `slots`.
+local function held_by(part, slot)
+  if not part.held then
+    part.held, part.slots = count_slots(part.name, part.leased), {}
+  end
+  return part.held - (part.slots[slot] and 1 or 0)
+end
+
+local function fill(part, slot)
+  part.held = held_by(part, slot) + 1
+  part.slots[slot] = true
+end
+
+-- Return the eligible partitions' next jobs in the order of their tags, up to the first partition
+-- that holds no slot. An entry that the scheduler must repair first ends the list.
+local heads = {}
+local function read_front(slot)
+  local front = {}
+  while true do
+    local entries = call('ZRANGE', key.queue, #front, 2 * #front + 1, 'WITHSCORES')
+    if #entries == 0 then return front end
+    for index = 1, #entries, 2 do
+      local id = entries[index]
+      heads[id] = heads[id] or read_meta(id)
+      local part = heads[id] and partition_of(heads[id].name)
+      local entry = { id = id, tag = tonumber(entries[index + 1]), job = heads[id], held = 0 }
+      if part and part.head == id then
+        entry.part, entry.held, entry.share = part, held_by(part, slot), share_of(part)
+      else
+        heads[id] = nil
+      end
+      front[#front + 1] = entry
+      if entry.held == 0 then return front end
+    end
+  end
+end
+
+-- Return those entries, and the index of the one that gets the slot. See fairness.choose().
+local function choose(slot, reserved)
+  local front = read_front(slot)
+  local last = front[#front]
+  if not last then return front, nil end
+  if reserved or not last.part then return front, last.held == 0 and #front or nil end
+  local least = math.huge
+  for _, one in ipairs(front) do least = math.min(least, (one.held + 1) / one.share) end
+  for index, one in ipairs(front) do
+    if one.held / one.share < least then return front, index end
+  end
+end
+
+return { record = record, count_busy = count_busy, fill = fill, choose = choose }

@@ -1,0 +1,46 @@
+"""Charge partitions for run time (``COST="runtime"``)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.domain.leasing.fairness import UNCONTESTED, after_charge
+from vtrr_django.engines.sql.history import EndedJob
+from vtrr_django.engines.sql.partition_rows import save_partitions
+from vtrr_django.engines.sql.slots import Front
+from vtrr_django.engines.sql.stuck import StuckPartitions
+
+
+class _Times(NamedTuple):
+    virtual_time: float
+    leased_tag: float
+    id: int
+
+
+def is_contested(job: EndedJob, front: Front) -> bool:
+    """Return whether a job's slot was wanted by another partition, and still is."""
+    return job.charged != UNCONTESTED and bool(front.waiting - {job.partition_key})
+
+
+def charge(cursor: Cursor, stuck: StuckPartitions, front: Front, jobs: Sequence[EndedJob]) -> None:
+    """Charge the part of each job's ``runtime`` that is not ``charged`` yet.
+
+    If no other partition is waiting, the queue's virtual time advances too, so nothing is owed.
+    If one is, the time of a job that took an idle slot is not counted at all.
+    """
+    jobs = [job for job in jobs if is_contested(job, front) or front.waiting <= {job.partition_key}]
+    if not jobs:
+        return
+    locked, _ = stuck.lock(cursor, [job.partition_key for job in jobs])
+    rows, current = {row.partition_key: row for row in locked}, front.virtual_time
+    for job in jobs:
+        if row := rows.get(job.partition_key):
+            seconds = job.runtime - max(0.0, job.charged)
+            row.virtual_time = after_charge(
+                row.virtual_time, seconds, job.runtime, row.effective_share, current
+            )
+            if not is_contested(job, front):
+                current = row.leased_tag = row.virtual_time
+    save_partitions(cursor, [_Times(row.virtual_time, row.leased_tag, row.id) for row in locked])

@@ -1,0 +1,108 @@
+"""Apply the fairness rule to locked partitions, in memory."""
+
+from __future__ import annotations
+
+import bisect
+from collections import Counter, defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from vtrr_django.domain.leasing.demand import BATCH_BYTES, Demand
+from vtrr_django.domain.leasing.fairness import after_charge, after_lease, choose, overhead
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.engines.sql.candidates import Candidate, ReadyJob
+from vtrr_django.engines.sql.slots import Held
+
+
+class Pick(NamedTuple):
+    """A job to lease, and the number of the worker's slot that gets it."""
+
+    job: ReadyJob
+    slot: int
+
+
+def _order(candidate: Candidate) -> tuple[float, str]:
+    return candidate.virtual_time, candidate.jobs[0].id
+
+
+@dataclass
+class Picker:
+    """Chooses the jobs of one lease.
+
+    Attributes:
+        held: The slots that were busy before, if the queue counts them.
+        fetch_more: Reads up to this many further jobs of a partition.
+        fetch_payload: Reads a payload that was too large to read with its job.
+        picks: The chosen jobs.
+        waiting: The candidates that could still start a job, in the order of their tags.
+        kept_reserve: Whether a slot stays free although jobs are waiting.
+    """
+
+    config: QueueConfig
+    demand: Demand
+    held: Held | None
+    fetch_more: Callable[[Candidate, int], None]
+    fetch_payload: Callable[[ReadyJob], str]
+    picks: list[Pick] = field(default_factory=list)
+    waiting: list[Candidate] = field(default_factory=list)
+    kept_reserve: bool = False
+    _slots_of: defaultdict[str, set[int]] = field(default_factory=lambda: defaultdict(set))
+
+    def pick(self, candidates: Sequence[Candidate], n: int) -> None:
+        """Take up to ``n`` jobs from the candidates, and advance their virtual times."""
+        waiting = [one for one in candidates if one.jobs and one.capacity > 0]
+        self.waiting = waiting = sorted(waiting, key=_order)
+        sizes: Counter[int] = Counter()
+        for slot in self.demand.slots(n):
+            if not waiting or (index := self._choose(slot)) is None:
+                break
+            candidate = waiting[index]
+            job = candidate.jobs[0]
+            if sizes[slot] and (not job.payload or sizes[slot] + len(job.payload) > BATCH_BYTES):
+                break
+            if not job.payload:
+                job = job._replace(payload=self.fetch_payload(job))
+            sizes[slot] += len(job.payload)
+            self.picks.append(Pick(job, slot))
+            self._take(index, job)
+            if not candidate.jobs and candidate.has_more:
+                self.fetch_more(candidate, n - len(self.picks) + 1)
+            if candidate.jobs and candidate.taken < candidate.capacity:
+                bisect.insort(waiting, candidate, key=_order)
+            if self.held is not None:
+                self._slots_of[candidate.partition_key].add(slot)
+
+    def _choose(self, slot: int) -> int | None:
+        if (held := self.held) is None:
+            return 0
+        reserved = held.total + slot in self.demand.reserved(self.config)
+        if not (reserved or self.config.cost == "runtime"):
+            return 0
+
+        def slots_held(key: str) -> int:
+            """Leave out this slot, so that its whole batch is chosen as its first job was."""
+            return held.by_key[key] + len(self._slots_of[key] - {slot})
+
+        waiting = ((slots_held(one.partition_key), one.effective_share) for one in self.waiting)
+        index = choose(waiting, reserved=reserved)
+        self.kept_reserve = index is None
+        return index
+
+    def _take(self, index: int, job: ReadyJob) -> None:
+        first = self.waiting[0].virtual_time
+        candidate = self.waiting.pop(index)
+        candidate.jobs.popleft()
+        candidate.taken += 1
+        tag, share = candidate.virtual_time, candidate.effective_share
+        if self.config.cost == "runtime":
+            candidate.leased_tag = max(candidate.leased_tag, first)
+            cost = overhead(len(job.payload))
+            candidate.virtual_time = after_charge(tag, cost, 0.0, share, first)
+            return
+        candidate.leased_tag = max(candidate.leased_tag, tag)
+        candidate.virtual_time = after_lease(tag, job.weight, share)
+        if index:  # Like partitions at their limit, those that were passed over save up no turns.
+            for other in self.waiting[:index]:
+                other.virtual_time, other.outdated = tag, True
+            self.waiting.sort(key=_order)

@@ -1,0 +1,79 @@
+"""Count the worker slots that partitions hold, for ``COST="runtime"`` and ``RESERVE``.
+
+The jobs of one slot's batch have the same ``claimed_at``. Two leases that read the counts at once
+would give the same partition a slot each, so these queues' leases and charges take turns.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import NamedTuple
+
+from django.db import OperationalError
+
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.timeouts import is_lock_timeout
+from vtrr_django.domain.leasing.fairness import FIRST_TAG
+from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE
+
+
+class Held(NamedTuple):
+    """The number of busy slots, in all and for each partition."""
+
+    total: int
+    by_key: Counter[str]
+
+
+def read_held(cursor: Cursor, queue: str) -> Held:
+    """Count the busy slots. This reads the leased jobs, but no waiting ones."""
+    rows = cursor.rows(
+        f"SELECT claimed_at, partition_key FROM {JOB}{cursor.dialect.using('vtrr_job_lease')} "
+        f"WHERE queue = %s AND lease_expires_at > {NOT_ACTIVATED} ORDER BY lease_expires_at",
+        [queue],
+    )
+    return Held(len({at for at, _ in rows}), Counter(key for _, key in set(rows)))
+
+
+class Front(NamedTuple):
+    """The queue's virtual time, and the keys of its first two eligible partitions."""
+
+    virtual_time: float = FIRST_TAG
+    waiting: frozenset[str] = frozenset()
+
+
+class QueueLock:
+    """Locks a queue's row until the commit. Take it after jobs' rows and before partitions'.
+
+    Only fairness depends on it. If another transaction keeps it, such as one that has paused the
+    queue, this process goes on without it instead of waiting again.
+    """
+
+    def __init__(self, queue: str) -> None:
+        self._queue = queue
+        self._is_stuck = False
+
+    def acquire(self, cursor: Cursor) -> Front:
+        """Take the lock, and read what a charge depends on."""
+        dialect, using = cursor.dialect, cursor.dialect.using
+        waiting = (
+            f"(SELECT partition_key FROM {PARTITION}{using('vtrr_partition_next')} "
+            "WHERE queue = %s AND eligible = %s ORDER BY virtual_time, head_id LIMIT 1 OFFSET {})"
+        )
+        sql = (
+            f"SELECT (SELECT leased_tag FROM {PARTITION}{using('vtrr_partition_tag')} "
+            "WHERE queue = %s AND period = q.period ORDER BY leased_tag DESC LIMIT 1), "
+            f"{waiting.format(0)}, {waiting.format(1)} FROM {QUEUE} q WHERE queue = %s"
+        )
+        params = [self._queue, *[self._queue, True] * 2, self._queue]
+        clause = dialect.lock_skip if self._is_stuck else dialect.lock_wait
+        if cursor.in_callers_transaction:
+            clause = ""  # It may last for hours.
+        try:
+            rows = cursor.rows(sql + clause, params)
+        except OperationalError as error:
+            self._is_stuck |= is_lock_timeout(error)  # The store repeats the transaction.
+            raise
+        self._is_stuck &= not (rows and clause)
+        for tag, *keys in rows or cursor.rows(sql, params):
+            return Front(max(FIRST_TAG, tag or 0.0), frozenset(keys) - {None})
+        return Front()
