@@ -8,7 +8,7 @@ from typing import NamedTuple
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.domain.leasing.fairness import UNCONTESTED, after_charge
 from vtrr_django.engines.sql.history import EndedJob
-from vtrr_django.engines.sql.partition_rows import save_partitions
+from vtrr_django.engines.sql.partition_rows import PartitionRow, save_partitions
 from vtrr_django.engines.sql.slots import Front
 from vtrr_django.engines.sql.stuck import StuckPartitions
 
@@ -24,23 +24,38 @@ def is_contested(job: EndedJob, front: Front) -> bool:
     return job.charged != UNCONTESTED and bool(front.waiting - {job.partition_key})
 
 
-def charge(cursor: Cursor, stuck: StuckPartitions, front: Front, jobs: Sequence[EndedJob]) -> None:
-    """Charge the part of each job's ``runtime`` that is not ``charged`` yet.
+class Charges:
+    """The part of each job's ``runtime`` that is not ``charged`` yet.
 
     If no other partition is waiting, the queue's virtual time advances too, so nothing is owed.
     If one is, the time of a job that took an idle slot is not counted at all.
     """
-    jobs = [job for job in jobs if is_contested(job, front) or front.waiting <= {job.partition_key}]
-    if not jobs:
-        return
-    locked, _ = stuck.lock(cursor, [job.partition_key for job in jobs])
-    rows, current = {row.partition_key: row for row in locked}, front.virtual_time
-    for job in jobs:
-        if row := rows.get(job.partition_key):
-            seconds = job.runtime - max(0.0, job.charged)
-            row.virtual_time = after_charge(
-                row.virtual_time, seconds, job.runtime, row.effective_share, current
-            )
-            if not is_contested(job, front):
-                current = row.leased_tag = row.virtual_time
-    save_partitions(cursor, [_Times(row.virtual_time, row.leased_tag, row.id) for row in locked])
+
+    def __init__(self, front: Front, jobs: Sequence[EndedJob]) -> None:
+        self._front = front
+        self._jobs = [
+            job for job in jobs if is_contested(job, front) or front.waiting <= {job.partition_key}
+        ]
+        self.keys = {job.partition_key for job in self._jobs}
+
+    def apply(
+        self, cursor: Cursor, stuck: StuckPartitions, locked: Sequence[PartitionRow] = ()
+    ) -> None:
+        """Advance the partitions' virtual times. The caller saves those that it has ``locked``."""
+        if not self._jobs:
+            return
+        rows = {row.partition_key: row for row in locked}
+        others, _ = stuck.lock(cursor, sorted(self.keys - rows.keys()))
+        rows |= {row.partition_key: row for row in others}
+        current = self._front.virtual_time
+        for job in self._jobs:
+            if row := rows.get(job.partition_key):
+                seconds = job.runtime - max(0.0, job.charged)
+                row.virtual_time = after_charge(
+                    row.virtual_time, seconds, job.runtime, row.effective_share, current
+                )
+                if not is_contested(job, self._front):
+                    current = row.leased_tag = row.virtual_time
+        save_partitions(
+            cursor, [_Times(row.virtual_time, row.leased_tag, row.id) for row in others]
+        )

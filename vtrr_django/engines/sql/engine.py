@@ -45,7 +45,7 @@ from vtrr_django.engines.sql.erase import erase_history, erase_partition
 from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
 from vtrr_django.engines.sql.history import EndedJob, History, requeue_in_batches
-from vtrr_django.engines.sql.lease import Leaser, LeaseResult
+from vtrr_django.engines.sql.lease import Leaser, LeaseResult, Request
 from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
@@ -124,18 +124,19 @@ class SQLEngine(Engine):
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
     ) -> tuple[list[bool], list[LeasedJob]]:
         arrivals = self._prepare_lease(n) if n else Arrivals()
-        leasing = n > 0 and not arrivals.paused
+        leasing, request = n > 0 and not arrivals.paused, Request(n, worker_id, lease_seconds)
         if outcomes:
             self._before_charge(arrivals if n else None)
 
         def work(cursor: Cursor) -> tuple[FinishResult, LeaseResult]:
             finished = self._finisher.finish(cursor, outcomes) if outcomes else FinishResult()
-            self._finisher.settle(cursor, finished, leasing=leasing)
             if not leasing:
+                self._finisher.settle(cursor, finished)
                 return finished, LeaseResult()
+            charges = self._finisher.settle_for_lease(cursor, finished)
             if outcomes:
                 self._partitions.before_lease(cursor, finished)
-            return finished, self._leaser.lease(cursor, n, worker_id, lease_seconds, arrivals)
+            return finished, self._leaser.lease(cursor, request, arrivals, charges)
 
         if not outcomes and not leasing:
             return [], arrivals.add_wait([], {})
@@ -159,7 +160,7 @@ class SQLEngine(Engine):
                 finished.freed - leased.still_active, still_busy=bool(leased.jobs)
             )
             if leasing and not leased.jobs:
-                leased.jobs = self._retry_lease(leased, arrivals, n, worker_id, lease_seconds)
+                leased.jobs = self._retry_lease(leased, arrivals, request)
         return finished.done, arrivals.add_wait(leased.jobs, leased.waits)
 
     def finish_in_transaction(self, outcome: Outcome) -> EndedJob | None:
@@ -205,7 +206,7 @@ class SQLEngine(Engine):
             self.on_left_undone(error)
 
     def _retry_lease(
-        self, leased: LeaseResult, arrivals: Arrivals, n: int, worker_id: str, lease_seconds: float
+        self, leased: LeaseResult, arrivals: Arrivals, request: Request
     ) -> list[LeasedJob]:
         """Retry an empty lease with the next partitions, and once more after a sweep."""
         # A rate makes most leases empty, and a sweep would read every blocked partition each time.
@@ -215,8 +216,8 @@ class SQLEngine(Engine):
         may_sweep = self.store.in_transaction or not held_back
 
         def work(cursor: Cursor) -> LeaseResult:
-            self._finisher.settle(cursor, FinishResult(), leasing=True)
-            return self._leaser.lease(cursor, n, worker_id, lease_seconds, Arrivals())
+            charges = self._finisher.settle_for_lease(cursor, FinishResult())
+            return self._leaser.lease(cursor, request, Arrivals(), charges)
 
         for _ in range(_EMPTY_ROUNDS):
             if not (leased.deactivated or leased.waits):

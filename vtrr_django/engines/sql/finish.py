@@ -12,7 +12,7 @@ from vtrr_django.domain.attempts import append_attempt, encode_error
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.leasing.fairness import UNCONTESTED
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql.cost import charge, is_contested
+from vtrr_django.engines.sql.cost import Charges, is_contested
 from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, Failure, History
 from vtrr_django.engines.sql.lookups import (
     Lookup,
@@ -22,7 +22,7 @@ from vtrr_django.engines.sql.lookups import (
     update_by_id,
     update_each,
 )
-from vtrr_django.engines.sql.slots import QueueLock
+from vtrr_django.engines.sql.slots import Front, QueueLock
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import CLEAR_LEASE, JOB, LEASED, PARTITION, READY, SCHEDULED
 
@@ -81,14 +81,19 @@ class Finisher:
                     result.refunds[job.partition_key] += job.weight
         return result
 
-    def settle(self, cursor: Cursor, finished: FinishResult, *, leasing: bool = False) -> None:
-        """Charge for run time and refund tokens. With ``leasing``, also prepare for a lease."""
+    def settle(self, cursor: Cursor, finished: FinishResult) -> None:
+        """Charge for run time and refund tokens."""
         if finished.ended and self.config.cost == "runtime":
-            charge(cursor, self.stuck, self.queue_lock.acquire(cursor), finished.ended)
-        elif leasing and self.config.counts_slots:
-            self.queue_lock.acquire(cursor)
+            self.settle_for_lease(cursor, finished).apply(cursor, self.stuck)
+        elif finished.unstarted:
+            finished.returned |= self._refund(cursor, finished.unstarted)
+
+    def settle_for_lease(self, cursor: Cursor, finished: FinishResult) -> Charges:
+        """Do the same, but leave the charges to a lease, which often locks the same partitions."""
+        front = self.queue_lock.acquire(cursor) if self.config.counts_slots else Front()
         if finished.unstarted:
             finished.returned |= self._refund(cursor, finished.unstarted)
+        return Charges(front, finished.ended if self.config.cost == "runtime" else ())
 
     def move_to_history(self, cursor: Cursor, outcomes: dict[int, Outcome]) -> dict[int, EndedJob]:
         """Complete or fail jobs. Return the accepted ones by the index of their outcome."""
@@ -235,7 +240,8 @@ class Finisher:
         """Charge for the time so far. Once no other partition waits, the rest of a job is free."""
         if owing := [job for job in jobs if UNCONTESTED < job.charged < job.runtime]:
             front = self.queue_lock.acquire(cursor)
-            charge(cursor, self.stuck, front, [job for job in owing if is_contested(job, front)])
+            contested = [job for job in owing if is_contested(job, front)]
+            Charges(front, contested).apply(cursor, self.stuck)
             for job in owing:
                 job.charged = job.runtime if is_contested(job, front) else UNCONTESTED
 

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cache, partial
 from operator import attrgetter
+from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.dialect import Dialect
@@ -29,6 +30,7 @@ from vtrr_django.domain.leasing.tokens import new_token
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, ReadyJob, lock_candidates
+from vtrr_django.engines.sql.cost import Charges
 from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import select_jobs, update_all
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
@@ -46,6 +48,14 @@ def _columns(dialect: Dialect) -> str:
     small = f"CASE WHEN {dialect.payload_size} <= {BATCH_BYTES} THEN payload ELSE '' END"
     special = {"now": dialect.clock, "payload": small}
     return ", ".join(special.get(name, name) for name in ReadyJob._fields)
+
+
+class Request(NamedTuple):
+    """How many jobs a worker wants, and for how long."""
+
+    n: int
+    worker_id: str
+    lease_seconds: float
 
 
 @dataclass(slots=True)
@@ -75,10 +85,10 @@ class Leaser:
     stuck: StuckPartitions
 
     def lease(
-        self, cursor: Cursor, n: int, worker_id: str, lease_seconds: float, arrivals: Arrivals
+        self, cursor: Cursor, request: Request, arrivals: Arrivals, charges: Charges
     ) -> LeaseResult:
-        """Lease up to ``n`` jobs, and activate the partitions of the jobs in ``arrivals``."""
-        demand, measured = DEMAND.get(), self.config.cost == "runtime"
+        """Apply the charges, lease jobs, and activate the partitions of those in ``arrivals``."""
+        n, demand, measured = request.n, DEMAND.get(), self.config.cost == "runtime"
         counts = measured or demand.reserved(self.config)
         held = read_held(cursor, self.name) if counts else None
         candidates, period = lock_candidates(
@@ -87,8 +97,11 @@ class Leaser:
             n + measured,  # One more shows whether a partition is left waiting.
             arrivals.outdated,
             self.stuck,
-            busy=held.by_key if held else (),
+            busy=held.by_key.keys() | charges.keys if held else (),
         )
+        charges.apply(cursor, self.stuck, candidates)
+        for candidate in candidates:
+            candidate.outdated |= candidate.partition_key in charges.keys
         result = LeaseResult(period=period)
         picks: list[Pick] = []
         if candidates:
@@ -103,7 +116,7 @@ class Leaser:
             picker = Picker(self.config, demand, held, *readers)
             picker.pick(candidates, n)
             picks, result.kept_reserve = picker.picks, picker.kept_reserve
-            result.jobs = self._mark_leased(cursor, picker, now, worker_id, lease_seconds)
+            result.jobs = self._mark_leased(cursor, picker, now, request)
             self._save_partitions(cursor, candidates, now, result)
         if arrivals.jobs:
             skipped = arrivals.outdated - {candidate.partition_key for candidate in candidates}
@@ -151,11 +164,11 @@ class Leaser:
         raise Conflict("A job was removed while it was being leased.")
 
     def _mark_leased(
-        self, cursor: Cursor, picker: Picker, now: int, worker_id: str, lease_seconds: float
+        self, cursor: Cursor, picker: Picker, now: int, request: Request
     ) -> list[LeasedJob]:
         if not (picks := picker.picks):
             return []
-        expires = now + round(lease_seconds * 1_000_000)
+        expires = now + round(request.lease_seconds * 1_000_000)
         prefix = f"{new_token()}-"
         seqs = [job.seq for job, _ in picks]
         assignments = (
@@ -170,7 +183,7 @@ class Leaser:
                 job.seq: 0 if waiting - {job.partition_key} else UNCONTESTED for job, _ in picks
             }
             assignments += f", charged = {_by_seq(charged)}"
-        params = [prefix, worker_id, expires, now]
+        params = [prefix, request.worker_id, expires, now]
         if update_all(cursor, assignments, params, seqs, f" AND state + 0 = {READY}") != len(seqs):
             raise Conflict("A job was changed while it was being leased.")
         expires_at = from_microseconds(expires)
