@@ -15,6 +15,7 @@ from vtrr_django import get_queue
 django.setup()
 app = Celery("benchmark", broker=settings.REDIS_URL)
 app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True)
+app.conf["CELERY_DB_REUSE_MAX"] = 10_000  # Otherwise, each trigger reconnects to the database.
 queue = get_queue("default")
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.leasing.fairness import (
     FIRST_TAG,
+    QUICK_SECONDS,
     after_charge,
     after_lease,
     after_release,
@@ -51,6 +52,7 @@ class _Partition:
     limit: int | None = None
     paused: bool = False
     candidate: bool = False
+    quick: bool = False
     rate: tuple[float, int] | None = None
     starts: list[float] = field(default_factory=list)
     throttled_until: float = 0.0
@@ -310,7 +312,10 @@ class FairQueue:
         held = [len({self._jobs[one].slot for one in part.leased} - {slot}) for part in waiting]
         rivals = list(zip(waiting, held, strict=True))[: held.index(0) + 1 if 0 in held else None]
         for part, own in rivals:
-            has_more = any((its + 1) / rival.share <= own / part.share for rival, its in rivals)
+            has_more = any(
+                (its + 1) / rival.share <= (own - bool(part.quick and its)) / part.share
+                for rival, its in rivals
+            )
             if not ((reserved and own) or (self.measured and has_more)):
                 return part
         return None
@@ -324,6 +329,8 @@ class FairQueue:
             part.virtual_time, runtime - job.charged, runtime, part.share, self.virtual_time
         )
         job.charged = runtime
+        if runtime:
+            part.quick = runtime < QUICK_SECONDS
 
     def _end_lease(self, job_id: str, runtime: float) -> _Job:
         job = self._jobs[job_id]

@@ -32,7 +32,7 @@ PARTITIONS = st.sampled_from(["", "a", "b", "A", "b "])
 WEIGHTS = st.sampled_from([1, 1, 1, 2, 7, 1000])
 PRIORITIES = st.sampled_from([0, 0, 0, 10, -5])
 SHARES = st.sampled_from([1.0, 2.0, 0.5, 3.0, 1 / 3])
-RUNTIMES = st.sampled_from([0.0, 0.25, 1.0, 3.5, 100.0])
+RUNTIMES = st.sampled_from([0.0, 0.01, 0.01, 0.25, 1.0, 3.5, 100.0])
 MAX_TIMEOUTS = 3
 TICK = 20.0  # three ticks outlast a lease; one is less than a delay
 

@@ -61,6 +61,9 @@ class Partition(models.Model):
     empty_at = InstantField(null=True, blank=True, help_text="The rate's token bucket.")
     throttled_until = InstantField(null=True, blank=True)
     blocked_until = InstantField(null=True, blank=True, help_text="When to check its rate again.")
+    quick = models.BooleanField(
+        null=True, blank=True, help_text="Whether the last job that was charged was short."
+    )
 
     class Meta:
         constraints: ClassVar = [
@@ -92,7 +95,7 @@ class RateBucket(models.Model):
 
 
 class RuntimeAverage(models.Model):
-    """Running average of a task's run time for one partition (``COST="runtime"``)."""
+    """A task's average run time for one partition. Only workers of earlier releases use it."""
 
     queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
     partition_key = KeyField(max_length=values.MAX_PARTITION_KEY_LENGTH, blank=True)

@@ -16,13 +16,18 @@ that partitions hold decide first, in :func:`choose`.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
+from typing import NamedTuple
 
 FIRST_TAG = 1.0
 """The start tag of the first job of a busy period, and virtual time when it begins."""
 
 UNCONTESTED = -1.0
 """Replaces a lease's charged seconds if it is using a slot that no other partition wanted."""
+
+QUICK_SECONDS = 0.2
+"""A job that takes less is short."""
 
 _OVERHEAD, _OVERHEAD_BYTES = 0.001, 16 * 1024
 """The seconds to lease a job and save its outcome, and the payload that takes as long again."""
@@ -31,22 +36,39 @@ _MAX_LEAD_RUNS, _MAX_LEAD_SECONDS = 4, 60.0
 """The seconds allow for other partitions' running jobs, which are only charged at renewals."""
 
 
-def choose(waiting: Iterable[tuple[int, float]], *, reserved: bool) -> int | None:
+class Contender(NamedTuple):
+    """An eligible partition, with the slots that it holds and whether its last job was short."""
+
+    held: int
+    share: float
+    quick: bool
+
+
+def choose(waiting: Iterable[Contender], *, reserved: bool) -> int | None:
     """Return the index of the partition that gets a free slot, or None to keep it free.
 
-    ``waiting`` has the slots held and the share of each eligible partition, in the order of their
-    tags. One is passed over if another would hold no more for its share even with this slot. The
-    first that holds nothing is never passed over, so the partitions behind it are not read.
+    ``waiting`` is in the order of tags. A partition is passed over if another would hold no more
+    for its share even with this slot. The first that holds nothing is never passed over, so those
+    behind it are not read.
+
+    Short jobs spend much of a slot's time on being leased, and soon give it back. Their partition
+    may therefore hold one more, but not at the expense of one that holds nothing.
     """
     front = []
-    for held, share in waiting:
-        front.append((held, share))
-        if not held:
+    for one in waiting:
+        front.append(one)
+        if not one.held:
             break
+    last = front[-1]
     if reserved:
-        return None if front[-1][0] else len(front) - 1
-    least = min((held + 1) / share for held, share in front)
-    return next(index for index, (held, share) in enumerate(front) if held / share < least)
+        return None if last.held else len(front) - 1
+    least = min((one.held + 1) / one.share for one in front)
+    idle = math.inf if last.held else 1 / last.share
+    return next(
+        index
+        for index, (held, share, quick) in enumerate(front)
+        if (held - quick) / share < least and held / share < idle
+    )
 
 
 def after_lease(tag: float, cost: float, share: float) -> float:

@@ -30,6 +30,7 @@ KEYS: Final = {
     "lease_info": "hash",
     "lease_marks": "hash",
     "prefetched": "hash",
+    "quick": "hash",
     "attempts": "hash",
     "average": "hash",
     "state": "hash",

@@ -171,6 +171,12 @@ def _queue_state(
     )
 
 
+def marked_keys(cursor: Cursor, queue: str) -> set[str]:
+    """Return the partitions of the marked jobs that the next lease will handle."""
+    source = _statements(cursor.dialect, MAX_ARRIVALS).marked
+    return {key for (key,) in cursor.rows(f"SELECT partition_key {source} {MAX_ARRIVALS}", [queue])}
+
+
 def read_unblocked(store: Store, queue: str) -> tuple[set[str], int | None]:
     """Return partitions whose ``blocked_until`` has passed, and the microseconds until the next."""
     dialect = store.dialect

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.domain.leasing.fairness import UNCONTESTED, after_charge
+from vtrr_django.domain.leasing.fairness import QUICK_SECONDS, UNCONTESTED, after_charge
 from vtrr_django.engines.sql.history import EndedJob
 from vtrr_django.engines.sql.partition_rows import PartitionRow, save_partitions
 from vtrr_django.engines.sql.slots import Front
@@ -16,6 +16,7 @@ from vtrr_django.engines.sql.stuck import StuckPartitions
 class _Times(NamedTuple):
     virtual_time: float
     leased_tag: float
+    quick: bool | None
     id: int
 
 
@@ -54,8 +55,10 @@ class Charges:
                 row.virtual_time = after_charge(
                     row.virtual_time, seconds, job.runtime, row.effective_share, current
                 )
+                if job.runtime:
+                    row.quick = job.runtime < QUICK_SECONDS
                 if not is_contested(job, self._front):
                     current = row.leased_tag = row.virtual_time
         save_partitions(
-            cursor, [_Times(row.virtual_time, row.leased_tag, row.id) for row in others]
+            cursor, [_Times(row.virtual_time, row.leased_tag, row.quick, row.id) for row in others]
         )

@@ -94,7 +94,8 @@ class SQLEngine(Engine):
         self._history = History(name, config, self.store, self.changed_batches)
         self._enqueuer = Enqueuer(name, config, self.store, self._partitions)
         self._leaser = Leaser(name, config, stuck)
-        self._finisher = Finisher(name, config, self._history, stuck, QueueLock(name))
+        queue_lock = QueueLock(name, self._partitions.outdated_in)
+        self._finisher = Finisher(name, config, self._history, stuck, queue_lock)
         self._reclaimer = Reclaimer(name, config, self.store, self._partitions, self._history)
         self._browser = Browser(name, self.store)
         self._in_flood = False
@@ -125,8 +126,6 @@ class SQLEngine(Engine):
     ) -> tuple[list[bool], list[LeasedJob]]:
         arrivals = self._prepare_lease(n) if n else Arrivals()
         leasing, request = n > 0 and not arrivals.paused, Request(n, worker_id, lease_seconds)
-        if outcomes:
-            self._before_charge(arrivals if n else None)
 
         def work(cursor: Cursor) -> tuple[FinishResult, LeaseResult]:
             finished = self._finisher.finish(cursor, outcomes) if outcomes else FinishResult()
@@ -175,21 +174,9 @@ class SQLEngine(Engine):
         """Update the job's partition, which its own transaction must not lock or wait for."""
         with self._report_errors(done=True):
             if self.config.cost == "runtime":
-                self._before_charge()
                 settle = partial(self._finisher.settle, finished=FinishResult(ended=[job]))
                 self.store.transact(settle, durable=False)
             self._partitions.after_finish({job.partition_key})
-
-    def _before_charge(self, arrivals: Arrivals | None = None) -> None:
-        """Activate the partitions of new jobs, because a charge depends on whether others wait."""
-        if self.config.cost != "runtime":
-            return
-        if arrivals is None:
-            self.store.lock_for_writing()
-            arrivals = read_arrivals(self.store, self.name)
-            arrivals.outdated |= arrivals.missing
-        self._partitions.refresh(arrivals.outdated - arrivals.unblocked)
-        arrivals.outdated &= arrivals.unblocked
 
     @contextlib.contextmanager
     def _report_errors(self, done: bool) -> Iterator[None]:
@@ -293,7 +280,6 @@ class SQLEngine(Engine):
             )
             if self.store.call(one):
                 return [True]
-        self._before_charge()
         return self.store.transact(
             lambda cursor: self._finisher.renew(cursor, renewals, lease_seconds)
         )

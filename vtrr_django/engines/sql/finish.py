@@ -90,10 +90,14 @@ class Finisher:
 
     def settle_for_lease(self, cursor: Cursor, finished: FinishResult) -> Charges:
         """Do the same, but leave the charges to a lease, which often locks the same partitions."""
-        front = self.queue_lock.acquire(cursor) if self.config.counts_slots else Front()
+        charges = Charges(Front(), ())
+        if finished.ended and self.config.cost == "runtime":
+            charges = Charges(self.queue_lock.acquire_for_charge(cursor), finished.ended)
+        elif self.config.counts_slots:
+            self.queue_lock.acquire(cursor)
         if finished.unstarted:
             finished.returned |= self._refund(cursor, finished.unstarted)
-        return Charges(front, finished.ended if self.config.cost == "runtime" else ())
+        return charges
 
     def move_to_history(self, cursor: Cursor, outcomes: dict[int, Outcome]) -> dict[int, EndedJob]:
         """Complete or fail jobs. Return the accepted ones by the index of their outcome."""
@@ -239,7 +243,7 @@ class Finisher:
     def _charge_running(self, cursor: Cursor, jobs: Iterable[EndedJob]) -> None:
         """Charge for the time so far. Once no other partition waits, the rest of a job is free."""
         if owing := [job for job in jobs if UNCONTESTED < job.charged < job.runtime]:
-            front = self.queue_lock.acquire(cursor)
+            front = self.queue_lock.acquire_for_charge(cursor)
             contested = [job for job in owing if is_contested(job, front)]
             Charges(front, contested).apply(cursor, self.stuck)
             for job in owing:

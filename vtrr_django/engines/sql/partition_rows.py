@@ -29,6 +29,7 @@ class PartitionUpdate(NamedTuple):
     period: int
     empty_at: int | None
     blocked_until: int | None
+    quick: bool | None
     id: int  # It is last, because it is the parameter of the WHERE clause.
 
 
@@ -43,6 +44,7 @@ class PartitionRow(Limits):
     period: int = 0
     virtual_time: float = 0.0
     leased_tag: float = 0.0
+    quick: bool | None = None
     paused: bool = False
     eligible: bool = False
 
@@ -69,6 +71,7 @@ class PartitionRow(Limits):
             period=period,
             empty_at=self.empty_at,
             blocked_until=None if head is None else blocked,
+            quick=self.quick,
             id=self.id,
         )
 

@@ -288,20 +288,18 @@ class Partitions:
 
         The partitions must have ready jobs.
         """
+        return self.store.call(partial(self.outdated_in, keys=keys)) if keys else []
 
-        def work(cursor: Cursor) -> list[str]:
-            outdated, limits = set(keys), {}
-            for key, eligible, held, *own, stale in _FLAGS.rows(
-                cursor, self.name, keys, [self.name]
-            ):
-                if held or (eligible and not stale):
-                    outdated.remove(key)
-                elif not eligible and (limit := self.config.effective_limit(*own)) is not None:
-                    limits[key] = limit
-            leased = leased_counts(cursor, self.name, limits)
-            return sorted(outdated - {key for key in leased if leased[key] >= limits[key]})
-
-        return self.store.call(work) if keys else []
+    def outdated_in(self, cursor: Cursor, keys: Collection[str]) -> list[str]:
+        """Do the same with this cursor."""
+        outdated, limits = set(keys), {}
+        for key, eligible, held, *own, stale in _FLAGS.rows(cursor, self.name, keys, [self.name]):
+            if held or (eligible and not stale):
+                outdated.remove(key)
+            elif not eligible and (limit := self.config.effective_limit(*own)) is not None:
+                limits[key] = limit
+        leased = leased_counts(cursor, self.name, limits)
+        return sorted(outdated - {key for key in leased if leased[key] >= limits[key]})
 
     def end_busy_period(self) -> None:
         """Reset all virtual times if no job is ready or leased.

@@ -9,7 +9,13 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from vtrr_django.domain.leasing.demand import BATCH_BYTES, Demand
-from vtrr_django.domain.leasing.fairness import after_charge, after_lease, choose, overhead
+from vtrr_django.domain.leasing.fairness import (
+    Contender,
+    after_charge,
+    after_lease,
+    choose,
+    overhead,
+)
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.candidates import Candidate, ReadyJob
 from vtrr_django.engines.sql.slots import Held
@@ -80,12 +86,12 @@ class Picker:
         if not (reserved or self.config.cost == "runtime"):
             return 0
 
-        def slots_held(key: str) -> int:
+        def contender(one: Candidate) -> Contender:
             """Leave out this slot, so that its whole batch is chosen as its first job was."""
-            return held.by_key[key] + len(self._slots_of[key] - {slot})
+            count = held.by_key[one.partition_key] + len(self._slots_of[one.partition_key] - {slot})
+            return Contender(count, one.effective_share, bool(one.quick))
 
-        waiting = ((slots_held(one.partition_key), one.effective_share) for one in self.waiting)
-        index = choose(waiting, reserved=reserved)
+        index = choose(map(contender, self.waiting), reserved=reserved)
         self.kept_reserve = index is None
         return index
 

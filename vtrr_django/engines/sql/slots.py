@@ -7,13 +7,15 @@ would give the same partition a slot each, so these queues' leases and charges t
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from django.db import OperationalError
 
-from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.db.timeouts import is_lock_timeout
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
+from vtrr_django.engines.sql.arrivals import marked_keys
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE
 
 
@@ -35,7 +37,7 @@ def read_held(cursor: Cursor, queue: str) -> Held:
 
 
 class Front(NamedTuple):
-    """The queue's virtual time, and the keys of its first two eligible partitions."""
+    """The queue's virtual time, and the keys of at least two waiting partitions, if there are."""
 
     virtual_time: float = FIRST_TAG
     waiting: frozenset[str] = frozenset()
@@ -48,32 +50,43 @@ class QueueLock:
     queue, this process goes on without it instead of waiting again.
     """
 
-    def __init__(self, queue: str) -> None:
+    def __init__(self, queue: str, outdated: Callable[[Cursor, set[str]], list[str]]) -> None:
         self._queue = queue
+        self._outdated = outdated
         self._is_stuck = False
 
-    def acquire(self, cursor: Cursor) -> Front:
+    def acquire(self, cursor: Cursor) -> None:
+        """Take the lock."""
+        if not cursor.dialect.serial:
+            self._select(cursor, "period", [])
+
+    def acquire_for_charge(self, cursor: Cursor) -> Front:
         """Take the lock, and read what a charge depends on."""
-        dialect, using = cursor.dialect, cursor.dialect.using
+        using = cursor.dialect.using
         waiting = (
             f"(SELECT partition_key FROM {PARTITION}{using('vtrr_partition_next')} "
             "WHERE queue = %s AND eligible = %s ORDER BY virtual_time, head_id LIMIT 1 OFFSET {})"
         )
-        sql = (
-            f"SELECT (SELECT leased_tag FROM {PARTITION}{using('vtrr_partition_tag')} "
+        columns = (
+            f"(SELECT leased_tag FROM {PARTITION}{using('vtrr_partition_tag')} "
             "WHERE queue = %s AND period = q.period ORDER BY leased_tag DESC LIMIT 1), "
-            f"{waiting.format(0)}, {waiting.format(1)} FROM {QUEUE} q WHERE queue = %s"
+            f"{waiting.format(0)}, {waiting.format(1)}"
         )
-        params = [self._queue, *[self._queue, True] * 2, self._queue]
-        clause = dialect.lock_skip if self._is_stuck else dialect.lock_wait
-        if cursor.in_callers_transaction:
-            clause = ""  # It may last for hours.
-        try:
-            rows = cursor.rows(sql + clause, params)
-        except OperationalError as error:
-            self._is_stuck |= is_lock_timeout(error)  # The store repeats the transaction.
-            raise
-        self._is_stuck &= not (rows and clause)
-        for tag, *keys in rows or cursor.rows(sql, params):
-            return Front(max(FIRST_TAG, tag or 0.0), frozenset(keys) - {None})
-        return Front()
+        tag, *found = self._select(cursor, columns, [self._queue, *[self._queue, True] * 2]) or [0]
+        keys = {str(key) for key in found if key is not None}
+        if len(keys) < 2:  # A partition with a new job is waiting too, unless something limits it.
+            keys.update(self._outdated(cursor, marked_keys(cursor, self._queue) - keys))
+        return Front(max(FIRST_TAG, tag or 0.0), frozenset(keys))
+
+    def _select(self, cursor: Cursor, columns: str, params: Sequence[object]) -> Row:
+        sql, params = f"SELECT {columns} FROM {QUEUE} q WHERE queue = %s", [*params, self._queue]
+        lock = cursor.dialect.lock_skip if self._is_stuck else cursor.dialect.lock_wait
+        rows = []
+        if not cursor.in_callers_transaction:  # That may last for hours.
+            try:
+                rows = cursor.rows(sql + lock, params)
+            except OperationalError as error:
+                self._is_stuck |= is_lock_timeout(error)  # The store repeats the transaction.
+                raise
+            self._is_stuck &= not rows
+        return next(iter(rows or cursor.rows(sql, params)), ())

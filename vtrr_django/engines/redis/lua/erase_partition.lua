@@ -1,7 +1,8 @@
 -- Delete a partition's records, including its pause, unless it has live jobs.
 --
 -- NEEDS    partitions
--- KEYS     partition settings partition_virtual_time average limits blocked due due_groups prefetched
+-- KEYS     partition settings partition_virtual_time average limits blocked due due_groups
+--          prefetched quick
 -- ARGV     2 partition key
 
 local name = ARGV[2]
@@ -14,6 +15,7 @@ call('HDEL', key.partition_virtual_time, name)
 call('HDEL', key.average, name)
 call('HDEL', key.limits, name)
 call('HDEL', key.prefetched, name)
+call('HDEL', key.quick, name)
 call('ZREM', key.blocked, name)
 
 -- Older workers leave entries behind. See delays.lua.

@@ -1,9 +1,11 @@
 -- Module: charge partitions for run time (COST="runtime"), as in domain/leasing/fairness.py.
 --
 -- NEEDS    partitions
--- KEYS     queue current_virtual_time
+-- KEYS     queue current_virtual_time quick
+--
+-- quick    hash: partition key -> 1 if the last job that was charged was short
 
-local UNCONTESTED = -1
+local UNCONTESTED, QUICK_SECONDS = -1, 0.2
 local OVERHEAD, OVERHEAD_BYTES = 0.001, 16384
 local MAX_LEAD_RUNS, MAX_LEAD_SECONDS = 4, 60
 
@@ -19,6 +21,14 @@ local function after_lease(part, bytes)
   return after_charge(part, OVERHEAD * (1 + math.floor(bytes / OVERHEAD_BYTES)), 0)
 end
 
+local function charge(part, runtime, charged)
+  move(part, after_charge(part, runtime - math.max(0, charged), runtime))
+  local quick = runtime < QUICK_SECONDS
+  if runtime == 0 or quick == part.quick then return end
+  part.quick = quick
+  if quick then call('HSET', key.quick, part.name, 1) else call('HDEL', key.quick, part.name) end
+end
+
 local function others_wait(part)
   return call('ZCARD', key.queue) > (part.head == '' and 0 or 1)
 end
@@ -31,7 +41,7 @@ end
 -- Charge for a running job, and return the same. Once no other partition waits, the rest is free.
 local function renew(part, runtime, charged)
   if charged == UNCONTESTED or not others_wait(part) then return UNCONTESTED end
-  move(part, after_charge(part, runtime - charged, runtime))
+  charge(part, runtime, charged)
   return runtime
 end
 
@@ -39,7 +49,7 @@ end
 local function finish(part, runtime, charged)
   local alone = not others_wait(part)
   if charged == UNCONTESTED and not alone then return end
-  move(part, after_charge(part, runtime - math.max(0, charged), runtime))
+  charge(part, runtime, charged)
   if alone then
     virtual_time = part.virtual_time
     call('SET', key.current_virtual_time, text(virtual_time))

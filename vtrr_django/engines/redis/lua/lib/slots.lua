@@ -1,7 +1,7 @@
 -- Module: count the worker slots that partitions hold, for COST="runtime" and RESERVE.
 --
 -- NEEDS    meta
--- KEYS     prefetched inflight queue
+-- KEYS     prefetched inflight queue quick
 --
 -- A leased job holds one slot, except that the jobs of a batch share one. They have the same
 -- `claimed` time in `lease_info`.
@@ -114,8 +114,14 @@ local function choose(slot, reserved)
   if reserved or not last.part then return front, last.held == 0 and #front or nil end
   local least = math.huge
   for _, one in ipairs(front) do least = math.min(least, (one.held + 1) / one.share) end
+  local idle = last.held == 0 and 1 / last.share or math.huge
   for index, one in ipairs(front) do
-    if one.held / one.share < least then return front, index end
+    local part = one.part
+    if part.quick == nil and one.held > 0 then
+      part.quick = call('HEXISTS', key.quick, part.name) == 1
+    end
+    local counted = one.held - (part.quick and 1 or 0)
+    if counted / one.share < least and one.held / one.share < idle then return front, index end
   end
 end
 

@@ -6,6 +6,13 @@ class Migration(migrations.Migration):
 
     operations = [
         migrations.AddField(
+            model_name="partition",
+            name="quick",
+            field=models.BooleanField(
+                blank=True, help_text="Whether the last job that was charged was short.", null=True
+            ),
+        ),
+        migrations.AddField(
             model_name="workersighting",
             name="slots",
             field=models.IntegerField(
