@@ -61,6 +61,11 @@ if only == '' then
   for _, name in ipairs(redis.call('ZRANGE', KEYS[7], 0, -1)) do
     redis.call('ZINCRBY', KEYS[7], -back * 1e6, name)
   end
+  for _, name in ipairs(redis.call('HKEYS', KEYS[9])) do
+    local batches = string.gsub(redis.call('HGET', KEYS[9], name), '(%d+)( %d+)',
+      function(claimed, jobs) return before(claimed) .. jobs end)
+    redis.call('HSET', KEYS[9], name, batches)
+  end
   local throttled_until = redis.call('HGET', KEYS[8], 'throttled_until')
   if throttled_until then
     redis.call('HSET', KEYS[8], 'throttled_until', before(throttled_until))
@@ -129,7 +134,7 @@ class RedisStore(Store):
     def _set_back(self, queue: str, seconds: float, worker_id: str) -> int:
         client, keys = self._client(queue)
         names = [keys[key] for key in ("inflight", "scheduled", "lease_info", "due", "due_groups")]
-        names += [keys[key] for key in ("limits", "blocked", "state")]
+        names += [keys[key] for key in ("limits", "blocked", "state", "prefetched")]
         return int(client.eval(_SET_BACK, len(names), *names, seconds, worker_id))
 
     def advance(self, queue: str, seconds: float) -> None:

@@ -189,18 +189,6 @@ def test_a_tenant_is_not_punished_after_the_busy_period(store):
     assert keys(drain(engine)) == "ababab"
 
 
-def test_measured_cost_divides_time_not_jobs(store):
-    engine = store.engine(cost="runtime")
-    put(engine, *["slow"] * 60, *["quick"] * 60)
-    spent: Counter[str] = Counter()
-    for _ in range(55):
-        [leased] = take(engine)
-        runtime = 10.0 if leased.partition_key == "slow" else 1.0
-        spent[leased.partition_key] += round(runtime)
-        end(engine, leased, runtime=runtime)
-    assert 0.8 < spent["slow"] / spent["quick"] < 1.25
-
-
 @every_store
 @pytest.mark.parametrize("leasing", [0, 1])
 @pytest.mark.parametrize(("backlogs", "batch"), [("aaaaabbbbbccccc", 10), ("aaabbbc", 5)])

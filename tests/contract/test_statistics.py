@@ -1,11 +1,22 @@
 """Frequent statements read few rows, whatever the database's statistics say about the tables."""
 
+import json
 from datetime import UTC, datetime
 
 import pytest
 from django.db import connections, transaction
 
-from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, outcome, put, take
+from tests.contract.jobs import (
+    LEASE_SECONDS,
+    ack_all,
+    drain,
+    end,
+    job,
+    outcome,
+    put,
+    take,
+    take_batches,
+)
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
 from vtrr_django.db.bulk_insert import Table, insert_rows
@@ -134,8 +145,10 @@ def use(store, engine):
         put(engine, "a", msg_id="in a transaction")
         assert engine.finish_in_transaction(outcome(OutcomeKind.ACK, take(engine)[0]))
     engine.reclaim()
-    measured = store.engine_named(engine.name, cost="runtime")
-    assert all(ack_all(measured, take(measured, 3)))
+    measured = store.engine_named(engine.name, cost="runtime", reserve=1)
+    put(measured, "large", payload=json.dumps({"args": ["x" * 99_000], "kwargs": {}}), priority=9)
+    for _ in range(6):  # The other tenants run out of jobs.
+        assert all(ack_all(measured, take_batches(measured, 2, 1, capacity=8)))
     limited = store.engine_named(engine.name, partition_rate={})
     limited.on_unknown_plans = lambda keys: limited.declare(dict.fromkeys(keys, Plan(RATE)))
     put(limited, "a", "a")

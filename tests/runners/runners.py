@@ -4,6 +4,7 @@ import json
 import uuid
 from contextlib import closing, contextmanager, nullcontext
 from dataclasses import asdict
+from types import MappingProxyType
 
 import pytest
 import redis
@@ -35,6 +36,9 @@ class Runner:
     store = "sqlite"
     broker = "memory"
     uses_triggers = False
+    slots = 2
+    plain = MappingProxyType({})
+    """More settings for the queue of plain tasks."""
 
     def __init__(self, folder, stack):
         """Start the runner. Closing the stack stops it."""
@@ -72,6 +76,7 @@ class Runner:
             )
             for kind in jobs.KINDS
         }
+        queues[self.plan.queue_name("plain")] |= self.plain
         return {
             "QUEUES": queues,
             "SECRET": SECRET,
@@ -135,7 +140,7 @@ class Worker(Runner):
     column = "vtrr_worker"
 
     def start(self):
-        self.keep(manage(self.folder, "vtrr_worker", "--concurrency=2", env=self.env))
+        self.keep(manage(self.folder, "vtrr_worker", f"--concurrency={self.slots}", env=self.env))
 
 
 class OneCeleryTask(Runner):
@@ -148,7 +153,7 @@ class OneCeleryTask(Runner):
         prefetch = "1" if self.pool == "prefork" else "100"
         worker = launcher.start(
             *("-m", "celery", "-A", f"{PROJECT}.celery", "worker", "-l", "INFO", "-Q", queues),
-            *("-P", self.pool, "-c", "2", "--prefetch-multiplier", prefetch),
+            *("-P", self.pool, "-c", f"{self.slots}", "--prefetch-multiplier", prefetch),
             *("--without-gossip", "--without-mingle"),
             env=self.env,
             preload="celery.bin.celery",
@@ -194,7 +199,9 @@ class RemoteWorker(Runner):
     def start(self):
         server = manage(self.folder, "vtrr_serve", "--port=0", "--threads=16", env=self.env)
         self.url = announced_url(self.keep(server))
-        self.keep(launcher.start("-m", f"{PROJECT}.remote", self.url, env=self.env))
+        self.keep(
+            launcher.start("-m", f"{PROJECT}.remote", self.url, f"{self.slots}", env=self.env)
+        )
 
 
 class RunJobs(Runner):

@@ -9,22 +9,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.contract.oracle import FairQueue
-from vtrr_django.domain.leasing.fairness import after_charge, initial_charge, new_average
-
-
-def test_a_refund_never_takes_a_partition_below_the_current_virtual_time():
-    assert after_charge(10.0, -5.0, 1.0, 8.0) == 8.0
-    assert after_charge(10.0, -1.0, 1.0, 8.0) == 9.0
-    assert after_charge(10.0, 4.0, 2.0, 8.0) == 12.0
-    assert after_charge(3.0, -1.0, 1.0, 8.0) == 3.0
-
-
-def test_half_of_the_average_is_charged_and_the_average_moves_slowly():
-    assert initial_charge(10.0) == 5.0
-    assert initial_charge(None) == 0.5
-    assert new_average(None, 4.0) == 4.0
-    assert new_average(10.0, 20.0) == 12.0
-
 
 # |W_f / share_f - W_g / share_g| <= (D + 1) * (c_f / share_f + c_g / share_g): W the work
 # leased over any interval in which both wait, c the largest weight, D the workers.

@@ -24,7 +24,9 @@ def work(plan, kind):
     )
     plan.declare_task(queue, kind)
     while True:  # It returns after a hard time limit.
-        queue.worker(concurrency=2 if kind == "plain" else 1, hooks=DjangoHooks()).run()
+        queue.worker(
+            concurrency=int(sys.argv[2]) if kind == "plain" else 1, hooks=DjangoHooks()
+        ).run()
 
 
 django.setup()

@@ -16,6 +16,7 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.markup import EMPTY, number
 from vtrr_django.admin.queues import charts
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.imbalance import find_imbalance
 from vtrr_django.admin.queues.queue_list import Stat, summarize
 from vtrr_django.admin.queues.schedules import schedule_row
 from vtrr_django.admin.queues.tenant_rows import tenant_rows
@@ -70,7 +71,8 @@ class QueueDetailView(QueueView):
         paused = [tenant for tenant in self.tenants if tenant.paused and tenant.ready]
         named = [tenant.partition_key for tenant in paused[:MAX_PAUSED_NAMES]]
         charted = charts.tenant_keys(self.minutes, rows, self.last_hour)
-        names.load([*table.tenant_keys, *charted, *named])
+        imbalance = find_imbalance(rows) if self.queue.config.cost == "weight" else None
+        names.load([*table.tenant_keys, *charted, *named, *(row.key for row in imbalance or ())])
 
         context = summarize(overview, self.links)
         context["facts"].append(Stat(gettext("Active workers"), context["worker_count"]))
@@ -86,6 +88,8 @@ class QueueDetailView(QueueView):
         starts = {key: tenant.leases for key, tenant in self.last_hour.items()}
         if stats and activity and jobs_without_tenant(self.tenants, starts):
             context["notes"].append(gettext(NO_TENANTS))
+        if imbalance and stats and not stats.paused:
+            context["notes"].append(imbalance.note(names))
         context |= {
             "title": gettext("Queue %(queue)s") % {"queue": name},
             "failed_url": self.links.url(FailedJob, "changelist", queue=name),

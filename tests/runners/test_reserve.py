@@ -1,0 +1,32 @@
+"""Every runner keeps a reserved slot free, and wakes for the tenant that may use it."""
+
+from contextlib import ExitStack
+
+import pytest
+from django.db.models import Sum
+
+from tests.contrib.celery.conftest import _django_db_helper  # noqa: F401 - a fixture
+from tests.runners import runners
+from vtrr_django.models import WorkerSighting
+
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.extended]
+
+
+@pytest.mark.parametrize(
+    "kind", [runners.Worker, runners.OneCeleryTask, runners.MakeFair, runners.RemoteWorker]
+)
+def test_two_flooding_tenants_leave_a_slot_for_newcomers(
+    kind, tmp_path, django_db_setup, django_db_blocker
+):
+    plain = {"COST": "runtime", "MAX_CONCURRENCY": 4, "RESERVE": 1, "PREFETCH": 10}
+    with django_db_blocker.unblock(), ExitStack() as stack:
+        runner = type(kind.__name__, (kind,), {"slots": 4, "plain": plain})(tmp_path, stack)
+        stack.callback((flag := tmp_path / "flag").touch)
+        for key in "ab" * 4:
+            runner.enqueue("flood", ["wait", str(flag)], partition_key=key)
+        runner.attempts("flood", 3)
+        for key in "cdc":
+            assert runner.run(key, partition_key=key).status == "completed"
+        assert len(runner.attempts("flood")) == 3
+        reports = WorkerSighting.objects.filter(queue=runner.queue.name)
+        runner.until(lambda: reports.aggregate(sum=Sum("slots"))["sum"] == 4)
