@@ -300,3 +300,13 @@ def test_a_payload_that_is_not_json_fails_only_its_job(api, queue, store):
     [row] = store.history(queue.name)["failed"]
     assert row["id"] == bad
     assert "JSON" in row["reason"]
+
+
+@pytest.mark.parametrize(
+    ("concurrency", "status", "jobs"), [("1", 200, 1), (None, 200, 2), ("0", 400, 0), ("x", 400, 0)]
+)
+def test_a_claim_with_the_concurrency_header_is_one_batch(api, concurrency, status, jobs):
+    api.publish(*[{"args": ["x" * 50_000]}] * 2)
+    headers = {"HTTP_VTRR_CONCURRENCY": concurrency} if concurrency else {}
+    found = api.send("POST", f"/{api.name}/claim", b'{"worker_id": "w", "limit": 2}', **headers)
+    assert (found.status, len(found.body.get("jobs", []))) == (status, jobs)

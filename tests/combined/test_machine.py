@@ -97,6 +97,7 @@ class Machine(RuleBasedStateMachine):
             LEASE_SECONDS=LEASE,
             MAX_TIMEOUTS=2,
             RETRY=None,
+            COST="runtime" if len(first) % 2 else "weight",
             COMPLETED_RETENTION=None,
             **({"RATE": "1000/s"} if queue_rate else {}),
         )

@@ -44,6 +44,12 @@ def test_queue_values(key, given, expected):
     assert getattr(parse_queue(**{key: given}), key.lower()) == expected
 
 
+def test_cost_can_be_set_once_and_overridden():
+    parsed = conf.parse({"COST": "runtime", "QUEUES": {"a": {}, "b": {"COST": "weight"}}})
+
+    assert [queue.cost for queue in parsed.queues.values()] == ["runtime", "weight"]
+
+
 def test_global_values_and_engine_options():
     parsed = conf.parse({"ALLOW_LOOPBACK": "0", "SECRET": " 12 ", "MAX_PAYLOAD_BYTES": "200"})
 

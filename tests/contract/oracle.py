@@ -290,6 +290,9 @@ class FairQueue:
         waiting.sort(key=lambda part: (part.virtual_time, part.ready[0][1]))
         if (part := self._choose(waiting, slot, reserved)) is None:
             return None
+        batch = [one for one in self.leased() if self._jobs[one].slot is slot]
+        if any(self._partitions[self._jobs[one].partition].quick != part.quick for one in batch):
+            return None  # Short jobs share a batch only with other short ones.
         job = self._jobs[heapq.heappop(part.ready)[1]]
         job.slot, job.charged = slot, 0.0
         part.leased.add(job.id)

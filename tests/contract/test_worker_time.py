@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 
 from tests.contract.jobs import LEASE_SECONDS, ack_all, end, put, take, take_batches
-from vtrr_django.domain.job import Renewal
+from vtrr_django.domain.job import Expiry, Renewal
 from vtrr_django.domain.leasing.demand import BATCH_BYTES
 
 
@@ -168,6 +168,13 @@ def test_a_batch_only_has_jobs_of_tenants_that_could_have_its_slot(engine):
     assert keys(take_batches(engine, 5)) == "bbbbb"
 
 
+def test_short_jobs_are_not_prefetched_behind_one_that_may_be_long(engine):
+    put(engine, *"b" * 9)
+    assert run(engine, 1, {"b": 0.01}) == "b"
+    put(engine, *"a" * 9)
+    assert [keys(take_batches(engine, 5)) for _ in range(2)] == ["b", "aaaaa"]
+
+
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
 class TestReserve:
     @pytest.fixture
@@ -216,7 +223,7 @@ def test_tenants_that_wait_for_an_unreserved_slot_save_up_no_turns(store):
         assert keys(leased) == "c"
         ack_all(engine, leased)
     ack_all(engine, heavy)
-    assert keys(take(engine, 5)) == "babca"
+    assert keys(take(engine, 5)) == "babac"
 
 
 def payload(size):
@@ -237,3 +244,16 @@ def test_a_large_payload_is_charged_although_its_job_takes_no_time(engine):
     put(engine, "a", "a", payload=payload(500_000))
     put(engine, *"b" * 5)
     assert run(engine, 5, {"a": 0.0, "b": 0.01}) == "abbba"
+
+
+def test_a_batch_that_an_older_worker_has_reclaimed_no_longer_counts(store, engine):
+    put(engine, *"b" * 20, "c")
+    assert keys(take(engine, 2)) == "bc"
+    take_batches(engine, 5)
+    older = store.engine_named(engine.name)
+    for job_id, token in list(engine.lease_tokens(list(store.live(engine.name))).items()):
+        if engine.job(job_id).partition_key == "b":
+            older.expire([Expiry(job_id=job_id, token=token)])
+    assert keys(take(engine, 3)) == "bbb"
+    put(engine, *"a" * 5)
+    assert keys(take(engine, 3)) == "aaa"

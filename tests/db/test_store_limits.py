@@ -62,7 +62,7 @@ def produce(self, size=1, padding="", fail=False):
 def run_batch(queue):
     """Run the ready jobs, and save their outcomes with one call, as a worker does."""
     tracker = LeaseTracker(queue.source, "worker", NoHooks())
-    leases = tracker.finish_and_lease([], 100)
+    leases = tracker.finish_and_lease([], *[1] * 100)
     for lease in leases:
         Runner().run(lease)
     tracker.finish_and_lease(leases, 1)

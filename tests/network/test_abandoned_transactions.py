@@ -45,7 +45,7 @@ def test_a_frozen_worker_releases_its_tenant_and_later_continues(site):
     ("task", "statement", "size"),
     [
         ("plain", LEASING, 0),
-        ("plain", "weight, task_name, payload", 12_000_000),  # The server is blocked in a write.
+        ("plain", "SELECT payload FROM", 12_000_000),  # The server is blocked in a write.
         ("atomic", "INTO vtrr_django_completedjob", 0),
     ],
     ids=["lease", "large reply", "atomic"],

@@ -73,3 +73,13 @@ def test_changing_its_settings_fails_instead_of_being_skipped(site, monkeypatch)
     lock(site, "acme")
     with pytest.raises(StoreUnavailable, match="still busy"):
         site.queue.pause("acme")
+
+
+def test_a_transaction_that_changes_the_queue_does_not_stop_leases_that_take_turns(site):
+    site.configure(COST="runtime")
+    ids = site.enqueue("acme", count=2) + site.enqueue("globex", count=2)
+    with site.another_connection() as connection:
+        connection.set_autocommit(False)
+        site.queue.engine.pause()
+    site.worker()
+    site.completed(ids)

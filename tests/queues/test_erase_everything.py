@@ -11,11 +11,12 @@ from django.apps import apps
 from django.contrib.auth.models import User
 
 from tests.admin.helpers import log_in, run
-from tests.contract.jobs import end, job, put
+from tests.contract.jobs import ack_all, end, job, put, take_batches
 from tests.races.roles import Note
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
+from vtrr_django.models import RuntimeAverage
 from vtrr_django.schedules.run import Run
 
 pytestmark = pytest.mark.extended
@@ -102,6 +103,14 @@ def use_everything(store, queue, key, admin):
     for _ in range(2):
         queue.publish(Note(), partition_key=key, unique="until_started")
         assert queue.retry(queue.lease()[0], delay=3600)
+    put(engine, key, key)
+    assert all(ack_all(store.engine_named(queue.name), take_batches(engine, 2)))  # An old worker.
+    if store.name == "redis":
+        engine.commands.call("HSET", engine.commands.keys["average"], key, "")
+    else:
+        RuntimeAverage.objects.using(store.alias).create(
+            queue=queue.name, partition_key=key, seconds=1
+        )
     add("running")
     queue.lease(1, "dead")
     store.lapse(queue.name, "dead")

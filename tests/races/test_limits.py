@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from tests.contract.jobs import take_batches
 from tests.contract.stores import Store
 from tests.races.roles import Note, enqueue_notes
 from tests.races.threads import together
@@ -52,3 +53,15 @@ def test_a_freed_slot_is_used_while_other_tenants_keep_the_workers_busy(store, m
     assert [one.partition_key for one in queue.lease(2)] == ["neighbour"] * 2
     assert ENDS[how](queue, store, job)
     assert {one.id for one in queue.lease(2)} & set(ids)
+
+
+@pytest.mark.stores("postgres", "mariadb", "redis")
+def test_concurrent_leases_neither_skip_a_tenant_nor_take_the_reserve(make_queue):
+    queue = make_queue(COST="runtime", MAX_CONCURRENCY=5, RESERVE=1)
+    for key in "ab":
+        enqueue_notes(queue, key, 30)
+    for _ in range(5):
+        batches = together(*[lambda: take_batches(queue.engine, 1, capacity=5)] * 5)
+        jobs = [job for batch in batches for job in batch]
+        assert sorted(job.partition_key for job in jobs) == ["a", "a", "b", "b"]
+        assert all(queue.ack(job, runtime=1.0) for job in jobs)

@@ -22,11 +22,15 @@ def test_two_flooding_tenants_leave_a_slot_for_newcomers(
     with django_db_blocker.unblock(), ExitStack() as stack:
         runner = type(kind.__name__, (kind,), {"slots": 4, "plain": plain})(tmp_path, stack)
         stack.callback((flag := tmp_path / "flag").touch)
-        for key in "ab" * 4:
-            runner.enqueue("flood", ["wait", str(flag)], partition_key=key)
-        runner.attempts("flood", 3)
+        for number, key in enumerate("ab" * 4):
+            runner.enqueue(f"flood {number}", ["wait", str(flag)], partition_key=key)
+
+        def floods():
+            return sum("flood" in label for label in runner.journal.first_words("start"))
+
+        runner.until(lambda: floods() >= 3)
         for key in "cdc":
             assert runner.run(key, partition_key=key).status == "completed"
-        assert len(runner.attempts("flood")) == 3
+        assert floods() == 3
         reports = WorkerSighting.objects.filter(queue=runner.queue.name)
         runner.until(lambda: reports.aggregate(sum=Sum("slots"))["sum"] == 4)

@@ -61,6 +61,17 @@ def idle_worker(*queues, **options):
         yield ran, lambda: wait_until(is_idle)
 
 
+@waking
+def test_a_reserved_slot_wakes_although_other_tenants_are_waiting(make_queue):
+    queue = make_queue(RECLAIM_INTERVAL=HOUR, MAX_CONCURRENCY=4, RESERVE=1)
+    for key in "ab" * 3:
+        queue.publish(Note("flood"), partition_key=key)
+    assert len(queue.lease(3)) == 3
+    with idle_worker(queue) as (ran, _):
+        queue.publish(Note("new"), partition_key="c")
+        wait_until(lambda: ran == ["new"])
+
+
 def single(queue):
     return lambda: queue.publish(Note("new"))
 

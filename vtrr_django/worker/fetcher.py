@@ -163,6 +163,9 @@ class Fetcher:
                     self._changed.notify_all()
                     return None
                 if queue is not None:
+                    if waited and queue.tracker.config.counts_slots:
+                        # The new jobs may be long, and each tenant in a batch counts as running.
+                        executor.batch_sizes.pop(queue.tracker, None)
                     wanted = executor.batch_sizes.get(queue.tracker, 1)
                     return self._start_turn(
                         executor, queue, int(min(wanted, self._budget)), now, stale=waited

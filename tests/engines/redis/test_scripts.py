@@ -129,7 +129,8 @@ def test_nothing_is_random_and_one_file_reads_the_clock(name):
 # Of two that are compared one is enough: Lua refuses to compare a number with a string.
 NUMBERS = re.compile(
     r"#|\d|tonumber\(|call\('(?:HLEN|ZCARD)'|virtual_time_of\(|a\.expires|a\.created|"
-    r"(?:adoptions|precedence|tick|removed|ran|one|timeouts|length|part\.leased|foreign|now)\b"
+    r"(?:adoptions|precedence|tick|removed|ran|one|timeouts|length|part\.leased|foreign|now|"
+    r"from|slot|jobs|runtime|job\.bytes|waiting)\b"
 )
 
 
@@ -178,8 +179,9 @@ def test_scripts_have_the_keys_they_use(name):
     assert set(script.keys) == set().union(*map(used, needed(name)))
     assert script.keys == tuple(key for key in KEYS if key in script.keys)
     assert "key." not in script.source
-    # Lua has room for 200 of them in one function.
-    assert len(re.findall(r"^local ", script.source, re.MULTILINE)) < 150
+    # Lua has room for 200 of them in one function. Each module is a function of its own.
+    outer = re.sub(r"do\nlocal made\n.*?return made\n", "", script.source, flags=re.DOTALL)
+    assert len(re.findall(r"^local ", outer, re.MULTILINE)) < 150
     assert [one for one in COMMANDS if load(one).digest == script.digest] == [name]
 
 

@@ -14,7 +14,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from functools import cache, partial
+from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -39,15 +39,14 @@ from vtrr_django.engines.sql.slots import read_held
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import JOB, JOB_ORDER, LEASED, READY
 
+_COLUMNS = ", ".join(name for name in ReadyJob._fields if name != "now")
 _job_order = attrgetter("precedence", "scheduled_at", "seq")
 
 
-@cache
 def _columns(dialect: Dialect) -> str:
     """Return the columns of ``ReadyJob``."""
     small = f"CASE WHEN {dialect.payload_size} <= {BATCH_BYTES} THEN payload ELSE '' END"
-    special = {"now": dialect.clock, "payload": small}
-    return ", ".join(special.get(name, name) for name in ReadyJob._fields)
+    return f"{dialect.clock}, {_COLUMNS.replace('payload', small)}"
 
 
 class Request(NamedTuple):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import bisect
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -26,6 +26,19 @@ class Pick(NamedTuple):
 
     job: ReadyJob
     slot: int
+
+
+@dataclass(slots=True)
+class _Batch:
+    """The bytes that one slot has got, and whether its partitions' last jobs were short."""
+
+    size: int = 0
+    quick: bool = False
+
+    def admits(self, job: ReadyJob, quick: bool) -> bool:
+        """Short jobs behind a long one would count as holding its slot, so they don't mix."""
+        fits = bool(job.payload) and self.size + len(job.payload) <= BATCH_BYTES
+        return not self.size or (fits and quick == self.quick)
 
 
 def _order(candidate: Candidate) -> tuple[float, str]:
@@ -59,17 +72,17 @@ class Picker:
         """Take up to ``n`` jobs from the candidates, and advance their virtual times."""
         waiting = [one for one in candidates if one.jobs and one.capacity > 0]
         self.waiting = waiting = sorted(waiting, key=_order)
-        sizes: Counter[int] = Counter()
+        batches: defaultdict[int, _Batch] = defaultdict(_Batch)
         for slot in self.demand.slots(n):
             if not waiting or (index := self._choose(slot)) is None:
                 break
-            candidate = waiting[index]
-            job = candidate.jobs[0]
-            if sizes[slot] and (not job.payload or sizes[slot] + len(job.payload) > BATCH_BYTES):
+            candidate, batch = waiting[index], batches[slot]
+            job, quick = candidate.jobs[0], self.config.cost == "runtime" and bool(candidate.quick)
+            if not batch.admits(job, quick):
                 break
             if not job.payload:
                 job = job._replace(payload=self.fetch_payload(job))
-            sizes[slot] += len(job.payload)
+            batch.size, batch.quick = batch.size + len(job.payload), quick
             self.picks.append(Pick(job, slot))
             self._take(index, job)
             if not candidate.jobs and candidate.has_more:

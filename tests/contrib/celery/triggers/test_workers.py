@@ -32,6 +32,7 @@ QUEUES = {
     "fair": {"MAX_CONCURRENCY": CONCURRENCY, "RECLAIM_INTERVAL": 3600},
     "limited": {"PARTITION_LIMIT": 1},
     "autolater": {"MAX_CONCURRENCY": 2, "RESERVE": 1},
+    "measured": {"COST": "runtime"},
     "traced": {"RECLAIM_INTERVAL": 3600},
     "swept": {"RECLAIM_INTERVAL": 0.3},
     "polled": {"CELERY_QUEUE": None},
@@ -245,6 +246,11 @@ class AnyPool:
         assert site.end_of(queue, site.enqueue(queue, "next", partition_key="capped")) == OK
         assert site.starts(f"{queue} waits") == ONCE
         assert site.queue(queue).cancel(waiting) == [waiting]
+
+    def test_waiting_retry_holds_no_slot_if_run_time_is_shared(self, site):
+        waiting = site.enqueue("measured", "measured waits", ["retry", 2000])
+        until(lambda: site.queue("measured").stats()["scheduled"] == 1, "the retry to be stored")
+        assert site.queue("measured").cancel(waiting) == [waiting]
 
     @pytest.mark.parametrize("queue", ["plain", "limited"])
     def test_retry_keeps_its_message_id_and_headers(self, site, queue):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final
@@ -61,6 +62,9 @@ class Feed:
     def call(self, count: int, batch_size: int = 1) -> list[Lease]:
         """Save the pending outcomes, and lease up to ``count`` jobs in batches for one slot."""
         now, count = time.monotonic(), min(count, MAX_PER_LEASE)
+        if self.priority is None and self.tracker.config.counts_slots:
+            # The last lease was empty. The new jobs may be long, so none is leased ahead.
+            count, batch_size = math.ceil(count / batch_size), 1
         batches = tuple(min(batch_size, left) for left in range(count, 0, -batch_size))
         stale, self.called_at = now - self.called_at > RETRY_SECONDS, now
         if count:

@@ -30,7 +30,8 @@ local function charge(part, runtime, charged)
 end
 
 local function others_wait(part)
-  return call('ZCARD', key.queue) > (part.head == '' and 0 or 1)
+  local waiting = call('ZCARD', key.queue)
+  return waiting > (part.head == '' and 0 or 1)
 end
 
 -- Return the seconds to record as charged for a new lease.

@@ -5,8 +5,7 @@
 -- KEYS     current_virtual_time queue line task inflight inflight_task lease lease_info details
 --          timeouts attempts blocked
 
-local ADOPTIONS, UNBLOCKED = 500, 100
-local BATCH_BYTES = 65536 -- See domain/leasing/demand.py.
+local ADOPTIONS, UNBLOCKED, BATCH_BYTES = 500, 100, 65536 -- See domain/leasing/demand.py.
 
 -- Remove a partition's next job from the ready jobs, and advance the virtual times. `current` is
 -- the smallest tag of the partitions that are waiting.
@@ -77,10 +76,19 @@ local function next_entry(slot, reserved)
   return entry, entry.tag
 end
 
+-- Add a job to a slot's batch, unless it is too large for that. Short jobs behind a long one would
+-- count as holding its slot, so they don't mix either.
+local function admit(batches, slot, job, quick)
+  local batch = batches[slot]
+  if batch and (batch.bytes + job.bytes > BATCH_BYTES or batch.quick ~= quick) then return false end
+  batches[slot] = { bytes = (batch and batch.bytes or 0) + job.bytes, quick = quick }
+  return true
+end
+
 -- Lease up to `n` jobs; return for each: id, task, meta, timeouts, details, attempts ("" where
 -- there are none), token. `demand` is described in lease.lua.
 local function lease(n, worker, seconds, token, demand)
-  local jobs, sizes, adoptions, adopted = {}, {}, 0, nil
+  local jobs, batches, adoptions, adopted = {}, {}, 0, nil
   local before = current_virtual_time()
   local numbers = {}
   for number in string.gmatch(demand, '%S+') do numbers[#numbers + 1] = tonumber(number) end
@@ -99,8 +107,8 @@ local function lease(n, worker, seconds, token, demand)
     elseif part and part.head == job.id then
       if measured or numbers[3] then
         job.bytes = call('HSTRLEN', key.task, job.id)
-        if sizes[slot] and sizes[slot] + job.bytes > BATCH_BYTES then break end
-        sizes[slot] = (sizes[slot] or 0) + job.bytes
+        local quick = measured and slots().is_quick(part)
+        if not admit(batches, slot, job, quick) then break end
       end
       -- Like partitions at their limit, those that were passed over save up no turns.
       for _, other in ipairs(entry.passed or {}) do move(other.part, entry.tag) end

@@ -9,8 +9,7 @@
 -- prefetched  hash: partition key -> "claimed count ..." for each batch with several of its jobs.
 --             The field NUL has the same for all partitions together.
 
-local ALL = NUL
-local loaded, changed = {}, {}
+local ALL, loaded, changed, heads = NUL, {}, {}, {}
 
 local function batches_of(name)
   if not loaded[name] then
@@ -84,7 +83,6 @@ end
 
 -- Return the eligible partitions' next jobs in the order of their tags, up to the first partition
 -- that holds no slot. An entry that the scheduler must repair first ends the list.
-local heads = {}
 local function read_front(slot)
   local front = {}
   while true do
@@ -106,6 +104,11 @@ local function read_front(slot)
   end
 end
 
+local function is_quick(part)
+  if part.quick == nil then part.quick = call('HEXISTS', key.quick, part.name) == 1 end
+  return part.quick
+end
+
 -- Return those entries, and the index of the one that gets the slot. See fairness.choose().
 local function choose(slot, reserved)
   local front = read_front(slot)
@@ -116,13 +119,10 @@ local function choose(slot, reserved)
   for _, one in ipairs(front) do least = math.min(least, (one.held + 1) / one.share) end
   local idle = last.held == 0 and 1 / last.share or math.huge
   for index, one in ipairs(front) do
-    local part = one.part
-    if part.quick == nil and one.held > 0 then
-      part.quick = call('HEXISTS', key.quick, part.name) == 1
-    end
-    local counted = one.held - (part.quick and 1 or 0)
+    local counted = one.held - (is_quick(one.part) and 1 or 0)
     if counted / one.share < least and one.held / one.share < idle then return front, index end
   end
 end
 
-return { record = record, count_busy = count_busy, fill = fill, choose = choose }
+return { record = record, count_busy = count_busy, fill = fill, choose = choose,
+         is_quick = is_quick }

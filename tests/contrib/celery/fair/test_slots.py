@@ -1,0 +1,29 @@
+"""With ``COST="runtime"``, jobs that a worker leases ahead don't spread over its pool."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.contrib.celery.fair.project import tasks
+from vtrr_django import tenant
+
+pytestmark = [pytest.mark.django_db(transaction=True, databases="__all__"), pytest.mark.extended]
+
+
+def test_long_tasks_that_arrive_among_short_ones_leave_half_of_the_pool(open_site, key):
+    with open_site("redis", "redis", COST="runtime") as site:
+        site.concurrency, flag = 4, site.flag()
+        with site.paused(f"{key}-long"):
+            with tenant(f"{key}-short"):
+                for number in range(400):
+                    tasks.work.delay(f"short {number}", ["sleep", 0.01])
+            with tenant(f"{key}-long"):
+                for number in range(20):
+                    tasks.work.delay(f"long {number}", ["wait", flag])
+            site.start_worker("threads")
+            site.queue.resume()
+            site.starts(30)
+        try:
+            assert sum("long" in label for label in site.labels(250)[:250]) == 2
+        finally:
+            Path(flag).touch()
