@@ -139,7 +139,7 @@ def _parse() -> argparse.Namespace:
     )
     group.add_argument("--slots", type=int, default=16, help="jobs at once (default: 16)")
     group.add_argument(
-        "--speed", type=float, default=300, help="times as fast as real time (default: 300)"
+        "--speed", type=float, default=200, help="times as fast as real time (default: 200)"
     )
     options = parser.parse_args()
     for given, allowed in ((options.names, BENCHMARKS), (options.database, STORES)):

@@ -120,9 +120,10 @@ class FairQueue:
         capacity = capacity and max(capacity, self.max_concurrency)
         slots = [(object(), 0 < capacity - busy - n <= self.reserve) for n in range(len(sizes))]
         turns = sorted((turn, n) for n, size in enumerate(sizes) for turn in range(size))
+        crowded = sum(part.candidate for part in self._partitions.values()) > sum(sizes)
         jobs = []
         for _, number in turns:
-            if (job := self._lease(*slots[number])) is None:
+            if (job := self._lease(*slots[number], crowded)) is None:
                 break
             jobs.append(job)
         for job in jobs:
@@ -285,14 +286,17 @@ class FairQueue:
             for count, start in enumerate(reversed(part.starts), 2)
         )
 
-    def _lease(self, slot: object, reserved: bool) -> _Job | None:
+    def _lease(self, slot: object, reserved: bool, crowded: bool) -> _Job | None:
         waiting = [part for part in self._partitions.values() if part.candidate]
         waiting.sort(key=lambda part: (part.virtual_time, part.ready[0][1]))
         if (part := self._choose(waiting, slot, reserved)) is None:
             return None
-        batch = [one for one in self.leased() if self._jobs[one].slot is slot]
-        if any(self._partitions[self._jobs[one].partition].quick != part.quick for one in batch):
-            return None  # Short jobs share a batch only with other short ones.
+        jobs = [self._jobs[one] for one in self.leased()]
+        others = {self._partitions[job.partition] for job in jobs if job.slot is slot} - {part}
+        if self.measured and any(
+            other.quick != part.quick or not (part.quick or crowded) for other in others
+        ):
+            return None  # Jobs that may be long only share a batch with each other, in a crowd.
         job = self._jobs[heapq.heappop(part.ready)[1]]
         job.slot, job.charged = slot, 0.0
         part.leased.add(job.id)

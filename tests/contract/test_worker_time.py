@@ -175,6 +175,12 @@ def test_short_jobs_are_not_prefetched_behind_one_that_may_be_long(engine):
     assert [keys(take_batches(engine, 5)) for _ in range(2)] == ["b", "aaaaa"]
 
 
+@pytest.mark.parametrize(("tenants", "batch"), [("abc", "a"), ("abcd", "abc")])
+def test_new_tenants_only_share_a_batch_if_many_are_waiting(engine, tenants, batch):
+    put(engine, *tenants * 2)
+    assert keys(take_batches(engine, 3)) == batch
+
+
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
 class TestReserve:
     @pytest.fixture
@@ -200,7 +206,9 @@ class TestReserve:
         assert len(take_batches(engine, 1, capacity=4)) == 1
 
     def test_a_batch_uses_one_slot(self, engine):
-        assert keys(take_batches(engine, 4, capacity=4)) == "abab"
+        engine.pause("b")
+        assert keys(take_batches(engine, 2, capacity=4)) == "aa"
+        engine.resume("b")
         assert len(take_batches(engine, 1, 1, 1, capacity=4)) == 2
 
     def test_a_newcomer_is_found_behind_many_busy_tenants(self, store, cost):

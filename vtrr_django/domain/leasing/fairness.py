@@ -71,6 +71,16 @@ def choose(waiting: Iterable[Contender], *, reserved: bool) -> int | None:
     )
 
 
+def batch_kind(key: str, *, quick: bool, crowded: bool) -> object:
+    """Return what is equal for partitions that can share a prefetched batch.
+
+    A job that waits behind a long one counts as holding its slot, so a partition whose jobs may be
+    long has a batch to itself. If more are waiting than a lease has jobs, that changes little, and
+    thousands of new tenants would be leased one at a time.
+    """
+    return quick if quick or crowded else key
+
+
 def after_lease(tag: float, cost: float, share: float) -> float:
     """Return the partition's virtual time after a job of ``cost`` was leased at ``tag``."""
     return tag + cost / share

@@ -13,6 +13,7 @@ from vtrr_django.domain.leasing.fairness import (
     Contender,
     after_charge,
     after_lease,
+    batch_kind,
     choose,
     overhead,
 )
@@ -30,15 +31,14 @@ class Pick(NamedTuple):
 
 @dataclass(slots=True)
 class _Batch:
-    """The bytes that one slot has got, and whether its partitions' last jobs were short."""
+    """The bytes that one slot has got, and the kind of its partitions."""
 
     size: int = 0
-    quick: bool = False
+    kind: object = None
 
-    def admits(self, job: ReadyJob, quick: bool) -> bool:
-        """Short jobs behind a long one would count as holding its slot, so they don't mix."""
+    def admits(self, job: ReadyJob, kind: object) -> bool:
         fits = bool(job.payload) and self.size + len(job.payload) <= BATCH_BYTES
-        return not self.size or (fits and quick == self.quick)
+        return not self.size or (fits and kind == self.kind)
 
 
 def _order(candidate: Candidate) -> tuple[float, str]:
@@ -72,17 +72,20 @@ class Picker:
         """Take up to ``n`` jobs from the candidates, and advance their virtual times."""
         waiting = [one for one in candidates if one.jobs and one.capacity > 0]
         self.waiting = waiting = sorted(waiting, key=_order)
+        crowded = len(waiting) > n
         batches: defaultdict[int, _Batch] = defaultdict(_Batch)
         for slot in self.demand.slots(n):
             if not waiting or (index := self._choose(slot)) is None:
                 break
             candidate, batch = waiting[index], batches[slot]
-            job, quick = candidate.jobs[0], self.config.cost == "runtime" and bool(candidate.quick)
-            if not batch.admits(job, quick):
+            job, kind = candidate.jobs[0], None
+            if self.config.cost == "runtime":
+                kind = batch_kind(job.partition_key, quick=bool(candidate.quick), crowded=crowded)
+            if not batch.admits(job, kind):
                 break
             if not job.payload:
                 job = job._replace(payload=self.fetch_payload(job))
-            batch.size, batch.quick = batch.size + len(job.payload), quick
+            batch.size, batch.kind = batch.size + len(job.payload), kind
             self.picks.append(Pick(job, slot))
             self._take(index, job)
             if not candidate.jobs and candidate.has_more:

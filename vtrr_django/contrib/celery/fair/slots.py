@@ -73,6 +73,8 @@ class Slots:
                 count += 1 + int(self.ahead * delivery.fullness)
             else:
                 batches.add(delivery.lease.batch)
+        # Until its outcomes are collected, the store would count a batch against its tenant.
+        batches.update(filter(None, (delivery.lease.batch for delivery in self.ended.copy())))
         return count + len(batches) * (1 + self.ahead)
 
     def add(self, delivery: Delivery) -> None:

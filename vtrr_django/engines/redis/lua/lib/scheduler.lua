@@ -76,12 +76,11 @@ local function next_entry(slot, reserved)
   return entry, entry.tag
 end
 
--- Add a job to a slot's batch, unless it is too large for that. Short jobs behind a long one would
--- count as holding its slot, so they don't mix either.
-local function admit(batches, slot, job, quick)
+-- Add a job to a slot's batch, unless it is too large or of another kind.
+local function admit(batches, slot, job, kind)
   local batch = batches[slot]
-  if batch and (batch.bytes + job.bytes > BATCH_BYTES or batch.quick ~= quick) then return false end
-  batches[slot] = { bytes = (batch and batch.bytes or 0) + job.bytes, quick = quick }
+  if batch and (batch.bytes + job.bytes > BATCH_BYTES or batch.kind ~= kind) then return false end
+  batches[slot] = { bytes = (batch and batch.bytes or 0) + job.bytes, kind = kind }
   return true
 end
 
@@ -94,6 +93,7 @@ local function lease(n, worker, seconds, token, demand)
   for number in string.gmatch(demand, '%S+') do numbers[#numbers + 1] = tonumber(number) end
   local from, to = numbers[1], numbers[2]
   local busy = from < to and slots().count_busy() or to
+  local crowded = measured and n < tonumber(call('ZCARD', key.queue))
   while #jobs < n and adoptions < ADOPTIONS do
     local slot = numbers[#jobs + 3] or #jobs
     local entry, current = next_entry(slot, from <= busy + slot and busy + slot < to)
@@ -107,8 +107,9 @@ local function lease(n, worker, seconds, token, demand)
     elseif part and part.head == job.id then
       if measured or numbers[3] then
         job.bytes = call('HSTRLEN', key.task, job.id)
-        local quick = measured and slots().is_quick(part)
-        if not admit(batches, slot, job, quick) then break end
+        -- See fairness.batch_kind().
+        local kind = measured and (slots().is_quick(part) or (not crowded and part.name))
+        if not admit(batches, slot, job, kind) then break end
       end
       -- Like partitions at their limit, those that were passed over save up no turns.
       for _, other in ipairs(entry.passed or {}) do move(other.part, entry.tag) end
