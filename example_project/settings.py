@@ -55,7 +55,11 @@ if _UPLOADS["ENGINE"] == "redis":
     CELERY_BROKER_URL = environment.redis_url()
     CELERY_BROKER_CONNECTION_RETRY_ON_STARTUP = True
     CELERY_WORKER_HIJACK_ROOT_LOGGER = False  # LOGGING below is meant for workers, too
-VTRR = {"QUEUES": {"uploads": _UPLOADS}, "TENANT_NAMES": "example_project.uploads.tenants.names"}
+VTRR = {
+    "COST": "runtime",
+    "QUEUES": {"uploads": _UPLOADS},
+    "TENANT_NAMES": "example_project.uploads.tenants.names",
+}
 
 DATABASES = {
     "default": {

@@ -13,13 +13,6 @@ from django.db import transaction
 from example_project.uploads.models import Upload, original_path
 from example_project.uploads.tasks import process_upload, queue, send_summary
 
-MIB = 1024 * 1024
-
-
-def weight_of(size: int) -> int:
-    """Return a job's weight, which is the file's size in MiB, rounded up."""
-    return max(1, -(-size // MIB))
-
 
 def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile[Any]]) -> list[Upload]:
     """Store ``files`` of ``owner`` and enqueue a batch with one job for each.
@@ -36,9 +29,7 @@ def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile[Any]]) -> list[
             for upload in uploads:
                 upload.batch_id = batch.id
             Upload.objects.bulk_create(uploads)
-            process_upload.queue(
-                tasks=[{"args": [u.pk], "weight": weight_of(u.size)} for u in uploads]
-            )
+            process_upload.queue(tasks=[{"args": [upload.pk]} for upload in uploads])
     except BaseException:
         _undo(uploads)
         raise

@@ -159,7 +159,9 @@ def test_quick_start(quick_start):
 
 
 def test_the_readme_repeats_examples_that_are_run():
-    backend, celery, task, enqueue = blocks("README", "python")
+    cost, backend, celery, task, enqueue = blocks("README", "python")
+    assert '"COST": "runtime"' in cost
+    assert '"COST": "runtime"' in example("getting-started", "VTRR =")
     assert backend in blocks("django-tasks", "python")
     assert celery in blocks("existing-celery", "python")
     assert task in blocks("getting-started", "python")
