@@ -53,7 +53,7 @@ def draw_curves(curves: Sequence[Curve]) -> str:
     parts = [*_frame(), _text(20, 26, "Jobs started after a wait (higher is better)", _BOLD)]
 
     def x(kind: str, seconds: float) -> float:
-        low, high = min(REPLAY_WAITS), 3 * max(REPLAY_WAITS)
+        low, high = min(REPLAY_WAITS), 8 * max(REPLAY_WAITS)
         part = _fraction(min(high, max(low, seconds)), low, high)
         return 60 + width * kinds.index(kind) + (width - 35) * part
 

@@ -11,7 +11,7 @@ from typing import Any
 from benchmarks import databases, traces
 from benchmarks.chart import Curve
 from benchmarks.harness import Bench
-from benchmarks.results import Result
+from benchmarks.results import BenchmarkFailed, Result
 from benchmarks.stage import PLAIN_CELERY, WORKER, stage
 from benchmarks.traces import Job, Played
 
@@ -42,12 +42,18 @@ def measure(bench: Bench) -> Iterator[Result]:
         for name, queue in SETTINGS.items()
         if bench.only in name and queue.get("RESERVE", 0) < slots
     }
-    if not databases.why_missing("redis"):
+    if bench.only in PLAIN_CELERY.name and not databases.why_missing("redis"):
         sides[PLAIN_CELERY.library(PLAIN_CELERY.name, slots)] = PLAIN_CELERY
+    if not sides:
+        raise BenchmarkFailed(f"No side of replay has {bench.only!r} in its name.")
     numbers = {tenant: f"{n}" for n, tenant in enumerate(dict.fromkeys(job.tenant for job in jobs))}
     fast = [Job(job.arrival / speed, numbers[job.tenant], job.seconds / speed) for job in jobs]
     longest = 60 + fast[-1].arrival + sum(job.seconds for job in fast)
-    print(f"{len(jobs):,} jobs arrive in {fast[-1].arrival:.0f} s.", flush=True)
+    print(
+        f"{len(jobs):,} jobs arrive in {fast[-1].arrival:.0f} s. Each 10 ms that the queue itself "
+        f"needs looks like a wait of {speed / 100:g} s, so use a lower --speed for short jobs.",
+        flush=True,
+    )
     with bench.deploy_all(list(sides)) as deployments, contextlib.ExitStack() as stack:
         stages = {
             library.name: stack.enter_context(stage(deployments[library], runner, slots))
@@ -61,17 +67,21 @@ def measure(bench: Bench) -> Iterator[Result]:
     seconds = [job.seconds for job in jobs]
     yield Result(
         f"replay on {slots} slots, {speed:g} times as fast",
-        f"{len(jobs):,} jobs of {min(seconds):,.0f} to {max(seconds):,.0f} s "
-        f"(median {median(seconds):,.0f} s), {len(numbers):,} tenants",
+        f"{len(jobs):,} jobs of {_seconds(min(seconds))} to {_seconds(max(seconds))} "
+        f"(median {_seconds(median(seconds))}), {len(numbers):,} tenants",
     )
     for name, found in played.items():
         yield from _report(bench, name, jobs, sorted(found, key=lambda job: job.sent))
 
 
+def _seconds(seconds: float) -> str:
+    return f"{seconds:,.0f} s" if seconds >= 1 else f"{seconds:.2g} s"
+
+
 def _report(bench: Bench, name: str, jobs: Sequence[Job], played: list[Played]) -> Iterator[Result]:
     for kind, indexes in traces.kinds(jobs).items():
         waits = sorted((played[i].started - played[i].sent) * bench.replay.speed for i in indexes)
-        spread = ", ".join(f"p{p} {waits[len(waits) * p // 100]:,.0f} s" for p in (50, 90, 99))
+        spread = ", ".join(f"p{p} {_seconds(waits[len(waits) * p // 100])}" for p in (50, 90, 99))
         curve = Curve(kind, name, bench.store, waits)
         yield Result(f"{name}: wait of {kind} ({len(waits):,})", spread, curves=[curve])
     busy = traces.busy_while_waiting(played, bench.replay.slots)

@@ -56,7 +56,7 @@ def _parse(row: dict[str, str], where: str) -> Job:
         job = Job(float(row["arrival"]), row["tenant"].strip(), float(row["seconds"]))
     except (AttributeError, KeyError, TypeError, ValueError):
         raise BenchmarkFailed(
-            f"{where}: Expected the columns arrival, tenant and seconds, with times in seconds."
+            f"{where}: Expected the header arrival,tenant,seconds and times in seconds, not {row}."
         ) from None
     if not (math.isfinite(job.arrival) and 0 <= job.seconds < math.inf):
         raise BenchmarkFailed(f"{where}: Times must be finite, and seconds must not be negative.")

@@ -146,12 +146,12 @@ def _report(options: argparse.Namespace, big_waiting: int) -> None:
 
 
 def check_fairness(options: argparse.Namespace, runs: Sequence[fairness_report.Run]) -> None:
-    """Raise :class:`DemoFailed` if the small tenant was overtaken more often than it may be."""
+    """Raise :class:`DemoFailed` if the small tenant waited for more work than it may."""
     overtaken = fairness_report.overtaken(runs, SMALL_TENANT.username)
-    most = fairness_report.most_overtaken(options.small, options.workers)
+    most = fairness_report.most_overtaken(runs, SMALL_TENANT.username, options.workers)
     result = (
-        f"Jobs that the big tenant started while the small one waited: {overtaken}. "
-        f"The fairness bound is {most}."
+        f"Worker time that the big tenant got while the small one waited: {overtaken:.2f} s. "
+        f"The fairness bound is {most:.2f} s."
     )
     if overtaken > most:
         raise DemoFailed(result)

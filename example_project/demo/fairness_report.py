@@ -86,23 +86,27 @@ def compare(runs: Sequence[Run], workers: int) -> list[Line]:
     ]
 
 
-def overtaken(runs: Sequence[Run], tenant: str) -> int:
-    """Return how many jobs of others began while jobs of ``tenant`` waited.
+def overtaken(runs: Sequence[Run], tenant: str) -> float:
+    """Return the run time of other tenants' jobs that began while jobs of ``tenant`` waited.
 
     They are taken to arrive together.
     """
     own = [run for run in runs if run.tenant == tenant]
     first, last = min(run.arrival for run in own), max(run.start for run in own)
-    return sum(run.tenant != tenant and first < run.start < last for run in runs)
+    return sum(
+        run.end - run.start for run in runs if run.tenant != tenant and first < run.start < last
+    )
 
 
-def most_overtaken(jobs: int, workers: int) -> int:
-    """Return how often a tenant with ``jobs`` jobs may be overtaken by one other tenant.
+def most_overtaken(runs: Sequence[Run], tenant: str, workers: int) -> float:
+    """Return the run time that one other tenant may get meanwhile.
 
-    This is the bound in docs/tenants.md, ``|W_f − W_g| ≤ (D + 1) · (c_f + c_g)``, for
-    equal shares and jobs of weight 1.
+    This is the bound in docs/tenants.md, ``|W_f − W_g| ≤ (D + 1) · (c_f + c_g)``, for equal shares
+    and with seconds as weights.
     """
-    return jobs + 2 * (workers + 1)
+    own = [run.end - run.start for run in runs if run.tenant == tenant]
+    others = [run.end - run.start for run in runs if run.tenant != tenant]
+    return sum(own) + (workers + 1) * (max(own) + max(others, default=0.0))
 
 
 def table(lines: Sequence[Line]) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import math
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 
@@ -117,8 +118,8 @@ class FairQueue:
         for key in self._partitions:
             self._update(key)
         busy = len({self._jobs[job_id].slot for job_id in self.leased()})
-        capacity = capacity and max(capacity, self.max_concurrency)
-        slots = [(object(), 0 < capacity - busy - n <= self.reserve) for n in range(len(sizes))]
+        free = capacity - busy if capacity and self.reserve else math.inf
+        slots = [(object(), free - number <= self.reserve) for number in range(len(sizes))]
         turns = sorted((turn, n) for n, size in enumerate(sizes) for turn in range(size))
         crowded = sum(part.candidate for part in self._partitions.values()) > sum(sizes)
         jobs = []

@@ -165,7 +165,7 @@ class Machine(RuleBasedStateMachine):
 
     @rule(
         batches=st.sampled_from([(1,), (1,), (1,), (1, 1), (1,) * 5, (4,), (3, 1, 2)]),
-        capacity=st.sampled_from([0, 1, 1, 9]),
+        capacity=st.sampled_from([0, 7, 7, 9]),
     )
     def lease(self, batches: tuple[int, ...], capacity: int = 0) -> None:
         leased = take_batches(self.engine, *batches, capacity=capacity)

@@ -197,13 +197,9 @@ class TestReserve:
         assert end(engine, leased[0], runtime=1.0)
         assert keys(take_batches(engine, 1, capacity=4)) == "c"
 
-    @pytest.mark.parametrize(("capacity", "used"), [(1, 3), (6, 5), (0, 6)])
+    @pytest.mark.parametrize(("capacity", "used"), [(6, 5), (0, 6)])
     def test_it_is_taken_from_the_slots_that_workers_report(self, engine, capacity, used):
         assert len(take_batches(engine, *[1] * 8, capacity=capacity)) == used
-
-    def test_nothing_is_reserved_if_more_slots_are_busy_than_are_known(self, engine):
-        assert len(take(engine, 4)) == 4
-        assert len(take_batches(engine, 1, capacity=4)) == 1
 
     def test_a_batch_uses_one_slot(self, engine):
         engine.pause("b")

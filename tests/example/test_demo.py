@@ -73,7 +73,7 @@ def test_the_demo_is_fair(engine, tmp_path):
     assert re.search(rf"^bigcorp +30 +{waits}", output, re.MULTILINE)
     assert re.search(rf"^solo +3 +{waits}", output, re.MULTILINE)
     assert "█" in output
-    assert "The fairness bound is 9." in output
+    assert re.search(r"The fairness bound is \d+\.\d\d s\.", output)
     [database] = tmp_path.glob("*/db.sqlite3")
     assert str(database.parent) in output
     assert processes_of(tmp_path) == []
@@ -106,7 +106,7 @@ def test_an_unfair_demo_fails():
     runs.append(Run(tenant="solo", arrival=0.5, start=11, end=12))
 
     with pytest.raises(DemoFailed, match=r"\b10\b"):
-        demo.check_fairness(argparse.Namespace(small=1, workers=1), runs)
+        demo.check_fairness(argparse.Namespace(workers=1), runs)
 
 
 @pytest.fixture

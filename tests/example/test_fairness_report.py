@@ -52,7 +52,7 @@ def test_jobs_that_start_while_a_tenant_waits_overtake_it():
 
     assert report.overtaken(runs, "small") == 2
     assert report.overtaken(runs, "big") == 2
-    assert report.most_overtaken(2, 1) == 6
+    assert report.most_overtaken(runs, "small", 1) == 6
 
 
 def test_the_table_shows_every_figure_in_its_column():

@@ -145,12 +145,12 @@ class Worker(Runner):
 
 class OneCeleryTask(Runner):
     column, broker, uses_triggers = "Celery, one task", "redis", True
-    pool = "prefork"
+    pool, multiplier = "prefork", "1"
 
     def start(self):
         queues = ",".join(queue.name for queue in self.queues.values())
         # Other pools acknowledge messages late, so they idle unless they can prefetch.
-        prefetch = "1" if self.pool == "prefork" else "100"
+        prefetch = self.multiplier if self.pool == "prefork" else "100"
         worker = launcher.start(
             *("-m", "celery", "-A", f"{PROJECT}.celery", "worker", "-l", "INFO", "-Q", queues),
             *("-P", self.pool, "-c", f"{self.slots}", "--prefetch-multiplier", prefetch),

@@ -1,6 +1,7 @@
 """Every runner keeps a reserved slot free, and wakes for the tenant that may use it."""
 
 from contextlib import ExitStack
+from types import MappingProxyType
 
 import pytest
 from django.db.models import Sum
@@ -34,3 +35,15 @@ def test_two_flooding_tenants_leave_a_slot_for_newcomers(
         assert floods() == 3
         reports = WorkerSighting.objects.filter(queue=runner.queue.name)
         runner.until(lambda: reports.aggregate(sum=Sum("slots"))["sum"] == 4)
+        assert "PREFETCH_MULTIPLIER" not in runner.log()
+
+
+def test_a_celery_worker_warns_if_it_prefetches_triggers(
+    tmp_path, django_db_setup, django_db_blocker
+):
+    class Prefetching(runners.OneCeleryTask):
+        plain, multiplier = MappingProxyType({"RESERVE": 1}), "4"
+
+    with django_db_blocker.unblock(), ExitStack() as stack:
+        runner = Prefetching(tmp_path, stack)
+        runner.until(lambda: f"Queue {runner.queue.name} has a RESERVE" in runner.log())

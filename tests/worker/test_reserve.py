@@ -8,8 +8,12 @@ import pytest
 
 from tests.worker.fakes import running, wait_until
 from vtrr_django.connections import DjangoHooks
+from vtrr_django.db.store import Store
 from vtrr_django.execution import maintenance
+from vtrr_django.execution.hooks import NoHooks
+from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.models import WorkerSighting
+from vtrr_django.stats.capacity import save_slots
 
 pytestmark = pytest.mark.stores("sqlite", "postgres", "redis")
 
@@ -48,9 +52,10 @@ def test_workers_that_exceed_max_concurrency_keep_one_slot_between_them(make_que
 
     options = {"concurrency": 2, "hooks": DjangoHooks(), "poll_interval": 0.02}
     with ExitStack() as stack:
-        workers = [stack.enter_context(running([queue], **options)) for _ in range(3)]
+        for _ in range(3):
+            stack.enter_context(running([queue], **options))
         stack.callback(done.set)
-        wait_until(lambda: all(one.internals.trackers[0]._capacity == 6 for one in workers))
+        wait_until(lambda: queue.source._reserve._total == 6)
         queue.pause()
         for key in "abc" * 4:
             queue.publish(Flood(), partition_key=key)
@@ -60,3 +65,21 @@ def test_workers_that_exceed_max_concurrency_keep_one_slot_between_them(make_que
         wait_until(lambda: queue.find(newcomer).status == "running")
     reports = WorkerSighting.objects.using(queue.config.database).filter(queue=queue.name)
     assert [one.slots for one in reports] == [0] * 3
+
+
+@pytest.mark.parametrize(("reported", "leased"), [(True, 0), (False, 1)])
+def test_more_busy_slots_than_are_known_make_a_worker_check_for_new_ones(
+    make_queue, reported, leased
+):
+    """Another worker's leases only leave a reserve if it is alive, and has reported its slots."""
+    queue = make_queue(MAX_CONCURRENCY=4, RESERVE=1)
+    for key in "abc" * 4:
+        queue.publish(Flood(), partition_key=key)
+    tracker = LeaseTracker(queue.source, "old", NoHooks())
+    tracker.slots = 4
+    tracker.report_slots()
+    assert len(tracker.finish_and_lease([], 1, 1, 1, 1)) == 3
+    if reported:
+        save_slots(Store(queue.config.database), queue.name, "new", 4)
+    assert len(queue.lease(4, "new")) == 4
+    assert len(tracker.finish_and_lease([], 1)) == leased

@@ -19,8 +19,8 @@ from vtrr_django.queues.queue import Queue
 _MAX_DIGITS: Final = 6
 _MAX_WORKERS: Final = 1000
 
-_reports: dict[tuple[str, str], tuple[float, int]] = {}
-"""For each queue and worker, when this process last reported its slots, and the sum for all."""
+_reported_at: dict[tuple[str, str], float] = {}
+"""When this process last recorded the slots of each queue's workers."""
 
 
 @contextmanager
@@ -30,7 +30,9 @@ def demand_of(call: ApiCall, worker_id: str, limit: int) -> Iterator[None]:
     if (text := call.request.headers.get(CONCURRENCY_HEADER)) is not None:
         if not (text.isdecimal() and len(text) <= _MAX_DIGITS and int(text)):
             raise ValidationError(CONCURRENCY_HEADER, "Must be a positive integer.")
-        demand = Demand((limit,), _capacity(call.queue, worker_id, int(text)))
+        demand = Demand((limit,), int(text))
+        if call.queue.config.reserve:
+            _report(call.queue, worker_id, demand.capacity)
     outer = DEMAND.set(demand)
     try:
         yield
@@ -38,15 +40,14 @@ def demand_of(call: ApiCall, worker_id: str, limit: int) -> Iterator[None]:
         DEMAND.reset(outer)
 
 
-def _capacity(queue: Queue, worker_id: str, slots: int) -> int:
-    now = time.monotonic()
-    reported_at, total = _reports.get((queue.name, worker_id), (-math.inf, 0))
-    if queue.config.reserve and now - reported_at >= REPORT_SECONDS:
-        try:
-            total = queue.source.report_slots(worker_id, slots)
-        except (StoreUnavailable, Error) as error:  # Redis can lease without the database.
-            queue.engine.on_left_undone(error)
-        if len(_reports) >= _MAX_WORKERS:
-            _reports.clear()
-        _reports[queue.name, worker_id] = now, total
-    return max(slots, total)
+def _report(queue: Queue, worker_id: str, slots: int) -> None:
+    key, now = (queue.name, worker_id), time.monotonic()
+    if now - _reported_at.get(key, -math.inf) < REPORT_SECONDS:
+        return
+    if len(_reported_at) >= _MAX_WORKERS:
+        _reported_at.clear()
+    _reported_at[key] = now
+    try:
+        queue.source.report_slots(worker_id, slots)
+    except (StoreUnavailable, Error) as error:  # Redis can lease without the database.
+        queue.engine.on_left_undone(error)

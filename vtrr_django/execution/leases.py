@@ -134,7 +134,7 @@ class LeaseTracker:
         self.on_wait: Callable[[Wait], object] = lambda wait: None
         self.before_mark: Callable[[Collection[Lease]], object] = lambda leases: None
         self.grants_grace = False
-        self.slots = self._capacity = 0
+        self.slots = 0
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
         self.monitor = Monitor(source, hooks, worker_id, self.log_extra)
@@ -209,9 +209,7 @@ class LeaseTracker:
             return []
         outcomes = [lease.outcome or lease.release_outcome() for lease in finished]
         send = partial(self.source.finish_and_lease, outcomes, count, worker_id=self.worker_id)
-        demand = Demand(
-            tuple(filter(None, batches)), self.slots and max(self.slots, self._capacity)
-        )
+        demand = Demand(tuple(filter(None, batches)), self.slots)
         outer_prefix, outer_demand = PREFIX.set(self._prefix), DEMAND.set(demand)
         try:
             results, jobs = self.source.with_grace(send) if count and self.grants_grace else send()
@@ -230,8 +228,8 @@ class LeaseTracker:
         return leases
 
     def report_slots(self) -> None:
-        """Exchange the numbers of slots with other workers. A stopping one has no free slots."""
-        self._capacity = self.source.report_slots(self.worker_id, self.slots or len(self.held()))
+        """Tell other workers how many slots this one has. A stopping one has no free slots."""
+        self.source.report_slots(self.worker_id, self.slots or len(self.held()))
 
     def save_now(self, lease: Lease, outcome: Outcome) -> None:
         """Save an outcome ahead of its batch. If that fails, it is saved with the batch."""

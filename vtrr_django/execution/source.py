@@ -116,9 +116,8 @@ class JobSource(ABC):
         """Lease or reclaim, after giving other workers time to recover from a possible outage."""
         return operation() if self.contact is None else self.contact.call(self.config, operation)
 
-    def report_slots(self, worker_id: str, slots: int) -> int:
-        """Record how many jobs a worker can run at once, and return the sum for all workers."""
-        return slots
+    def report_slots(self, worker_id: str, slots: int) -> None:  # noqa: B027 - it is optional
+        """Record how many jobs a worker can run at once, for ``RESERVE``."""
 
     def open_listener(self, sources: Sequence[Any]) -> Listener | None:
         """Watch sources in this one's store for new jobs, if possible."""

@@ -32,6 +32,7 @@ from vtrr_django.domain.values import Duration
 from vtrr_django.exceptions import Snooze, StoreUnavailable
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.source import JobSource, Maintained
+from vtrr_django.limits.reserve import Reserve, Send
 from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.stats.recorder import EndedLeases
 from vtrr_django.tasks.task import Runnable
@@ -51,6 +52,7 @@ class LocalSource(JobSource):
     def __init__(self, queue: BaseQueue, maintained: Maintained) -> None:
         self.queue, self.name, self.maintained = queue, queue.name, maintained
         self.contact = Contact(self._grant_grace)
+        self._reserve = Reserve()
 
     def _grant_grace(self, seconds: float, gap: float) -> None:
         self.queue.engine.grant_grace(seconds, gap)
@@ -71,10 +73,8 @@ class LocalSource(JobSource):
         engines = [one.queue.engine for one in sources if one.config.notify]
         return engines[0].open_listener(engines) if engines else None
 
-    def report_slots(self, worker_id: str, slots: int) -> int:
-        from vtrr_django.stats.capacity import report_slots  # noqa: PLC0415 - it imports models
-
-        return report_slots(Store(self.config.database), self.name, worker_id, slots)
+    def report_slots(self, worker_id: str, slots: int) -> None:
+        self._reserve.report(self.queue.engine, worker_id, slots)
 
     def lease(self, n: int, worker_id: str, seconds: float) -> list[LeasedJob]:
         """Lease up to ``n`` jobs that may start."""
@@ -85,13 +85,22 @@ class LocalSource(JobSource):
         return jobs
 
     def _lease(self, n: int, worker_id: str, seconds: float) -> list[LeasedJob]:
-        if (limiter := self.queue.limits.limiter) is None:
-            jobs = self.queue.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
+        if self.config.rate or self.config.reserve:
+            _, jobs = self._sender(worker_id, seconds)([], n)
         else:
-            _, jobs = limiter.finish_and_lease([], n, worker_id=worker_id, lease_seconds=seconds)
+            jobs = self.queue.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
         self.contact.begin()
         self.queue.recorder.leased(jobs, worker_id, seconds)
         return jobs
+
+    def _sender(self, worker_id: str, seconds: float) -> Send:
+        """Return the engine's ``finish_and_lease()``, with the queue's ``RATE`` and ``RESERVE``."""
+        engine = self.queue.engine
+        limiter = engine.config.rate and self.queue.limits.limiter
+        send: Send = partial(
+            (limiter or engine).finish_and_lease, worker_id=worker_id, lease_seconds=seconds
+        )
+        return partial(self._reserve.lease, engine, send) if engine.config.reserve else send
 
     def startable(self, jobs: list[LeasedJob]) -> list[LeasedJob]:
         """Return the leased jobs that may start, and postpone the unique jobs that must wait."""
@@ -128,13 +137,10 @@ class LocalSource(JobSource):
         """Save outcomes and lease up to ``n`` more jobs in one transaction."""
         seconds = self.lease_seconds(lease_seconds)
         engine = self.queue.engine
-        limiter = engine.config.rate and self.queue.limits.limiter
         unknown = events.read_unknown_jobs(self.queue, engine, self.queue.recorder, outcomes)
-        send = partial(
-            (limiter or engine).finish_and_lease, worker_id=worker_id, lease_seconds=seconds
-        )
+        send = self._sender(worker_id, seconds)
         # The lease must not wait for tokens that are about to be refunded.
-        refunds_first = bool(limiter and n) and any(one.is_unstarted for one in outcomes)
+        refunds_first = bool(engine.config.rate and n) and any(one.is_unstarted for one in outcomes)
         done, jobs = send(outcomes, 0 if refunds_first else n)
         if not all(done):
             done = lost_replies.confirm(self.queue, outcomes, done, worker_id)

@@ -19,20 +19,21 @@ _SAVE: Final = Upsert(
 )
 
 
-def report_slots(store: Store, queue: str, worker_id: str, slots: int) -> int:
-    """Record one worker's slots, and return those of all live workers.
+def save_slots(store: Store, queue: str, worker_id: str, slots: int) -> None:
+    """Record how many jobs a worker can run at once."""
 
-    A worker that doesn't report any, such as an older one, counts with the leases that it holds.
-    """
-
-    def work(cursor: Cursor) -> int:
+    def work(cursor: Cursor) -> None:
         now = cursor.now()
         _SAVE.run(cursor, [(queue, worker_id, now, slots, now, 0, 0)])
-        [(total,)] = cursor.rows(
-            f"SELECT SUM(COALESCE(slots, holding)) FROM {WORKERS} "
-            "WHERE queue = %s AND seen_at > %s",
-            [queue, now - _ALIVE],
-        )
-        return int(total or 0)
 
-    return store.transact(work, durable=False)
+    store.transact(work, durable=False)
+
+
+def read_slots(store: Store, queue: str) -> int:
+    """Add up the live workers' slots. One that reports none counts with the leases it holds."""
+    [(total,)] = store.read(
+        f"SELECT SUM(COALESCE(slots, holding)) FROM {WORKERS} "
+        f"WHERE queue = %s AND seen_at > {store.dialect.clock} - {_ALIVE}",
+        [queue, *store.dialect.clock_params()],
+    )
+    return int(total or 0)

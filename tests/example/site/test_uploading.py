@@ -62,12 +62,6 @@ def test_a_script_is_answered_in_json(as_ann):
     }
 
 
-def test_a_job_weighs_one_for_each_started_mebibyte(as_ann):
-    as_ann.post("/", {"files": [a_file(content=b"x" * size) for size in (0, 2**20, 2**20 + 1)]})
-
-    assert list(Job.objects.order_by("seq").values_list("weight", flat=True)) == [1, 1, 2]
-
-
 @pytest.mark.parametrize(
     "name", ["../../etc/passwd", "..\\..\\boot.ini", "/etc/passwd", "a/b/c.txt", "<b>&.txt"]
 )

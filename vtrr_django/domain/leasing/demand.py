@@ -6,8 +6,8 @@ A *slot* is a thread or process that runs one job at a time. It may lease a batc
 from __future__ import annotations
 
 from contextvars import ContextVar
+from dataclasses import dataclass
 from itertools import count, islice
-from typing import NamedTuple
 
 from vtrr_django.domain.settings.config import QueueConfig
 
@@ -18,17 +18,20 @@ REPORT_SECONDS = 5.0
 """How often the workers of a queue with ``RESERVE`` report their slots."""
 
 
-class Demand(NamedTuple):
+@dataclass(slots=True)
+class Demand:
     """The slots that one lease fills.
 
     Attributes:
         batches: The number of jobs that each slot wants. By default, each job has its own slot.
-        capacity: The slots of all workers, as far as this one knows. A caller that doesn't know
-            its own has 0, and keeps none free for ``RESERVE``.
+        capacity: The slots of this worker, to which its queue adds those of the others. With 0,
+            none is kept free for ``RESERVE``.
+        busy: The engine sets this to the number of busy slots if it has to keep some free.
     """
 
     batches: tuple[int, ...] = ()
     capacity: int = 0
+    busy: int = 0
 
     def slots(self, n: int) -> list[int]:
         """Return the slot of each of ``n`` jobs. Every slot gets one before any gets a second."""
@@ -36,13 +39,9 @@ class Demand(NamedTuple):
         dealt = [slot for turn in rounds for slot, size in enumerate(self.batches) if size > turn]
         return [*dealt[:n], *islice(count(len(self.batches)), max(0, n - len(dealt)))]
 
-    def reserved(self, config: QueueConfig) -> range:
-        """Return the numbers of busy slots at which the next one is reserved.
-
-        If even more are busy, the capacity is too low, and nothing is known to be scarce.
-        """
-        capacity = max(self.capacity, config.max_concurrency)
-        return range(capacity - config.reserve, capacity) if self.capacity else range(0)
+    def unreserved(self, config: QueueConfig) -> int | None:
+        """Return how many slots may be busy before the next is reserved, or None if none is."""
+        return self.capacity - config.reserve if self.capacity and config.reserve else None
 
 
-DEMAND: ContextVar[Demand] = ContextVar("vtrr_demand", default=Demand())  # noqa: B039 - immutable
+DEMAND: ContextVar[Demand] = ContextVar("vtrr_demand", default=Demand())  # noqa: B039 - it has no capacity

@@ -197,9 +197,9 @@ def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) 
 
 def encode_demand(demand: Demand, n: int, config: QueueConfig) -> str:
     """Return the argument of ``lease.lua`` that describes the slots for ``n`` jobs."""
-    reserved = demand.reserved(config)
+    unreserved = demand.unreserved(config)
     slots = demand.slots(n) if len(demand.batches) < min(n, sum(demand.batches)) else ()
-    return " ".join(map(str, (reserved.start, reserved.stop, *slots)))
+    return " ".join(map(str, (-1 if unreserved is None else unreserved, *slots)))
 
 
 def encode_outcome(outcome: Outcome) -> tuple[str, ...]:

@@ -137,10 +137,12 @@ class RedisEngine(Engine):
         token = new_token() + "-" if n else ""
         reclaim = _RECLAIMS_PER_SCRIPT, self._reclaim_deadline()
         demand = codec.encode_demand(DEMAND.get(), n, self.config)
-        done, now, leased, reclaimed, *limited = self.commands.run(
+        done, now, leased, reclaimed, busy, *limited = self.commands.run(
             "lease", len(outcomes), n, lease_seconds, token, worker_id, *reclaim, demand, *args
         )
         self._clock_offset = int(now) / SECOND - time.monotonic()
+        if busy:
+            DEMAND.get().busy = int(busy)
         if reclaimed:
             self.on_reclaimed(codec.decode_reclaimed(reclaimed))
         jobs: list[LeasedJob] = []

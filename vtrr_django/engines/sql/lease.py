@@ -88,7 +88,7 @@ class Leaser:
     ) -> LeaseResult:
         """Apply the charges, lease jobs, and activate the partitions of those in ``arrivals``."""
         n, demand, measured = request.n, DEMAND.get(), self.config.cost == "runtime"
-        counts = measured or demand.reserved(self.config)
+        counts = measured or demand.unreserved(self.config) is not None
         held = read_held(cursor, self.name) if counts else None
         candidates, period = lock_candidates(
             cursor,

@@ -98,7 +98,9 @@ class Picker:
     def _choose(self, slot: int) -> int | None:
         if (held := self.held) is None:
             return 0
-        reserved = held.total + slot in self.demand.reserved(self.config)
+        reserved = False
+        if (unreserved := self.demand.unreserved(self.config)) is not None:
+            self.demand.busy, reserved = held.total, held.total + slot >= unreserved
         if not (reserved or self.config.cost == "runtime"):
             return 0
 

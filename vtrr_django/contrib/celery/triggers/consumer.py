@@ -182,13 +182,28 @@ def _on_ready(sender: Any, **kwargs: object) -> None:
     if not has_processes(sender.pool):
         _slots = pool_size(sender)
         _start_consumed(sender.app)
+    elif sender.prefetch_multiplier != 1 and not sender.app.conf.get("worker_disable_prefetch"):
+        for queue in _consumed(sender.app):
+            if queue.config.reserve:
+                logger.warning(
+                    "Queue %s has a RESERVE, but this worker prefetches triggers while it is busy, "
+                    "so another worker's reserved slot can miss them. Set "
+                    "CELERY_WORKER_PREFETCH_MULTIPLIER to 1.",
+                    queue.name,
+                    extra={"queue": queue.name},
+                )
+
+
+def _consumed(app: Any) -> list[Queue]:
+    queues = {getattr(task, "vtrr_queue", None) for task in list(app.tasks.values())}
+    names = app.amqp.queues.consume_from
+    return [queue for queue in queues if queue is not None and queue.config.celery_queue in names]
 
 
 def _start_consumed(app: Any) -> None:
     """Start maintenance without waiting for a trigger, which only maintenance might send."""
-    for queue in {getattr(task, "vtrr_queue", None) for task in list(app.tasks.values())}:
-        if queue is not None and queue.config.celery_queue in app.amqp.queues.consume_from:
-            get_consumer(queue).start()
+    for queue in _consumed(app):
+        get_consumer(queue).start()
 
 
 def _on_shutdown(**kwargs: object) -> None:

@@ -8,14 +8,15 @@
 -- KEYS     scheduled inflight state blocked
 -- ARGV     2 number of outcomes, 3 number of jobs to lease, 4 lease seconds, 5 unique token prefix,
 --          6 worker id, 7 batch size to promote and to reclaim, 8 deadline to reclaim,
---          9 the start and end of Demand.reserved(), and then the slot of each job unless each
---          has its own, all separated by spaces, 10... outcomes (see finish.lua)
+--          9 Demand.unreserved() or -1, and then the slot of each job unless each has its
+--          own, all separated by spaces, 10... outcomes (see finish.lua)
 -- RETURNS  1 "1" or "0" for each outcome, 2 the time in microseconds, 3 the leased jobs (see
---          scheduler.lua), 4 the reclaimed jobs (see expiry.lua). If a rate or throttle holds jobs
---          back: 5 when to lease again, 6 "1" for the queue's throttle, 7 keys with unknown plans
+--          scheduler.lua), 4 the reclaimed jobs (see expiry.lua), 5 Demand.busy or "". If a rate or
+--          throttle holds jobs back: 6 when to lease again, 7 "1" for the queue's throttle, 8 keys
+--          with unknown plans
 
 local done = finish_all(10, tonumber(ARGV[2]))
-local reclaimed, leased, again_at, throttled, unknown = {}, {}, nil, false, {}
+local reclaimed, leased, busy, again_at, throttled, unknown = {}, {}, nil, nil, false, {}
 if ARGV[3] ~= '0' then
   local timestamp = text(now / 1e6)
   if #call('ZRANGEBYSCORE', key.scheduled, '-inf', timestamp, 'LIMIT', 0, 1) > 0 then
@@ -35,7 +36,7 @@ if ARGV[3] ~= '0' then
       call('ZREM', key.blocked, name)
       refresh(partition_of(name))
     end
-    leased = lease(tonumber(ARGV[3]), ARGV[6], tonumber(ARGV[4]), ARGV[5], ARGV[9])
+    leased, busy = lease(tonumber(ARGV[3]), ARGV[6], tonumber(ARGV[4]), ARGV[5], ARGV[9])
     if again_at or newly_blocked then again_at = next_unblock() end
     for _, name in ipairs(has_plans and again_at and due_partitions() or {}) do
       local part = touched[name]
@@ -45,5 +46,6 @@ if ARGV[3] ~= '0' then
   end
 end
 save()
-if not again_at then return { done, text(now), leased, reclaimed } end
-return { done, text(now), leased, reclaimed, text(again_at), throttled and '1' or '0', unknown }
+local reply = { done, text(now), leased, reclaimed, busy and text(busy) or '' }
+if again_at then reply[6], reply[7], reply[8] = text(again_at), throttled and '1' or '0', unknown end
+return reply

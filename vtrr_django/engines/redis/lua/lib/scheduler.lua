@@ -85,18 +85,18 @@ local function admit(batches, slot, job, kind)
 end
 
 -- Lease up to `n` jobs; return for each: id, task, meta, timeouts, details, attempts ("" where
--- there are none), token. `demand` is described in lease.lua.
+-- there are none), token. If there are none, also return the busy slots. See lease.lua for `demand`.
 local function lease(n, worker, seconds, token, demand)
   local jobs, batches, adoptions, adopted = {}, {}, 0, nil
   local before = current_virtual_time()
   local numbers = {}
   for number in string.gmatch(demand, '%S+') do numbers[#numbers + 1] = tonumber(number) end
-  local from, to = numbers[1], numbers[2]
-  local busy = from < to and slots().count_busy() or to
+  local unreserved = numbers[1]
+  local busy = unreserved >= 0 and slots().count_busy()
   local crowded = measured and n < tonumber(call('ZCARD', key.queue))
   while #jobs < n and adoptions < ADOPTIONS do
-    local slot = numbers[#jobs + 3] or #jobs
-    local entry, current = next_entry(slot, from <= busy + slot and busy + slot < to)
+    local slot = numbers[#jobs + 2] or #jobs
+    local entry, current = next_entry(slot, busy and busy + slot >= unreserved)
     if not entry then break end
     local job = entry.job
     local part = job and partition_of(job.name)
@@ -105,7 +105,7 @@ local function lease(n, worker, seconds, token, demand)
       refresh(part)
       adoptions = adoptions + 1
     elseif part and part.head == job.id then
-      if measured or numbers[3] then
+      if measured or numbers[2] then
         job.bytes = call('HSTRLEN', key.task, job.id)
         -- See fairness.batch_kind().
         local kind = measured and (slots().is_quick(part) or (not crowded and part.name))
@@ -128,7 +128,7 @@ local function lease(n, worker, seconds, token, demand)
     jobs[1].slot = 0
     take(jobs[1], adopted, virtual_time_of(adopted), virtual_time_of(adopted))
   end
-  if #jobs == 0 then return {} end
+  if #jobs == 0 then return {}, busy end
   if virtual_time ~= before then call('SET', key.current_virtual_time, text(virtual_time)) end
   local tasks = save_leases(jobs, text((now + seconds * 1e6) / 1e6), worker, token)
   local reply = {}
