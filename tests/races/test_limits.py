@@ -8,6 +8,7 @@ import pytest
 
 from tests.contract.jobs import take_batches
 from tests.contract.stores import Store
+from tests.races.breakpoints import wrap_step
 from tests.races.roles import Note, enqueue_notes
 from tests.races.threads import together
 from vtrr_django import Queue
@@ -65,3 +66,21 @@ def test_concurrent_leases_neither_skip_a_tenant_nor_take_the_reserve(make_queue
         jobs = [job for batch in batches for job in batch]
         assert sorted(job.partition_key for job in jobs) == ["a", "a", "b", "b"]
         assert all(queue.ack(job, runtime=1.0) for job in jobs)
+
+
+@pytest.mark.stores("postgres", "mariadb", "sqlite")
+def test_a_tenant_that_arrives_while_another_is_created_gets_its_slot(make_queue, monkeypatch):
+    queue = make_queue(COST="runtime")
+    queue.publish(Note(0), partition_key="a")
+    later = list("baa")
+
+    def then_enqueue(refresh):
+        def call(*args, **kwargs):
+            refresh(*args, **kwargs)
+            while later:
+                queue.publish(Note(0), partition_key=later.pop(0))
+
+        return call
+
+    wrap_step(monkeypatch, queue, "refresh partitions", then_enqueue)
+    assert sorted(job.partition_key for job in queue.lease(3)) == ["a", "a", "b"]

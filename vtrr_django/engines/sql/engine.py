@@ -227,6 +227,11 @@ class SQLEngine(Engine):
         enough = n + _CONCURRENT_LEASES
         ahead = enough if self._in_flood else 0
         arrivals = read_arrivals(self.store, self.name, unless_behind=ahead)
+        if self.config.counts_slots and 0 < len(arrivals.missing) <= n:
+            # Creating a partition is slow. Its later jobs must not get the slots of one that has
+            # arrived meanwhile.
+            self._partitions.refresh(arrivals.missing)
+            arrivals = read_arrivals(self.store, self.name)
         has_more = len(arrivals.jobs) == MAX_ARRIVALS and not arrivals.paused
         new = arrivals.missing | arrivals.outdated
         self._in_flood = arrivals.can_wait or (has_more and len(new) > enough)

@@ -9,7 +9,7 @@
 -- prefetched  hash: partition key -> "claimed count ..." for each batch with several of its jobs.
 --             The field NUL has the same for all partitions together.
 
-local ALL, loaded, changed, heads = NUL, {}, {}, {}
+local ALL, loaded, changed, heads, expected = NUL, {}, {}, {}, 1
 
 local function batches_of(name)
   if not loaded[name] then
@@ -86,8 +86,8 @@ end
 local function read_front(slot)
   local front = {}
   while true do
-    local entries = call('ZRANGE', key.queue, #front, 2 * #front + 1, 'WITHSCORES')
-    if #entries == 0 then return front end
+    local count = math.max(expected, 2 * #front) -- A batch's next job usually needs as many.
+    local entries = call('ZRANGE', key.queue, #front, #front + count - 1, 'WITHSCORES')
     for index = 1, #entries, 2 do
       local id = entries[index]
       heads[id] = heads[id] or read_meta(id)
@@ -101,6 +101,7 @@ local function read_front(slot)
       front[#front + 1] = entry
       if entry.held == 0 then return front end
     end
+    if #entries < 2 * count then return front end
   end
 end
 
@@ -113,6 +114,7 @@ end
 local function choose(slot, reserved)
   local front = read_front(slot)
   local last = front[#front]
+  expected = #front + 1
   if not last then return front, nil end
   if reserved or not last.part then return front, last.held == 0 and #front or nil end
   local least = math.huge
