@@ -30,7 +30,6 @@ KEYS: Final = {
     "lease_info": "hash",
     "lease_marks": "hash",
     "prefetched": "hash",
-    "quick": "hash",
     "attempts": "hash",
     "average": "hash",
     "state": "hash",

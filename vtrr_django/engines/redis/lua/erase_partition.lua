@@ -2,7 +2,7 @@
 --
 -- NEEDS    partitions
 -- KEYS     partition settings partition_virtual_time average limits blocked due due_groups
---          prefetched quick
+--          prefetched
 -- ARGV     2 partition key
 
 local name = ARGV[2]
@@ -15,7 +15,7 @@ call('HDEL', key.partition_virtual_time, name)
 call('HDEL', key.average, name)
 call('HDEL', key.limits, name)
 call('HDEL', key.prefetched, name)
-call('HDEL', key.quick, name)
+call('HDEL', key.average, name .. NUL)
 call('ZREM', key.blocked, name)
 
 -- Older workers leave entries behind. See delays.lua.

@@ -3,7 +3,7 @@
 --
 -- NEEDS    partitions
 -- USES     rates
--- KEYS     queue partition partition_virtual_time settings average limits prefetched quick
+-- KEYS     queue partition partition_virtual_time settings average limits prefetched
 -- ARGV     2... partition keys
 -- RETURNS  the number deleted
 
@@ -21,7 +21,7 @@ for index = 2, #ARGV do
     call('HDEL', key.average, name)
     call('HDEL', key.limits, name)
     call('HDEL', key.prefetched, name)
-    call('HDEL', key.quick, name)
+    call('HDEL', key.average, name .. NUL)
     count = count + 1
     touched[name] = nil
   elseif part.head ~= '' and not call('ZSCORE', key.queue, part.head) then

@@ -1,9 +1,10 @@
 -- Module: charge partitions for run time (COST="runtime"), as in domain/leasing/fairness.py.
 --
 -- NEEDS    partitions
--- KEYS     queue current_virtual_time quick
+-- KEYS     queue current_virtual_time average
 --
--- quick    hash: partition key -> 1 if the last job that was charged was short
+-- average  hash: partition key, NUL -> the run time of a job that was charged in the last call.
+--          Earlier releases keep each task's average under the partition key alone.
 
 local UNCONTESTED, QUICK_SECONDS = -1, 0.2
 local OVERHEAD, OVERHEAD_BYTES = 0.001, 16384
@@ -26,7 +27,7 @@ local function charge(part, runtime, charged)
   local quick = runtime < QUICK_SECONDS
   if runtime == 0 or quick == part.quick then return end
   part.quick = quick
-  if quick then call('HSET', key.quick, part.name, 1) else call('HDEL', key.quick, part.name) end
+  call('HSET', key.average, part.name .. NUL, text(runtime))
 end
 
 local function others_wait(part)
@@ -57,4 +58,13 @@ local function finish(part, runtime, charged)
   end
 end
 
-return { after_lease = after_lease, start = start, renew = renew, finish = finish }
+local function is_quick(part)
+  if part.quick == nil then
+    local runtime = tonumber(call('HGET', key.average, part.name .. NUL) or '') or math.huge
+    part.quick = runtime < QUICK_SECONDS
+  end
+  return part.quick
+end
+
+return { after_lease = after_lease, start = start, renew = renew, finish = finish,
+         is_quick = is_quick }

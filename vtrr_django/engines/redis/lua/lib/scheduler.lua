@@ -108,7 +108,7 @@ local function lease(n, worker, seconds, token, demand)
       if measured or numbers[2] then
         job.bytes = call('HSTRLEN', key.task, job.id)
         -- See fairness.batch_kind().
-        local kind = measured and (slots().is_quick(part) or (not crowded and part.name))
+        local kind = measured and (cost().is_quick(part) or (not crowded and part.name))
         if not admit(batches, slot, job, kind) then break end
       end
       -- Like partitions at their limit, those that were passed over save up no turns.

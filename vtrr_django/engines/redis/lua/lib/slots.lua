@@ -1,7 +1,8 @@
 -- Module: count the worker slots that partitions hold, for COST="runtime" and RESERVE.
 --
 -- NEEDS    meta
--- KEYS     prefetched inflight queue quick
+-- USES     cost
+-- KEYS     prefetched inflight queue
 --
 -- A leased job holds one slot, except that the jobs of a batch share one. They have the same
 -- `claimed` time in `lease_info`.
@@ -105,11 +106,6 @@ local function read_front(slot)
   end
 end
 
-local function is_quick(part)
-  if part.quick == nil then part.quick = call('HEXISTS', key.quick, part.name) == 1 end
-  return part.quick
-end
-
 -- Return those entries, and the index of the one that gets the slot. See fairness.choose().
 local function choose(slot, reserved)
   local front = read_front(slot)
@@ -121,10 +117,9 @@ local function choose(slot, reserved)
   for _, one in ipairs(front) do least = math.min(least, (one.held + 1) / one.share) end
   local idle = last.held == 0 and 1 / last.share or math.huge
   for index, one in ipairs(front) do
-    local counted = one.held - (is_quick(one.part) and 1 or 0)
+    local counted = one.held - (cost().is_quick(one.part) and 1 or 0)
     if counted / one.share < least and one.held / one.share < idle then return front, index end
   end
 end
 
-return { record = record, count_busy = count_busy, fill = fill, choose = choose,
-         is_quick = is_quick }
+return { record = record, count_busy = count_busy, fill = fill, choose = choose }
