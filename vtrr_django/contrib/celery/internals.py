@@ -199,6 +199,11 @@ def watch_requeue(request: Any, callback: Callable[[], object]) -> None:
     request._on_reject = on_reject
 
 
+def send_acknowledgements(consumer: Any) -> None:
+    """Send what a worker without an event loop has deferred. Celery 5.4 drops it at shutdown."""
+    consumer.perform_pending_operations()
+
+
 def forget_request(request: Any) -> None:
     """Remove a request from the worker's lists of reserved and active tasks."""
     state.task_ready(request)

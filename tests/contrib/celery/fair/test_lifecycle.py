@@ -130,6 +130,17 @@ def test_a_gevent_pool_starts_no_task_after_sigterm(open_site):
         assert (worker.end().status, sorted(site.labels())) == (0, [0, 1])
 
 
+def test_a_gevent_pool_acknowledges_a_message_whose_task_ends_after_sigterm(open_site):
+    with open_site("redis", "redis") as site:
+        worker, flag = site.start_worker("gevent"), site.flag()
+        tasks.late.apply_async(["last", ["wait", flag]], queue=site.plan.celery_queue("plain"))
+        site.starts(1)
+        worker.terminate()
+        worker.wait_for("Warm shutdown")
+        Path(flag).touch()
+        assert (worker.end().status, site.published("plain")) == (0, [])
+
+
 @setups(THREADS)
 def test_a_warm_shutdown_finishes_running_tasks_and_releases_the_others(
     open_site, store_name, broker, pool, key

@@ -75,6 +75,7 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
         if self._thread is not None and self._thread.is_alive():
             self._writer.shutdown(socket.SHUT_WR)
             self._thread.join()  # The solo pool runs its tasks there.
+        internals.send_acknowledgements(consumer)
         self._feeder.stop()
         if self._feeder.is_alive():
             self._feeder.join(SHUTDOWN_SECONDS)
