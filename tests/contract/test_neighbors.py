@@ -1,5 +1,7 @@
 """One tenant's scheduled or blocked jobs, and the number of tenants, don't delay the others."""
 
+import json
+
 import pytest
 from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
@@ -7,8 +9,9 @@ from django.test.utils import CaptureQueriesContext
 from tests.contract.jobs import drain, end, job, put, take
 from tests.contract.stores import SQL_STORES, one_sql_store
 from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.domain.leasing.demand import BATCH_BYTES
 from vtrr_django.engines.sql import heads
-from vtrr_django.models import Partition
+from vtrr_django.models import Job, Partition
 
 FLOOD = 2500
 """Twice as many jobs as ten leases promote on Redis, and more than they do on SQL."""
@@ -92,6 +95,17 @@ def test_many_new_tenants_are_activated_just_before_their_turn(store):
     leased = [one.id for _ in range(10) for one in take(engine, 10)]
     assert Partition.objects.using(store.alias).count() < 500
     assert leased + [one.id for one in drain(engine, batch=50)] == expected
+
+
+@pytest.mark.stores(*SQL_STORES)
+def test_a_lease_does_not_update_large_jobs_that_it_leaves_waiting(store):
+    engine, payload = store.engine(), json.dumps({"args": ["x" * BATCH_BYTES], "kwargs": {}})
+    first, *others = [put(engine, "large", payload=payload)[0] for _ in range(3)]
+    waiting = Job.objects.using(store.alias).filter(id__in=others).order_by("id")
+    before = list(waiting.values())
+    assert leased_ids(engine, 1) == [first]
+    assert list(waiting.values()) == before
+    assert leased_ids(engine, 2) == others
 
 
 @pytest.mark.stores(*SQL_STORES)

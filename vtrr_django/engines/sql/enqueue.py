@@ -1,7 +1,7 @@
 """Enqueue jobs with plain INSERTs in the caller's transaction, and detect duplicates.
 
 Partitions are activated after the commit, so that no worker waits for the caller's transaction.
-A single job is marked instead, and the next lease activates its partition. See ``arrivals``.
+A single small job is marked instead, and the next lease activates its partition. See ``arrivals``.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
 from vtrr_django.domain.job.keys import is_unique
+from vtrr_django.domain.leasing.demand import BATCH_BYTES
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partitions import Partitions
@@ -76,7 +77,7 @@ class Enqueuer:
                 lambda cursor: self._insert_all(cursor, jobs), timeouts=slow(len(jobs))
             )
         else:
-            marked = not (jobs[0].delay or jobs[0].due_at)
+            marked = _can_mark(jobs[0])
             self.store.call(lambda cursor: self._insert_one(cursor, jobs[0], mark=marked))
         precedences: dict[str, int | None] = {}
         for job in stored:
@@ -319,6 +320,14 @@ def _deduplicate(jobs: Sequence[NewJob]) -> list[NewJob]:
             msg_ids.add(job.msg_id)
         kept.append(job)
     return kept
+
+
+def _can_mark(job: NewJob) -> bool:
+    """Return whether a lease may be left to activate the job's partition.
+
+    One lease unmarks hundreds of jobs, and InnoDB reads the payload of each row that it locks.
+    """
+    return not (job.delay or job.due_at) and len(job.payload) <= BATCH_BYTES
 
 
 def _may_be_ready(job: NewJob) -> bool:
