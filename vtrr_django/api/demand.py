@@ -11,6 +11,7 @@ from typing import Final
 from django.db import Error
 
 from vtrr_django.api.endpoint import ApiCall
+from vtrr_django.api.schema import Schema
 from vtrr_django.domain.http.protocol import CONCURRENCY_HEADER
 from vtrr_django.domain.leasing.demand import DEMAND, REPORT_SECONDS, Demand
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
@@ -18,6 +19,18 @@ from vtrr_django.queues.queue import Queue
 
 _MAX_DIGITS: Final = 6
 _MAX_WORKERS: Final = 1000
+
+HEADERS: Final[dict[str, Schema]] = {
+    CONCURRENCY_HEADER: {
+        "type": "integer",
+        "minimum": 1,
+        "maximum": 10**_MAX_DIGITS - 1,
+        "description": (
+            "The number of jobs that the worker runs at once. Send it if the claimed jobs will run "
+            "one after another, so that they count as one slot."
+        ),
+    },
+}
 
 _reported_at: dict[tuple[str, str], float] = {}
 """When this process last recorded the slots of each queue's workers."""

@@ -30,6 +30,7 @@ from vtrr_django.api.auth import Caller, authenticate, authorize
 from vtrr_django.api.fields import Field, Object
 from vtrr_django.api.maintenance import maintain_after
 from vtrr_django.api.responses import ApiError, json_response
+from vtrr_django.api.schema import Schema
 from vtrr_django.conf import get_config
 from vtrr_django.connections import outside_transactions
 from vtrr_django.db.store import lock_timeout
@@ -78,6 +79,7 @@ class Endpoint:
         handler: Returns a response, or the data for a JSON response with ``status``.
         public: Whether to skip authentication.
         permission: The permission that staff need. If None, staff sessions aren't accepted.
+        headers: The schemas of optional request headers, which the handler validates.
         response: The name of the response's schema. It is empty if the response is plain text.
         errors: Descriptions of the statuses that are specific to this endpoint.
     """
@@ -89,6 +91,7 @@ class Endpoint:
     public: bool = False
     permission: str | None = None
     query: Object = field(default_factory=Object)
+    headers: Mapping[str, Schema] = field(default_factory=dict)
     body: Field | None = None
     response: str = ""
     status: int = 200

@@ -103,7 +103,12 @@ def _parameters(endpoint: Endpoint) -> list[dict[str, Any]]:
         }
         for name, field in endpoint.query.fields.items()
     ]
-    return [item | {"description": item["schema"]["description"]} for item in in_path + in_query]
+    in_headers: list[dict[str, Any]] = [
+        {"name": name, "in": "header", "required": False, "schema": schema}
+        for name, schema in endpoint.headers.items()
+    ]
+    parameters = [*in_path, *in_query, *in_headers]
+    return [item | {"description": item["schema"]["description"]} for item in parameters]
 
 
 def _responses(endpoint: Endpoint) -> dict[str, Any]:

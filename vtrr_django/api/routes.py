@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from django.utils.module_loading import import_string
 
-from vtrr_django.api import batches, leases, queries, queue_actions, request_schemas
+from vtrr_django.api import batches, demand, leases, queries, queue_actions, request_schemas
 from vtrr_django.api.auth import may_read
 from vtrr_django.api.endpoint import ApiCall, Endpoint
 from vtrr_django.api.responses import ApiError
@@ -66,6 +66,7 @@ ENDPOINTS: Final = (
         handler=leases.claim,
         summary="Lease jobs in fair order.",
         description="Renew or end each lease before it expires, or the job will run again.",
+        headers=demand.HEADERS,
         body=request_schemas.CLAIM,
         response="Claimed",
     ),
@@ -120,6 +121,7 @@ ENDPOINTS: Final = (
         name="finish",
         handler=leases.finish,
         summary="Report outcomes and lease more jobs in one transaction.",
+        headers=demand.HEADERS,
         body=request_schemas.FINISH,
         response="Finished",
     ),
