@@ -3,10 +3,12 @@
 from uuid import uuid4
 
 import pytest
+from django.db import transaction
 
 from tests.races.waiting import until
 from vtrr_django import StoreUnavailable
 from vtrr_django.health import check_health
+from vtrr_django.models import QueueState
 
 pytestmark = [pytest.mark.stores("postgres", "mariadb"), pytest.mark.extended]
 
@@ -83,3 +85,15 @@ def test_a_transaction_that_changes_the_queue_does_not_stop_leases_that_take_tur
         site.queue.engine.pause()
     site.worker()
     site.completed(ids)
+
+
+def test_a_job_that_ends_in_the_projects_transaction_does_not_lock_the_queue(site):
+    site.configure(COST="runtime")
+    site.enqueue("acme", count=2)
+    [job] = site.queue.lease()
+    with site.another_connection() as connection:
+        connection.set_autocommit(False)
+        assert site.queue.ack(job, runtime=1.0)
+    unlocked = QueueState.objects.using(site.store.alias).select_for_update(skip_locked=True)
+    with transaction.atomic(site.store.alias):
+        assert [row.queue for row in unlocked.filter(queue="default")] == ["default"]

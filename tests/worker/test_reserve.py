@@ -3,17 +3,23 @@
 import threading
 from contextlib import ExitStack
 from dataclasses import dataclass
+from datetime import timedelta
 
 import pytest
+from django.utils import timezone
 
+from tests.contract.jobs import outcome
 from tests.worker.fakes import running, wait_until
+from vtrr_django import StoreUnavailable
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.db.store import Store
+from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.domain.leasing.demand import DEMAND, Demand
 from vtrr_django.execution import maintenance
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.models import WorkerSighting
-from vtrr_django.stats.capacity import save_slots
+from vtrr_django.stats.capacity import read_slots, save_slots
 
 pytestmark = pytest.mark.stores("sqlite", "postgres", "redis")
 
@@ -83,3 +89,36 @@ def test_more_busy_slots_than_are_known_make_a_worker_check_for_new_ones(
         save_slots(Store(queue.config.database), queue.name, "new", 4)
     assert len(queue.lease(4, "new")) == 4
     assert len(tracker.finish_and_lease([], 1)) == leased
+
+
+def test_outcomes_are_confirmed_although_the_lease_after_that_check_fails(make_queue, monkeypatch):
+    queue = make_queue(MAX_CONCURRENCY=4, RESERVE=1)
+    for key in "abc" * 4:
+        queue.publish(Flood(), partition_key=key)
+    first, *_ = queue.lease(7, "unknown")
+    send = queue.engine.finish_and_lease
+
+    def fail_without_outcomes(outcomes, n, **more):
+        if not outcomes:
+            raise StoreUnavailable("The store is down.")
+        return send(outcomes, n, **more)
+
+    monkeypatch.setattr(queue.engine, "finish_and_lease", fail_without_outcomes)
+    outer = DEMAND.set(Demand(capacity=4))
+    try:
+        ack = outcome(OutcomeKind.ACK, first)
+        result = queue.source.finish_and_lease([ack], 1, worker_id="w", lease_seconds=60)
+    finally:
+        DEMAND.reset(outer)
+    assert result == ([True], [])
+
+
+def test_the_sum_has_live_workers_slots_and_the_leases_of_those_that_report_none(make_queue):
+    queue = make_queue()
+    store = Store(queue.config.database)
+    for worker, slots in {"live": 4, "dead": 8, "old release": 16}.items():
+        save_slots(store, queue.name, worker, slots)
+    rows = WorkerSighting.objects.using(store.alias).filter(queue=queue.name)
+    rows.filter(worker_id="dead").update(seen_at=timezone.now() - timedelta(seconds=16))
+    rows.filter(worker_id="old release").update(slots=None, holding=2)
+    assert read_slots(store, queue.name) == 4 + 2
