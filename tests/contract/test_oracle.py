@@ -168,10 +168,14 @@ class Machine(RuleBasedStateMachine):
         capacity=st.sampled_from([0, 7, 7, 9]),
     )
     def lease(self, batches: tuple[int, ...], capacity: int = 0) -> None:
+        self._lease(batches, capacity)
+
+    def _lease(self, batches: tuple[int, ...], capacity: int = 0) -> list[LeasedJob]:
         leased = take_batches(self.engine, *batches, capacity=capacity)
         self._return_jobs()
         assert [one.id for one in leased] == self.oracle.lease_batches(batches, capacity)
         self._mark(leased)
+        return leased
 
     def _mark(self, leased: list[LeasedJob]) -> None:
         self.turn += 1

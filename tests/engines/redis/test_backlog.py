@@ -259,7 +259,7 @@ class Bulks(Machine):
 
     @rule(n=st.sampled_from([20, 90]))
     def drain_some(self, n: int) -> None:
-        leased = self._lease(n)
+        leased = self._lease((1,) * n)
         for one in leased[: len(leased) * 3 // 4]:
             self._finish(self.jobs[one.id], OutcomeKind.ACK, 0.0, 0.0)
 
