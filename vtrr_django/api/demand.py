@@ -36,16 +36,23 @@ _reported_at: dict[tuple[str, str], float] = {}
 """When this process last recorded the slots of each queue's workers."""
 
 
+def read_concurrency(call: ApiCall) -> int | None:
+    """Validate and return the header's number, or None if it wasn't sent."""
+    if (text := call.request.headers.get(CONCURRENCY_HEADER)) is None:
+        return None
+    if not (text.isdecimal() and len(text) <= _MAX_DIGITS and int(text)):
+        raise ValidationError(CONCURRENCY_HEADER, "Must be a positive integer below 1,000,000.")
+    return int(text)
+
+
 @contextmanager
-def demand_of(call: ApiCall, worker_id: str, limit: int) -> Iterator[None]:
+def demand_of(queue: Queue, worker_id: str, limit: int, concurrency: int | None) -> Iterator[None]:
     """Treat a claim as one slot's batch if it has the header. Otherwise each job has a slot."""
     demand = Demand()
-    if (text := call.request.headers.get(CONCURRENCY_HEADER)) is not None:
-        if not (text.isdecimal() and len(text) <= _MAX_DIGITS and int(text)):
-            raise ValidationError(CONCURRENCY_HEADER, "Must be a positive integer.")
-        demand = Demand((limit,), int(text))
-        if call.queue.config.reserve:
-            _report(call.queue, worker_id, demand.capacity)
+    if concurrency is not None:
+        demand = Demand((limit,), concurrency)
+        if queue.config.reserve:
+            _report(queue, worker_id, concurrency)
     outer = DEMAND.set(demand)
     try:
         yield

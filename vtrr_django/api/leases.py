@@ -12,7 +12,7 @@ from typing import Any
 
 from django.http import HttpResponse
 
-from vtrr_django.api.demand import demand_of
+from vtrr_django.api.demand import demand_of, read_concurrency
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.maintenance import maintain
 from vtrr_django.api.polling import polls
@@ -45,7 +45,7 @@ def claim(call: ApiCall) -> HttpResponse:
     """Lease jobs, and wait for them if requested."""
     queue, data = call.queue, call.data
     lease = partial(_lease, queue, data)
-    with demand_of(call, data["worker_id"], _limit(queue, data)):
+    with demand_of(queue, data["worker_id"], _limit(queue, data), read_concurrency(call)):
         jobs, retry_after = polls.poll(queue, lease, data.get("wait", 0), call.request)
     return _jobs_response(queue, jobs, retry_after)
 
@@ -53,11 +53,12 @@ def claim(call: ApiCall) -> HttpResponse:
 def finish(call: ApiCall) -> Any:
     """End leases and lease more jobs in one transaction."""
     queue, claim = call.queue, call.data.get("claim", {})
+    concurrency = read_concurrency(call)
     requested = _outcomes(queue, call.data["outcomes"], claim.get("worker_id", ""))
     if not claim:
         outcomes = [outcome for outcome in requested if outcome is not None]
         return {"done": _align(requested, _finish(queue, outcomes)), "jobs": []}
-    with demand_of(call, claim["worker_id"], _limit(queue, claim)):
+    with demand_of(queue, claim["worker_id"], _limit(queue, claim), concurrency):
         return _finish_and_claim(call, requested)
 
 
