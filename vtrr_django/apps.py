@@ -7,8 +7,10 @@ import signal
 import sys
 from contextlib import suppress
 from importlib import import_module
+from typing import Any
 
 from django.apps import AppConfig, apps
+from django.db.models.signals import post_migrate
 from django.utils.translation import gettext_lazy
 
 from vtrr_django.domain.context.environment import original_environment
@@ -23,6 +25,12 @@ def _exit_on_signals() -> None:
         if signal.getsignal(number) in (signal.SIG_DFL, signal.default_int_handler):
             with suppress(ValueError):  # This is not the main thread.
                 signal.signal(number, lambda number, frame: os._exit(0))
+
+
+def _install_procedures(using: str, **kwargs: Any) -> None:
+    from vtrr_django.engines.sql.procedures.source import install
+
+    install(using)
 
 
 original_environment()  # Record it before any app's models or ready() can change it.
@@ -47,6 +55,7 @@ class VTRRConfig(AppConfig):
         from vtrr_django.reports import job_log
 
         checks.register()
+        post_migrate.connect(_install_procedures, sender=self)
         if fair_backends():
             with suppress(ImportError):  # Declaring a task reports a missing or old backport.
                 import_module("vtrr_django.backend")  # Django checks TASKS only if it is loaded.
@@ -59,6 +68,6 @@ class VTRRConfig(AppConfig):
 
             periodic.connect()
         if apps.is_installed("django_celery_beat"):
-            from vtrr_django.contrib.beat import post_migrate
+            from vtrr_django.contrib.beat import post_migrate as beat_entries
 
-            post_migrate.connect(self)
+            beat_entries.connect(self)

@@ -5,11 +5,12 @@ These races can't be reproduced from outside. This table keeps the private names
 
 from operator import attrgetter
 
+from vtrr_django.db.procedures import Procedures
 from vtrr_django.engines.sql import partitions
 
 STEPS = {
     "end busy period": "_partitions._end_period",
-    "find inactive partitions": "_enqueuer._outdated",
+    "find inactive partitions": "_partitions._changed_by_jobs",
     "refresh partitions": "_partitions.refresh",
     "refresh locked partitions": "_partitions._refresh_locked",
     "read next jobs": "_partitions._heads",
@@ -23,6 +24,7 @@ STEPS = {
 
 def wrap_step(monkeypatch, queue, step, wrapper):
     """Replace a step of the queue's engine with ``wrapper(original)``."""
+    monkeypatch.setattr(Procedures, "usable", False)  # These are steps of the portable code.
     if step == "count running jobs":
         owner, name = partitions, "leased_counts"
     else:

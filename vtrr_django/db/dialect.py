@@ -44,6 +44,8 @@ class Dialect:
         lateral: Whether to read several partitions with one LATERAL join instead of a UNION.
         union_part: Wraps a SELECT that has a LIMIT, for use in a UNION.
         notifies: Whether the database has LISTEN and NOTIFY.
+        has_procedures: Whether the frequent transactions have procedures. See ``procedures``.
+        waited: The microseconds for which a statement has waited for the row that it returns.
         payload_size: The length of a job's payload, in bytes or characters.
         token: Builds a lease token from a prefix parameter and the row's ``seq``.
     """
@@ -66,6 +68,8 @@ class Dialect:
     lateral: bool = False
     union_part: str = "({})"
     notifies: bool = False
+    has_procedures: bool = False
+    waited: str | None = None
     payload_size: str = "OCTET_LENGTH(payload)"
     token: str = "CONCAT(%s, seq)"
 
@@ -126,6 +130,7 @@ POSTGRESQL = Dialect(
     json_rows=True,
     lateral=True,
     notifies=True,
+    has_procedures=True,
     token="%s::text || seq",
 )
 
@@ -141,6 +146,8 @@ MYSQL = Dialect(
     hints=True,
     skips_equal_keys=True,
     named_locks=True,
+    # NOW() and SYSDATE() are in the session's time zone, and MOD() hides a change of its clocks.
+    waited="MOD(TIMESTAMPDIFF(MICROSECOND, NOW(6), SYSDATE(6)) + 3600000000, 1800000000)",
 )
 """MySQL and MariaDB (whose DELETE ... RETURNING takes no hint)."""
 

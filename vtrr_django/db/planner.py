@@ -15,12 +15,12 @@ HINT = " /* index "
 """Marks a statement that needs the settings. See ``Dialect.using``."""
 
 # Outdated statistics can also inflate a plan's cost, and compiling it takes longer than running it.
-_SETTINGS = ("enable_seqscan", "enable_sort", "jit")
-_OFF = ["off"] * len(_SETTINGS)
+SETTINGS = ("enable_seqscan", "enable_sort", "jit")
+_OFF = ["off"] * len(SETTINGS)
 
-_DISABLE = "".join(f"SET LOCAL {name} TO off; " for name in _SETTINGS)
+_DISABLE = "".join(f"SET LOCAL {name} TO off; " for name in SETTINGS)
 _SWAP = "SELECT " + ", ".join(
-    f"current_setting('{name}'), set_config('{name}', %s, true)" for name in _SETTINGS
+    f"current_setting('{name}'), set_config('{name}', %s, true)" for name in SETTINGS
 )
 
 
@@ -31,7 +31,7 @@ def execute_with_settings(connection: Any, cursor: Any, sql: str, params: Sequen
     """
     execute_several(connection, cursor, _DISABLE + sql, params)
     if hasattr(connection.connection, "pgconn"):  # psycopg2 already points at the last result.
-        for _ in _SETTINGS:
+        for _ in SETTINGS:
             cursor.nextset()
 
 

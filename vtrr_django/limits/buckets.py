@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import TypeVar
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from functools import partial
+from typing import TypeVar, cast
 
 from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.procedures import Declined, Procedures
 from vtrr_django.db.store import Conflict, Store
-from vtrr_django.domain.leasing.shared_bucket import SharedBucket
+from vtrr_django.domain.leasing.shared_bucket import Refund, Reservation, SharedBucket, Wakeup
+from vtrr_django.domain.settings.rates import SECOND
+from vtrr_django.engines.sql.procedures.calls import encode_rate
+from vtrr_django.engines.sql.procedures.source import prefix
 from vtrr_django.models.tables import BUCKET
 
 T = TypeVar("T")
@@ -24,6 +30,36 @@ class BucketRow:
     name: str
     store: Store
 
+    def __post_init__(self) -> None:
+        self._procedures = Procedures(self.store, prefix, {"bucket": self.name})
+
+    def reserve(self, request: Reservation) -> tuple[int, int]:
+        """See :meth:`Reservation.reserve`."""
+        count, wait = self._apply(request.reserve, "reserve", **asdict(request) | _rate(request))
+        return count, wait
+
+    def settle(self, request: Reservation, used: int) -> int | None:
+        """See :meth:`Reservation.settle`."""
+        values = asdict(request) | _rate(request)
+        return self._apply(partial(request.settle, used=used), "settle", used=used, **values)
+
+    def refund(self, refund: Refund) -> None:
+        """Return the tokens of jobs that never started."""
+        self._apply(refund.apply, "refund", leases=refund.leases, **_rate(refund))
+
+    def claim_wakeup(self, seconds: float, own: int | None) -> tuple[int | None, float]:
+        """See :meth:`Wakeup.apply`, but the delays are in seconds."""
+        wakeup = Wakeup(round(seconds * SECOND), own)
+        stamp, delay = self._apply(wakeup.apply, "wakeup", **wakeup._asdict())
+        return stamp, delay / SECOND
+
+    def _apply(self, change: Callable[[SharedBucket, int], T], kind: str, **values: object) -> T:
+        """Make a change, or have the procedure make the one that these values describe."""
+        if self._procedures.usable:
+            with suppress(Declined):
+                return cast("T", self._procedures.call("change_bucket", values | {"kind": kind}))
+        return self.change(change)
+
     def read(self) -> tuple[SharedBucket, int]:
         """Return the bucket without locking it, and the database's time."""
         dialect = self.store.dialect
@@ -36,9 +72,9 @@ class BucketRow:
         """Call a function with the locked bucket and the database's time, and save its changes."""
 
         def work(cursor: Cursor) -> T:
-            before = self._lock(cursor)
+            before, now = self._lock(cursor)
             bucket = SharedBucket(**json.loads(before))
-            result = change(bucket, cursor.now())
+            result = change(bucket, now)
             if (state := json.dumps(vars(bucket), sort_keys=True)) != before:
                 cursor.run(f"UPDATE {BUCKET} SET state = %s WHERE name = %s", [state, self.name])
             return result
@@ -46,11 +82,18 @@ class BucketRow:
         # A database that crashes and loses this commit takes longer to restart than it forgot.
         return self.store.transact(work, durable=False)
 
-    def _lock(self, cursor: Cursor) -> str:
+    def _lock(self, cursor: Cursor) -> tuple[str, int]:
+        """Return the state, and the time after the wait for its lock."""
         dialect = cursor.dialect
-        if rows := cursor.rows(_SELECT + dialect.lock_wait, [self.name]):
-            return str(rows[0][0])
+        time = "NULL" if dialect.waited is None else f"{dialect.clock} + {dialect.waited}"
+        select = f"SELECT state, {time} FROM {BUCKET} WHERE name = %s{dialect.lock_wait}"
+        for state, now in cursor.rows(select, [self.name]):
+            return str(state), int(now or cursor.now())
         insert = f"{dialect.insert_new} {BUCKET} (name, state) VALUES (%s, '{{}}')"
         if not cursor.run(insert + dialect.ignore_conflict, [self.name]):
             raise Conflict("Another transaction added the same rate.")
-        return "{}"
+        return "{}", cursor.now()
+
+
+def _rate(change: Reservation | Refund) -> dict[str, str]:
+    return {"rate": encode_rate(change.rate)}

@@ -6,7 +6,6 @@ import time
 from collections import Counter, deque
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from uuid import uuid4
 
 from django.db import Error
@@ -14,7 +13,7 @@ from django.db import Error
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import LeasedJob, Outcome, QueueStats
 from vtrr_django.domain.leasing.limits import availability
-from vtrr_django.domain.leasing.shared_bucket import Reservation, SharedBucket
+from vtrr_django.domain.leasing.shared_bucket import Refund, Reservation
 from vtrr_django.domain.leasing.waits import Wait, with_wait
 from vtrr_django.domain.settings.config import QueueRate
 from vtrr_django.domain.settings.rates import MAX_REFILL, SECOND
@@ -51,7 +50,7 @@ class Limiter:
             return self.engine.finish(outcomes), []
         try:
             request = self._request(n)
-            count, wait = self._row.change(request.reserve)
+            count, wait = self._row.reserve(request)
         except StoreUnavailable:
             if not outcomes:
                 raise
@@ -83,7 +82,7 @@ class Limiter:
 
     def _settle(self, request: Reservation, used: int) -> Wait | None:
         try:
-            wait = self._row.change(partial(request.settle, used=used))
+            wait = self._row.settle(request, used)
         except (StoreUnavailable, Error) as error:
             self.engine.on_left_undone(error)  # The tokens are spent when the reservation expires.
             return None
@@ -96,15 +95,9 @@ class Limiter:
             next((at for at, tokens in recent if token in tokens), now - age - _SETTLE_SECONDS)
             for token, age in ages.items()
         )
-
-        def refund(bucket: SharedBucket, now: int) -> None:
-            for at, count in spent.items():
-                held = round(min((time.monotonic() - at) * SECOND, MAX_REFILL))
-                if bucket.empty_at is not None:
-                    bucket.empty_at = self._rate.rate.refund(bucket.empty_at, held, count)
-
+        held = [(round(min((now - at) * SECOND, MAX_REFILL)), n) for at, n in spent.items()]
         try:
-            self._row.change(refund)
+            self._row.refund(Refund(self._rate.rate, held))
         except (StoreUnavailable, Error) as error:
             self.engine.on_left_undone(error)
 

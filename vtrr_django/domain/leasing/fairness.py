@@ -29,10 +29,10 @@ UNCONTESTED = -1.0
 QUICK_SECONDS = 0.2
 """A job that takes less is short."""
 
-_OVERHEAD, _OVERHEAD_BYTES = 0.001, 16 * 1024
+OVERHEAD, OVERHEAD_BYTES = 0.001, 16 * 1024
 """The seconds to lease a job and save its outcome, and the payload that takes as long again."""
 
-_MAX_LEAD_RUNS, _MAX_LEAD_SECONDS = 4, 60.0
+MAX_LEAD_RUNS, MAX_LEAD_SECONDS = 4, 60.0
 """The seconds allow for other partitions' running jobs, which are only charged at renewals."""
 
 
@@ -97,7 +97,7 @@ def after_release(virtual_time: float, weight: float, share: float) -> float:
 
 def overhead(payload_bytes: int) -> float:
     """Return the seconds to charge at a lease, for the work that a job's run time leaves out."""
-    return _OVERHEAD * (1 + payload_bytes // _OVERHEAD_BYTES)
+    return OVERHEAD * (1 + payload_bytes // OVERHEAD_BYTES)
 
 
 def after_charge(
@@ -109,5 +109,5 @@ def after_charge(
     getting slots because it holds few would otherwise build up a debt without end.
     """
     start = max(virtual_time, current)
-    most = current + (_MAX_LEAD_RUNS * runtime + _MAX_LEAD_SECONDS) / share
+    most = current + (MAX_LEAD_RUNS * runtime + MAX_LEAD_SECONDS) / share
     return max(start, min(start + seconds / share, most))

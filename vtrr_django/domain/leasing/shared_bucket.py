@@ -5,26 +5,31 @@ point, so a slow lease cannot bring jobs closer together than the rate allows.
 
 Queues that are waiting for tokens take turns by the same rule as tenants (see ``fairness``). A
 queue's share is the sum of its waiting tenants' shares. Times are microseconds since the epoch.
+
+On PostgreSQL, ``buckets.sql`` repeats the changes.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate
 
 RESERVATION: Final = 5 * SECOND
 """After this time, a reservation's worker is assumed to have died, and its tokens are spent."""
 
-_RETRY: Final = SECOND // 10
+RETRY: Final = SECOND // 10
 """The longest wait for another worker that has reserved the tokens, or whose turn it is."""
 
-_MIN_HOLD, _MAX_HOLD = SECOND // 4, SECOND
+MIN_HOLD, MAX_HOLD = SECOND // 4, SECOND
 """How long a token is kept for the queue whose turn it is, which depends on the burst."""
 
-_CREDIT: Final = 5
+CREDIT: Final = 5
 """The number of missed turns that a queue can make up for, such as while its workers were busy."""
+
+WAKEUP_PRECISION: Final = SECOND // 100
+"""A trigger that is this much too late is still good enough."""
 
 
 @dataclass
@@ -92,12 +97,12 @@ class Reservation:
 
     def _wait(self, bucket: SharedBucket, now: int) -> int:
         wait = self.rate.available_at(bucket.empty_at) - now
-        return min(wait, MAX_WAIT) if wait > 0 else min(self.rate.interval, _RETRY)
+        return min(wait, MAX_WAIT) if wait > 0 else min(self.rate.interval, RETRY)
 
     def _take_turn(self, bucket: SharedBucket, now: int, share: float, free: int) -> int:
         """Return how many of the free tokens the queue may have, and record that it wants more."""
         tags = bucket.tags
-        tag = max(tags.get(self.queue, 0.0), bucket.virtual_time - _CREDIT / share)
+        tag = max(tags.get(self.queue, 0.0), bucket.virtual_time - CREDIT / share)
         tags[self.queue] = tag
         bucket.waiting.pop(self.queue, None)
 
@@ -108,10 +113,40 @@ class Reservation:
             free = 0
         elif is_behind(bucket.active):
             free -= self.rate.burst // 2
-        hold = min(max(self.rate.refill, _MIN_HOLD), _MAX_HOLD)
+        hold = min(max(self.rate.refill, MIN_HOLD), MAX_HOLD)
         if free > 0:
             bucket.virtual_time = max(bucket.virtual_time, tag)
             bucket.active[self.queue] = now + hold
         else:
             bucket.waiting[self.queue] = max(now, self.rate.available_at(bucket.empty_at)) + hold
         return free
+
+
+class Refund(NamedTuple):
+    """Returns tokens. ``leases`` has how long ago each spent them, and how many to return."""
+
+    rate: Rate
+    leases: list[tuple[int, int]]
+
+    def apply(self, bucket: SharedBucket, now: int) -> None:
+        for held, count in self.leases:
+            if bucket.empty_at is not None:
+                bucket.empty_at = self.rate.refund(bucket.empty_at, held, count)
+
+
+class Wakeup(NamedTuple):
+    """A request for a Celery trigger after ``delay``. ``own`` is the running trigger's header."""
+
+    delay: int
+    own: int | None
+
+    def apply(self, bucket: SharedBucket, now: int) -> tuple[int | None, int]:
+        """Return the header of a new trigger, or None if another arrives in time, and the delay.
+
+        The running trigger doesn't count, although a host's clock can make it arrive early.
+        """
+        at, sent = now + self.delay, bucket.wakeup_at
+        if sent != self.own and now < sent <= at + WAKEUP_PRECISION:
+            return None, sent - now
+        bucket.wakeup_at = at
+        return at, self.delay

@@ -27,7 +27,7 @@ MAX_REFILL: Final = 31 * 24 * 3600 * SECOND
 
 MAX_RATE_LENGTH: Final = 64
 
-_UNITS: Final = {
+UNITS: Final = {
     "ms": (SECOND // 1000, "millisecond milliseconds"),
     "s": (SECOND, "sec secs second seconds"),
     "m": (60 * SECOND, "min mins minute minutes"),
@@ -36,7 +36,7 @@ _UNITS: Final = {
     "w": (7 * 24 * 3600 * SECOND, "week weeks"),
 }
 _SHORT_UNITS: Final = {
-    name: short for short, (_, names) in _UNITS.items() for name in (short, *names.split())
+    name: short for short, (_, names) in UNITS.items() for name in (short, *names.split())
 }
 _INTEGER = r"(?:[1-9][0-9]{0,2}(?:[,_][0-9]{3}){1,2}|[0-9]{1,9})"
 _NUMBER = rf"{_INTEGER}(?:\.[0-9]{{1,6}})?"
@@ -103,7 +103,7 @@ def check_rate(value: object, path: str) -> Rate | None:
             "tenant or queue to stop its jobs.",
         )
     unit = _SHORT_UNITS[match["unit"]]
-    interval = Fraction(periods or 1) * _UNITS[unit][0] / Fraction(count)
+    interval = Fraction(periods or 1) * UNITS[unit][0] / Fraction(count)
     text = f"{count}/{'' if periods == '1' else periods}{unit}" + (burst and f" burst {burst}")
     rate = Rate(text, math.ceil(interval), int(burst or math.ceil(SECOND / interval)))
     if interval < 1 or rate.refill > MAX_REFILL:

@@ -29,6 +29,9 @@ MAX_ARRIVALS = MAX_KEYS
 MAX_UNBLOCKED = 100
 """The number of partitions whose rate one lease checks again."""
 
+UNBLOCKED_IN_LEASE = 10
+"""With more unblocked partitions than this, activating them in a separate transaction is faster."""
+
 _PAUSED = -1
 
 _UP_TO_DATE = Lookup(

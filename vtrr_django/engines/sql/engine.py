@@ -36,16 +36,16 @@ from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.sql import inspect, unique
-from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_arrivals, read_unblocked
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
 from vtrr_django.engines.sql.controls import Controls
 from vtrr_django.engines.sql.enqueue import Enqueuer
 from vtrr_django.engines.sql.erase import erase_history, erase_partition
+from vtrr_django.engines.sql.exchange import Exchange
 from vtrr_django.engines.sql.find import find_job
-from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
+from vtrr_django.engines.sql.finish import Finisher, FinishResult
 from vtrr_django.engines.sql.history import EndedJob, History, requeue_in_batches
-from vtrr_django.engines.sql.lease import Leaser, LeaseResult, Request
+from vtrr_django.engines.sql.lease import Leaser, Request
 from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
@@ -53,18 +53,6 @@ from vtrr_django.engines.sql.slots import QueueLock
 from vtrr_django.engines.sql.stuck import StuckPartitions, find_stuck
 from vtrr_django.exceptions import VTRRError, count_progress
 from vtrr_django.models.tables import JOB, SCHEDULED
-
-_RECLAIMS_PER_LEASE = 200
-"""The size of the batches of due jobs and expired leases that are handled before each lease."""
-
-_CONCURRENT_LEASES = 100
-"""An allowance for the partitions that other workers lease from at the same time."""
-
-_UNBLOCKED_IN_LEASE = 10
-"""With more unblocked partitions than this, activating them in a separate transaction is faster."""
-
-_EMPTY_ROUNDS = 20
-"""How often a lease is retried after finding only empty partitions."""
 
 _BATCH_SIZE = 1000
 
@@ -98,7 +86,14 @@ class SQLEngine(Engine):
         self._finisher = Finisher(name, config, self._history, stuck, queue_lock)
         self._reclaimer = Reclaimer(name, config, self.store, self._partitions, self._history)
         self._browser = Browser(name, self.store)
-        self._in_flood = False
+        self._exchange = Exchange(
+            self._finisher,
+            self._leaser,
+            self._partitions,
+            self._reclaimer,
+            self._reclaim_expired,
+            self._report_errors,
+        )
 
     def _shares_of(self, keys: Collection[str]) -> Mapping[str, float]:
         return self.shares_of(keys)  # The queue assigns it after creating the engine.
@@ -124,43 +119,7 @@ class SQLEngine(Engine):
     def finish_and_lease(
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
     ) -> tuple[list[bool], list[LeasedJob]]:
-        arrivals = self._prepare_lease(n) if n else Arrivals()
-        leasing, request = n > 0 and not arrivals.paused, Request(n, worker_id, lease_seconds)
-
-        def work(cursor: Cursor) -> tuple[FinishResult, LeaseResult]:
-            finished = self._finisher.finish(cursor, outcomes) if outcomes else FinishResult()
-            if not leasing:
-                self._finisher.settle(cursor, finished)
-                return finished, LeaseResult()
-            charges = self._finisher.settle_for_lease(cursor, finished)
-            if outcomes:
-                self._partitions.before_lease(cursor, finished)
-            return finished, self._leaser.lease(cursor, request, arrivals, charges)
-
-        if not outcomes and not leasing:
-            return [], arrivals.add_wait([], {})
-        try:
-            finished, leased = self.store.transact(work)
-        except SwappedTokens:
-            done, jobs = [self.finish([outcome])[0] for outcome in outcomes], []
-            with self._report_errors(any(done)):
-                jobs = self.lease(n, worker_id=worker_id, lease_seconds=lease_seconds)
-            return done, jobs
-        self._stuck.log()
-        self._partitions.seen_limit |= leased.has_limits
-        with self._report_errors(any(finished.done) or bool(leased.jobs)):
-            stranded = self._partitions.stranded(leased.deactivated)
-            stale = self._partitions.stale(leased.activated, leased.period)
-            self._partitions.refresh(
-                [*finished.returned, *stranded, *stale, *leased.unknown_plans],
-                refunds=None if leasing else finished.refunds,  # before_lease() applies them.
-            )
-            self._partitions.after_finish(
-                finished.freed - leased.still_active, still_busy=bool(leased.jobs)
-            )
-            if leasing and not leased.jobs:
-                leased.jobs = self._retry_lease(leased, arrivals, request)
-        return finished.done, arrivals.add_wait(leased.jobs, leased.waits)
+        return self._exchange.run(outcomes, Request(n, worker_id, lease_seconds))
 
     def finish_in_transaction(self, outcome: Outcome) -> EndedJob | None:
         """Complete a job in the caller's transaction. Call :meth:`after_commit` once it commits.
@@ -191,70 +150,6 @@ class SQLEngine(Engine):
             if not done or self.store.in_transaction:
                 raise
             self.on_left_undone(error)
-
-    def _retry_lease(
-        self, leased: LeaseResult, arrivals: Arrivals, request: Request
-    ) -> list[LeasedJob]:
-        """Retry an empty lease with the next partitions, and once more after a sweep."""
-        # A rate makes most leases empty, and a sweep would read every blocked partition each time.
-        # In a test's transaction, it is the only way to activate partitions.
-        waits, swept = leased.waits, False
-        held_back = waits or arrivals.blocked_for is not None or leased.kept_reserve
-        may_sweep = self.store.in_transaction or not held_back
-
-        def work(cursor: Cursor) -> LeaseResult:
-            charges = self._finisher.settle_for_lease(cursor, FinishResult())
-            return self._leaser.lease(cursor, request, Arrivals(), charges)
-
-        for _ in range(_EMPTY_ROUNDS):
-            if not (leased.deactivated or leased.waits):
-                # Another worker may have activated the partitions that were outdated.
-                if swept or not ((may_sweep and self._reclaimer.sweep()) or arrivals.outdated):
-                    break
-                swept = True
-            leased = self.store.transact(work)
-            waits |= leased.waits
-            with self._report_errors(bool(leased.jobs)):
-                stranded = self._partitions.stranded(leased.deactivated)
-                self._partitions.refresh([*stranded, *leased.unknown_plans])
-            if leased.jobs:
-                return leased.jobs
-        return []
-
-    def _prepare_lease(self, n: int) -> Arrivals:
-        """Make due and expired jobs available, and find the new ones."""
-        self.store.lock_for_writing()
-        enough = n + _CONCURRENT_LEASES
-        ahead = enough if self._in_flood else 0
-        arrivals = read_arrivals(self.store, self.name, unless_behind=ahead)
-        if self.config.counts_slots and 0 < len(arrivals.missing) <= n:
-            # Creating a partition is slow. Its later jobs must not get the slots of one that has
-            # arrived meanwhile.
-            self._partitions.refresh(arrivals.missing)
-            arrivals = read_arrivals(self.store, self.name)
-        has_more = len(arrivals.jobs) == MAX_ARRIVALS and not arrivals.paused
-        new = arrivals.missing | arrivals.outdated
-        self._in_flood = arrivals.can_wait or (has_more and len(new) > enough)
-        if self._in_flood:
-            self._partitions.refresh(new)  # A lease would also read their payloads.
-            arrivals.outdated.clear()
-        else:
-            self._partitions.refresh(arrivals.missing)
-            if has_more:
-                self._reclaimer.sweep()  # Other tenants must not wait until a flood has been read.
-        if not self.store.dialect.serial and self.store.in_transaction:
-            arrivals.jobs.clear()  # Unmarking would lock the jobs until the caller commits.
-        if arrivals.blocked_for is not None and arrivals.blocked_for <= 0 and not arrivals.paused:
-            arrivals.unblocked, arrivals.blocked_for = read_unblocked(self.store, self.name)
-            if len(arrivals.unblocked) > n + _UNBLOCKED_IN_LEASE:
-                self._partitions.refresh(arrivals.unblocked)
-            else:
-                arrivals.outdated |= arrivals.unblocked
-        if arrivals.has_due:
-            self._reclaimer.promote(_RECLAIMS_PER_LEASE)
-        if arrivals.has_expired:
-            self._reclaim(partial(self._reclaimer.reclaim, limit=_RECLAIMS_PER_LEASE))
-        return arrivals
 
     @classmethod
     def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
@@ -301,8 +196,10 @@ class SQLEngine(Engine):
 
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         self._reclaimer.promote(limit)
-        reclaimed = self._reclaim(partial(self._reclaimer.reclaim, limit=limit))
+        reclaimed = self._reclaim_expired(limit)
         with count_progress(lambda: len(reclaimed)):
+            if keys := self._stuck.doubtful():  # The procedures are not used until they are free.
+                self.store.transact(partial(self._stuck.lock, keys=sorted(keys)))
             self._reclaimer.sweep()
         return reclaimed
 
@@ -337,6 +234,9 @@ class SQLEngine(Engine):
             f"UPDATE {JOB} SET scheduled_at = scheduled_at - %s {where}", [wait, *params]
         )
         return True
+
+    def _reclaim_expired(self, limit: int) -> list[Reclaimed]:
+        return self._reclaim(partial(self._reclaimer.reclaim, limit=limit))
 
     def _reclaim(self, work: Callable[[Cursor], list[Reclaimed]]) -> list[Reclaimed]:
         reclaimed = self.store.transact(work)

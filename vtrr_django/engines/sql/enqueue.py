@@ -9,14 +9,17 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
+from operator import itemgetter
 from typing import Any
 
 from django.db import IntegrityError
 
 from vtrr_django.db.cursor import Cursor, insert_batches, placeholders
 from vtrr_django.db.fields import to_microseconds
+from vtrr_django.db.procedures import Declined
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
@@ -24,14 +27,14 @@ from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
 from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.domain.leasing.demand import BATCH_BYTES
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.sql.lookups import Lookup, rows_of_all
 from vtrr_django.engines.sql.partitions import Partitions
+from vtrr_django.engines.sql.procedures.calls import encode_job
 from vtrr_django.models.tables import (
     COMPLETED,
     FAILED,
     JOB,
     NOT_ACTIVATED,
-    PARTITION,
     READY,
     SCHEDULED,
 )
@@ -52,6 +55,9 @@ _ALL_TABLES = (JOB, COMPLETED, FAILED)
 _HISTORY_BYTES = 16 * 1024
 """The room that a new job must leave for its worker's id and the reason of a failure."""
 
+_MAX_CALL_BYTES, _ROW_BYTES = 8 * 1024 * 1024, 150
+"""The most that one procedure call stores, and an allowance for each job's other values."""
+
 _MAX_CLOCK_SKEW = 60_000_000  # microseconds
 _MAX_LOCKS, _LOCK_SECONDS = 20, 10
 _CONFLICT = "Another transaction added a job with the same id or msg_id to queue {}."
@@ -68,14 +74,8 @@ class Enqueuer:
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         ids, stored, marked = [job.id for job in jobs], jobs, False
-        if any(job.msg_id is not None or job.given_id for job in jobs):
-            ids, stored = self.store.transact(
-                lambda cursor: self._insert_keyed(cursor, jobs), timeouts=slow(len(jobs))
-            )
-        elif len(jobs) != 1:
-            self.store.transact(
-                lambda cursor: self._insert_all(cursor, jobs), timeouts=slow(len(jobs))
-            )
+        if len(jobs) != 1 or _has_keys(jobs):
+            ids, stored = self._store_all(jobs)
         else:
             marked = _can_mark(jobs[0])
             self.store.call(lambda cursor: self._insert_one(cursor, jobs[0], mark=marked))
@@ -90,33 +90,20 @@ class Enqueuer:
                 precedences.setdefault(key, None)
         if precedences:
             # If this fails, Django logs the error and the next reclaim activates the partitions.
-            after_commit(
-                self.store.alias,
-                lambda: self.partitions.refresh(self._outdated(precedences, shares), shares),
-            )
+            after_commit(self.store.alias, lambda: self.partitions.activate(precedences, shares))
         if marked:
             # A reserved slot is idle although other tenants are waiting.
             self.partitions.notifier.send(unless_busy=not self.config.reserve)
         return ids
 
-    def _outdated(
-        self, precedences: Mapping[str, int | None], shares: Mapping[str, float]
-    ) -> list[str]:
-        """Return the partitions that need a refresh, without locking. Usually there are none.
-
-        ``precedences`` has each partition's lowest among the new ready jobs, or None without any.
-        """
-        columns = "partition_key, eligible, at_limit OR paused, head_precedence, declared_share"
-        lookup = Lookup(PARTITION, "partition_key", columns)
-        rows = self.store.call(lambda cursor: lookup.rows(cursor, self.name, precedences))
-        by_key = {key: values for key, *values in rows}
-        outdated = []
-        for key, lowest in precedences.items():
-            eligible, blocked, precedence, share = by_key.get(key, (False, False, 0, 1.0))
-            same_head = lowest is None or blocked or (eligible and precedence <= lowest)
-            if not same_head or shares.get(key, share) != share:
-                outdated.append(key)
-        return outdated
+    def _store_all(self, jobs: Sequence[NewJob]) -> tuple[list[str], Sequence[NewJob]]:
+        """Insert the jobs that don't exist. Return an id for every job, and the inserted jobs."""
+        size = sum(len(job.payload) + _ROW_BYTES for job in jobs)
+        if size <= _MAX_CALL_BYTES and self.partitions.procedures.usable:
+            with contextlib.suppress(Declined):
+                return self.store.call(partial(self._store, jobs=jobs, insert=self._call))
+        work = partial(self._store, jobs=jobs, insert=self._insert_new)
+        return self.store.transact(work, timeouts=slow(len(jobs)))
 
     def _insert_one(self, cursor: Cursor, job: NewJob, *, mark: bool) -> None:
         target, params = self._values_sql(cursor, [job], mark=mark)
@@ -179,27 +166,48 @@ class Enqueuer:
             *(-job.priority, job.msg_id, job.parent_id, job.delivery_count),
         )
 
-    def _insert_keyed(
-        self, cursor: Cursor, jobs: Sequence[NewJob]
-    ) -> tuple[list[str], list[NewJob]]:
-        """Insert the jobs that don't exist. Return an id for every job, and the inserted jobs.
+    def _store(
+        self,
+        cursor: Cursor,
+        jobs: Sequence[NewJob],
+        insert: Callable[[Cursor, Sequence[NewJob]], bool],
+    ) -> tuple[list[str], Sequence[NewJob]]:
+        """Look the jobs up first, so that a duplicate locks nothing.
 
-        The lookup comes first, so that a duplicate locks nothing. If another transaction stores
-        (or stores and finishes) one of the jobs after the lookup, this one is retried.
+        If another transaction stores (or stores and finishes) one of them after the lookup,
+        ``insert`` returns False, and this is retried.
         """
-        rerun = self.config.rerun_finished_ids
-        existing = find_existing(cursor, self.name, jobs, rerun)
+        if not _has_keys(jobs):
+            if not insert(cursor, jobs):
+                raise Conflict(_CONFLICT.format(self.name))
+            return [job.id for job in jobs], jobs
+        existing = find_existing(cursor, self.name, jobs, self.config.rerun_finished_ids)
         if new := _deduplicate([job for job in jobs if existing.match(job) is None]):
-            with self._named_locks(cursor, new):
-                if (
-                    # The previous holder of a lock has probably stored the job.
-                    (cursor.dialect.named_locks and find_existing(cursor, self.name, new, rerun))
-                    or self._insert_all(cursor, new, new_only=True) != len(new)
-                    or find_existing(cursor, self.name, new, rerun, (COMPLETED, FAILED))
-                ):
-                    raise Conflict(_CONFLICT.format(self.name))
+            if not insert(cursor, new):
+                raise Conflict(_CONFLICT.format(self.name))
             existing.add([(j.id, j.msg_id, j.partition_key, j.task_name, j.payload) for j in new])
         return [existing.match(job) or job.id for job in jobs], new
+
+    def _insert_new(self, cursor: Cursor, jobs: Sequence[NewJob]) -> bool:
+        if not _has_keys(jobs):
+            return self._insert_all(cursor, jobs) == len(jobs)
+        rerun = self.config.rerun_finished_ids
+        with self._named_locks(cursor, jobs):
+            return not (
+                # The previous holder of a lock has probably stored the job.
+                (cursor.dialect.named_locks and find_existing(cursor, self.name, jobs, rerun))
+                or self._insert_all(cursor, jobs, new_only=True) != len(jobs)
+                or find_existing(cursor, self.name, jobs, rerun, (COMPLETED, FAILED))
+            )
+
+    def _call(self, cursor: Cursor, jobs: Sequence[NewJob]) -> bool:
+        keys = _keys_in(COMPLETED, jobs, self.config.rerun_finished_ids)
+        request = {
+            "jobs": list(map(encode_job, jobs)),
+            "ids": keys["id"],
+            "msg_ids": keys["msg_id"],
+        }
+        return bool(self.partitions.procedures.call_once(cursor, "insert_new", request))
 
     @contextlib.contextmanager
     def _named_locks(self, cursor: Cursor, jobs: Sequence[NewJob]) -> Iterator[None]:
@@ -223,7 +231,7 @@ class Enqueuer:
                 cursor.rows("SELECT RELEASE_LOCK(%s)", [name])
 
     def known(self, jobs: Sequence[NewJob], *, rerun: bool = False) -> list[str | None]:
-        if not any(job.msg_id is not None or job.given_id for job in jobs):
+        if not _has_keys(jobs):
             return [None] * len(jobs)
         existing = self.store.call(lambda cursor: find_existing(cursor, self.name, jobs, rerun))
         return [existing.match(job) for job in jobs]
@@ -257,7 +265,7 @@ class ExistingJobs:
         self._by_id: dict[str, tuple[str, str, str]] = {}
         self._by_msg_id: dict[str, str] = {}
 
-    def add(self, rows: Sequence[tuple[Any, ...]], *, msg_ids_only: bool = False) -> None:
+    def add(self, rows: Sequence[Sequence[Any]], *, msg_ids_only: bool = False) -> None:
         """Add existing jobs. With ``msg_ids_only``, their ids remain available."""
         for job_id, msg_id, partition_key, task_name, payload in rows:
             if not msg_ids_only:
@@ -285,16 +293,26 @@ def find_existing(
     tables: Sequence[str] = _ALL_TABLES,
 ) -> ExistingJobs:
     """Look up the given ids and the msg_ids. With ``rerun``, finished jobs match only by msg_id."""
+    columns = "id, msg_id, partition_key, task_name, payload"
+    lookups = [
+        (Lookup(table, column, f"{number}, {columns}"), values)
+        for number, table in enumerate(tables)
+        for column, values in _keys_in(table, jobs, rerun).items()
+    ]
     existing = ExistingJobs()
-    ids = sorted({job.id for job in jobs if job.given_id})
-    msg_ids = sorted({job.msg_id for job in jobs if job.msg_id is not None})
-    for table in tables:
-        msg_ids_only = rerun and table != JOB
-        wanted = [msg_id for msg_id in msg_ids if table == JOB or not is_unique(msg_id)]
-        for column, values in (("id", [] if msg_ids_only else ids), ("msg_id", wanted)):
-            lookup = Lookup(table, column, "id, msg_id, partition_key, task_name, payload")
-            existing.add(lookup.rows(cursor, queue, values), msg_ids_only=msg_ids_only)
+    for number, *row in sorted(rows_of_all(cursor, queue, lookups), key=itemgetter(0)):
+        existing.add([row], msg_ids_only=rerun and tables[number] != JOB)
     return existing
+
+
+def _keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[str]]:
+    """Return the values that match these jobs in each column of a table."""
+    is_live = table == JOB
+    msg_ids = [job.msg_id for job in jobs if job.msg_id is not None]
+    return {
+        "id": [job.id for job in jobs if job.given_id and (is_live or not rerun)],
+        "msg_id": [msg_id for msg_id in msg_ids if is_live or not is_unique(msg_id)],
+    }
 
 
 def with_unique_msg_ids(jobs: Sequence[NewJob], taken: Iterable[str]) -> list[NewJob]:
@@ -320,6 +338,10 @@ def _deduplicate(jobs: Sequence[NewJob]) -> list[NewJob]:
             msg_ids.add(job.msg_id)
         kept.append(job)
     return kept
+
+
+def _has_keys(jobs: Sequence[NewJob]) -> bool:
+    return any(job.msg_id is not None or job.given_id for job in jobs)
 
 
 def _can_mark(job: NewJob) -> bool:

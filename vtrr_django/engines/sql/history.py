@@ -27,17 +27,17 @@ from vtrr_django.exceptions import DataRejected, count_progress
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
 
-_HISTORY_COLUMNS = (
+HISTORY_COLUMNS = (
     *("id", "queue", "partition_key", "task_name", "payload", "weight", "priority"),
     *("delivery_count", "timeouts", "msg_id", "parent_id", "worker_id", "created_at"),
     *("ready_at", "claimed_at", "runtime"),
 )
 # A row can already exist if two enqueues raced with the same id. The job must still finish, so the
 # first row is kept. A result can outlive the history, and then its id can be reused.
-_COMPLETED = Table(COMPLETED, [*_HISTORY_COLUMNS, "completed_at"])
-_RESULTS = Table(RESULT, [*_COMPLETED.columns, "result", "attempts"], overwrite=True)
+_COMPLETED = Table(COMPLETED, [*HISTORY_COLUMNS, "completed_at"])
+RESULTS = Table(RESULT, [*_COMPLETED.columns, "result", "attempts"], overwrite=True)
 _FAILED = Table(
-    FAILED, [*_HISTORY_COLUMNS, "failed_at", "reason", "error_class", "traceback", "attempts"]
+    FAILED, [*HISTORY_COLUMNS, "failed_at", "reason", "error_class", "traceback", "attempts"]
 )
 _COPIED = ("id", "task_name", "payload", "partition_key", "weight", "priority", "msg_id")
 _REQUEUED = (*_COPIED, "parent_id")
@@ -218,7 +218,7 @@ class History:
             elif history:
                 completed.append(values(job))
         insert_rows(cursor, history, completed)
-        insert_rows(cursor, [*history, _RESULTS], results)
+        insert_rows(cursor, [*history, RESULTS], results)
         insert_rows(cursor, [_FAILED], failed)
         if members:
             self.members.record(cursor, members)

@@ -62,12 +62,14 @@ class LeaseResult:
     """The jobs that one transaction leased, and the keys of the partitions it locked.
 
     ``waits`` has the microseconds for which a rate or throttle blocks each of those partitions.
+    If it is ``contended``, other transactions had locked the eligible ones.
     """
 
     jobs: list[LeasedJob] = field(default_factory=list)
     period: int = 0
     has_limits: bool = False
     kept_reserve: bool = False
+    contended: bool = False
     activated: list[str] = field(default_factory=list)
     deactivated: list[str] = field(default_factory=list)
     still_active: set[str] = field(default_factory=set)
@@ -185,8 +187,14 @@ class Leaser:
         params = [prefix, request.worker_id, expires, now]
         if update_all(cursor, assignments, params, seqs, f" AND state + 0 = {READY}") != len(seqs):
             raise Conflict("A job was changed while it was being leased.")
-        expires_at = from_microseconds(expires)
-        return [self._leased_job(job, prefix, expires_at) for job, _ in picks]
+        return self.leased_jobs([job for job, _ in picks], prefix, request, now)
+
+    def leased_jobs(
+        self, jobs: Sequence[ReadyJob], prefix: str, request: Request, now: int
+    ) -> list[LeasedJob]:
+        """Return the jobs of one lease, whose tokens start with ``prefix``."""
+        expires_at = from_microseconds(now + round(request.lease_seconds * 1_000_000))
+        return [self._leased_job(job, prefix, expires_at) for job in jobs]
 
     def _leased_job(self, job: ReadyJob, prefix: str, expires_at: datetime) -> LeasedJob:
         payload = json.loads(job.payload)

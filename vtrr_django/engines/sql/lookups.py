@@ -83,6 +83,18 @@ class Lookup(NamedTuple):
         )
 
 
+def rows_of_all(
+    cursor: Cursor, queue: str, lookups: Sequence[tuple[Lookup, Sequence[str]]]
+) -> list[Row]:
+    """Run lookups with the same columns, each for its values. PostgreSQL gets one statement."""
+    dialect, wanted = cursor.dialect, [(lookup, values) for lookup, values in lookups if values]
+    if not dialect.lateral or not wanted:
+        return [row for lookup, values in wanted for row in lookup.rows(cursor, queue, values)]
+    parts = [lookup.statement(dialect, queue, sorted(set(values))) for lookup, values in wanted]
+    sql = " UNION ALL ".join(dialect.union_part.format(select) for select, _ in parts)
+    return cursor.rows(sql, [value for _, params in parts for value in params])
+
+
 def for_each(values: Sequence[str], select: str, params: Sequence[Any]) -> tuple[str, list[Any]]:
     """Return a PostgreSQL query that runs ``select`` for each value, which it calls ``wanted``."""
     source = "json_array_elements_text(%s::json) listed (wanted)"

@@ -50,7 +50,7 @@ class Members:
                 changed.update(batches)
         if rows:  # A failed member may have been requeued.
             cursor.run_each(f"{_SET_STATE} IN ({PENDING}, {FAILED})", rows)
-            self._report(changed)
+            self.report(changed)
 
     def reopen(self, cursor: Cursor, jobs: Iterable[NewJob]) -> None:
         """Make requeued jobs pending again, unless their batch has finished or was cancelled."""
@@ -87,11 +87,12 @@ class Members:
     def remove(self, cursor: Cursor, ids: Sequence[str]) -> None:
         """Record that waiting jobs were deleted."""
         if ids:
-            self._report({batch for (batch,) in _PENDING_BATCHES.rows(cursor, self.queue, ids)})
+            self.report({batch for (batch,) in _PENDING_BATCHES.rows(cursor, self.queue, ids)})
             rows = [(CANCELLED, self.queue, job_id) for job_id in ids]
             cursor.run_each(f"{_SET_STATE} = {PENDING}", rows)
 
-    def _report(self, batches: set[str]) -> None:
+    def report(self, batches: set[str]) -> None:
+        """Have the next maintenance check these batches."""
         if len(self.changed) < MAX_CHANGED:
             self.changed.update(batches)
             # Another thread may check these batches before the commit.

@@ -67,10 +67,19 @@ class Notifier:
             # If this fails, Django logs the error and workers find the jobs by polling.
             after_commit(self._store.alias, lambda: self._send_now(sql))
 
+    @property
+    def is_due(self) -> bool:
+        """Whether a notification would be sent now."""
+        return self._enabled and time.monotonic() >= self._quiet_until
+
+    def record_sent(self, at: float) -> None:
+        """Send no more for a while after the ``time.monotonic()`` at which sending began."""
+        self._quiet_until = at + NOTIFY_INTERVAL
+
     def _send_now(self, sql: str) -> None:
-        now = time.monotonic()
-        if now < self._quiet_until:
+        if not self.is_due:
             return
+        now = time.monotonic()
         connection = self._store.connection
         connection.ensure_connection()
         # The driver's cursor keeps this occasional query out of assertNumQueries().
@@ -81,7 +90,7 @@ class Notifier:
         ):
             execute_with_settings(connection, cursor, sql, [self._name] * sql.count("%s"))
             if cursor.rowcount:
-                self._quiet_until = now + NOTIFY_INTERVAL
+                self.record_sent(now)
 
 
 def open_listener(alias: str, names: Sequence[str]) -> Listener | None:

@@ -15,12 +15,15 @@ ignored, so incrementing the number in the queue's row resets all partitions.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.procedures import Declined
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import record_partition_locks
 from vtrr_django.domain.leasing.fairness import after_release
@@ -39,6 +42,7 @@ from vtrr_django.engines.sql.partition_rows import (
     lock_partitions,
     save_or_create,
 )
+from vtrr_django.engines.sql.procedures.calls import queue_procedures
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.exceptions import count_progress
 from vtrr_django.models.tables import (
@@ -62,6 +66,11 @@ _INACTIVE = Lookup(
     "partition_key, at_limit AND blocked_until IS NULL",
     " AND NOT eligible",
 )
+_HEADS = Lookup(
+    PARTITION,
+    "partition_key",
+    "partition_key, eligible, at_limit OR paused, head_precedence, declared_share",
+)
 _FLAGS = Lookup(
     PARTITION,
     "partition_key",
@@ -82,6 +91,14 @@ class _Changes:
     unknown_plans: list[str] = field(default_factory=list)
 
 
+class _Refreshed(NamedTuple):
+    """The keys of the partitions that need more work after a refresh has committed."""
+
+    created: Sequence[str] = ()
+    outdated: Sequence[str] = ()
+    unknown_plans: Sequence[str] = ()
+
+
 @dataclass
 class Partitions:
     """Keeps one queue's partition rows consistent with its jobs."""
@@ -95,6 +112,14 @@ class Partitions:
     on_unknown_plans: Callable[[Collection[str]], None]
     seen_limit: bool = False
     """Whether this process has met a concurrency limit. Until then, leases save a query."""
+
+    def __post_init__(self) -> None:
+        self.procedures = queue_procedures(self.store, self.name, self.config)
+
+    @property
+    def uses_procedures(self) -> bool:
+        """Whether procedures can lock partitions. Only the portable code avoids stuck ones."""
+        return self.procedures.usable and not self.stuck.doubtful()
 
     def get(self, key: str) -> PartitionRow:
         """Read a partition without locking it. A missing row is returned with id 0."""
@@ -113,19 +138,64 @@ class Partitions:
         while pending:
             batch, pending = pending[:REFRESH_BATCH], pending[REFRESH_BATCH:]
             owed = {key: refunds.pop(key) for key in batch if key in refunds}
-            # If the database crashes and loses this commit, the sweep repeats it, without refunds.
-            changes = self.store.transact(
-                partial(self._refresh_locked, keys=batch, shares=shares, refunds=owed),
-                durable=False,
-            )
-            pending += self._recheck(changes)
-            if changes.unknown_plans:
-                self.on_unknown_plans(changes.unknown_plans)
-            # The enqueuing process died before creating these rows, or they were just pruned.
-            # SHARES may be project code, so it is called after the commit.
-            if unknown := [key for key in changes.created if key not in shares]:
-                shares.update(self.shares_of(unknown))
-                pending += [key for key in unknown if shares.get(key, 1.0) != 1.0]
+            pending += self._follow_up(self._refresh_batch(batch, shares, owed), shares)
+
+    def activate(self, precedences: Mapping[str, int | None], shares: Mapping[str, float]) -> None:
+        """Refresh the partitions that new jobs or shares have changed. Usually there are none.
+
+        ``precedences`` has each partition's lowest among the new ready jobs, or None without any.
+        """
+        if len(precedences) <= REFRESH_BATCH and self.uses_procedures:
+            with suppress(Declined):
+                known = dict(shares)
+                refreshed = self._call({"precedences": precedences}, precedences, known)
+                self.refresh(self._follow_up(refreshed, known), known)
+                return
+        self.refresh(self._changed_by_jobs(precedences, shares), shares)
+
+    def _changed_by_jobs(
+        self, precedences: Mapping[str, int | None], shares: Mapping[str, float]
+    ) -> list[str]:
+        rows = self.store.call(lambda cursor: _HEADS.rows(cursor, self.name, precedences))
+        by_key = {key: values for key, *values in rows}
+        changed = []
+        for key, lowest in precedences.items():
+            eligible, blocked, precedence, share = by_key.get(key, (False, False, 0, 1.0))
+            same_head = lowest is None or blocked or (eligible and precedence <= lowest)
+            if not same_head or shares.get(key, share) != share:
+                changed.append(key)
+        return changed
+
+    def _refresh_batch(
+        self, keys: Sequence[str], shares: Mapping[str, float], refunds: Mapping[str, int]
+    ) -> _Refreshed:
+        if not refunds and self.uses_procedures:
+            with suppress(Declined):
+                return self._call({"keys": keys}, keys, shares)
+        # If the database crashes and loses this commit, the sweep repeats it, without refunds.
+        work = partial(self._refresh_locked, keys=keys, shares=shares, refunds=refunds)
+        changes = self.store.transact(work, durable=False)
+        return _Refreshed(changes.created, self._recheck(changes), changes.unknown_plans)
+
+    def _call(
+        self, request: dict[str, Any], keys: Iterable[str], shares: Mapping[str, float]
+    ) -> _Refreshed:
+        request["shares"] = {key: shares[key] for key in keys if key in shares}
+        request["notify"], began = self.notifier.is_due, time.monotonic()
+        reply = self.procedures.call("refresh_partitions", request, gives_up=True)
+        if reply.pop("notified", False):
+            self.notifier.record_sent(began)
+        return _Refreshed(**reply)
+
+    def _follow_up(self, refreshed: _Refreshed, shares: dict[str, float]) -> list[str]:
+        """Look up unknown plans and shares. Return the partitions to refresh again."""
+        if refreshed.unknown_plans:
+            self.on_unknown_plans(refreshed.unknown_plans)
+        # The enqueuing process died before creating these rows, or they were just pruned.
+        # SHARES may be project code, so it is called after the commit.
+        if unknown := [key for key in refreshed.created if key not in shares]:
+            shares.update(self.shares_of(unknown))
+        return [*refreshed.outdated, *(key for key in unknown if shares.get(key, 1.0) != 1.0)]
 
     def configure(
         self,

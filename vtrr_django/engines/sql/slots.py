@@ -53,7 +53,7 @@ class QueueLock:
     def __init__(self, queue: str, outdated: Callable[[Cursor, set[str]], list[str]]) -> None:
         self._queue = queue
         self._outdated = outdated
-        self._is_stuck = False
+        self.is_stuck = False
 
     def acquire(self, cursor: Cursor) -> None:
         """Take the lock."""
@@ -80,13 +80,13 @@ class QueueLock:
 
     def _select(self, cursor: Cursor, columns: str, params: Sequence[object]) -> Row:
         sql, params = f"SELECT {columns} FROM {QUEUE} q WHERE queue = %s", [*params, self._queue]
-        lock = cursor.dialect.lock_skip if self._is_stuck else cursor.dialect.lock_wait
+        lock = cursor.dialect.lock_skip if self.is_stuck else cursor.dialect.lock_wait
         rows = []
         if not cursor.in_callers_transaction:  # That may last for hours.
             try:
                 rows = cursor.rows(sql + lock, params)
             except OperationalError as error:
-                self._is_stuck |= is_lock_timeout(error)  # The store repeats the transaction.
+                self.is_stuck |= is_lock_timeout(error)  # The store repeats the transaction.
                 raise
-            self._is_stuck &= not rows
+            self.is_stuck &= not rows
         return next(iter(rows or cursor.rows(sql, params)), ())

@@ -37,6 +37,10 @@ class StuckPartitions:
         self._inserts: dict[str, float] = {}
         self._logged: set[str] = set()
 
+    def doubtful(self) -> set[str]:
+        """Return the partitions whose lock or creation has timed out, and may again."""
+        return self.keys.union(self._inserts.copy())
+
     @contextmanager
     def waiting_for(self, keys: Collection[str]) -> Iterator[None]:
         """Remember these partitions if the block times out. The store then repeats its work."""
@@ -63,7 +67,7 @@ class StuckPartitions:
 
     def lock(self, cursor: Cursor, keys: Sequence[str]) -> tuple[list[PartitionRow], set[str]]:
         """Lock the partitions that exist and are not stuck. Also return the keys to skip."""
-        doubtful, stuck = {key for key in keys if key in self.keys or key in self._inserts}, set()
+        doubtful, stuck = self.doubtful().intersection(keys), set()
         with self.waiting_for(keys):
             rows = lock_partitions(cursor, self._queue, [k for k in keys if k not in doubtful])
         if doubtful:

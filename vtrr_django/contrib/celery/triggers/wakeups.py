@@ -7,8 +7,7 @@ that a queue has one such trigger instead of one for each process. Reclaim repla
 from __future__ import annotations
 
 import time
-from functools import partial
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from django.db import Error
 
@@ -16,14 +15,17 @@ from vtrr_django.contrib.celery.broker import UNRECORDED, WAKEUP
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.runner import TASK
 from vtrr_django.db.store import Store
-from vtrr_django.domain.leasing.shared_bucket import SharedBucket
+from vtrr_django.domain.leasing.shared_bucket import WAKEUP_PRECISION
 from vtrr_django.domain.leasing.waits import Wait
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.queues.queue import Queue
 
-_PRECISION: Final = 0.01
-"""The shortest delay in seconds. A trigger that is this much too late is still good enough."""
+if TYPE_CHECKING:
+    from vtrr_django.limits.buckets import BucketRow
+
+_PRECISION: Final = WAKEUP_PRECISION / SECOND
+"""The shortest delay."""
 
 
 def wakeup_of(request: Any) -> int | None:
@@ -37,6 +39,7 @@ class Wakeups:
 
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
+        self._row: BucketRow | None = None
         self._known_until = 0.0  # A trigger is known to arrive by then.
 
     def on_wait(self, wait: Wait) -> None:
@@ -49,26 +52,14 @@ class Wakeups:
             own is None and now < self._known_until <= now + delay + _PRECISION
         ):
             return
-        row = BucketRow(f"queue:{self._queue.name}", Store(self._queue.config.database))
+        self._row = row = self._row or BucketRow(
+            f"queue:{self._queue.name}", Store(self._queue.config.database)
+        )
         try:
-            stamp, delay = row.change(partial(_claim, delay=delay, own=own))
+            stamp, delay = row.claim_wakeup(delay, own)
         except (StoreUnavailable, Error):
             stamp = UNRECORDED  # An extra trigger is harmless, and maintenance reports the outage.
         sender = cast("TriggerSender", self._queue.dispatcher)
         due = now + delay
         if stamp is None or sender.send_later(max(0.0, due - time.monotonic()), wakeup=stamp):
             self._known_until = due
-
-
-def _claim(
-    bucket: SharedBucket, now: int, delay: float, own: int | None
-) -> tuple[int | None, float]:
-    """Return the header of a new trigger, or None if another arrives in time, and the delay.
-
-    The running trigger doesn't count, although a host's clock can make it arrive early.
-    """
-    at, sent = now + round(delay * SECOND), bucket.wakeup_at
-    if sent != own and now < sent <= at + _PRECISION * SECOND:
-        return None, (sent - now) / SECOND
-    bucket.wakeup_at = at
-    return at, delay

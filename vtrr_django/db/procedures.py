@@ -1,0 +1,93 @@
+"""Call PostgreSQL procedures that take JSON, commit, and reply with JSON."""
+
+from __future__ import annotations
+
+import json
+import logging
+import time
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final
+
+from django.db import DatabaseError, DataError
+
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.deadlines import allow_for
+from vtrr_django.db.failover import error_code
+from vtrr_django.db.store import Store
+from vtrr_django.db.timeouts import is_lock_timeout
+
+logger = logging.getLogger("vtrr_django.queue")
+
+RETRY_SECONDS: Final = 60.0
+"""How long a process does without the procedures after it could not call them."""
+
+_ADVICE: Final = {
+    "42883": 'They are not installed. Run "manage.py migrate".',
+    "42501": "The database role needs the EXECUTE privilege, besides those on the tables.",
+    "2D000": "They cannot commit, because something adds a statement to each query.",
+}
+_PROGRAM_LIMIT: Final = "54000"
+
+_encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+_warned: set[tuple[str, object]] = set()
+
+
+class Declined(Exception):
+    """A procedure changed nothing, and its portable equivalent must be used."""
+
+
+class Procedures:
+    """The procedures of one database. Each gets ``config``, with the time as "started"."""
+
+    def __init__(self, store: Store, prefix: Callable[[], str], config: Mapping[str, Any]) -> None:
+        self._store = store
+        self._prefix = prefix
+        self._config = _encode(config)
+        self._retry_at = 0.0
+
+    @property
+    def usable(self) -> bool:
+        """Whether to try :meth:`call`. A procedure cannot commit in the caller's transaction."""
+        store = self._store
+        if not store.dialect.has_procedures or store.in_transaction:
+            return False
+        return time.monotonic() >= self._retry_at
+
+    def call(self, name: str, request: Mapping[str, Any], *, gives_up: bool = False) -> Any:
+        """Return a procedure's reply, or raise Declined.
+
+        Contention is retried. With ``gives_up``, a lock timeout is declined instead.
+        """
+        return self._store.call(
+            partial(self.call_once, name=name, request=request, gives_up=gives_up)
+        )
+
+    def call_once(
+        self, cursor: Cursor, name: str, request: Mapping[str, Any], *, gives_up: bool = False
+    ) -> Any:
+        """Do the same inside :meth:`Store.call`, which retries."""
+        config = f"%s::jsonb || jsonb_build_object('started', {cursor.dialect.clock})"
+        sql, text = f"CALL {self._prefix()}{name}({config}, %s::jsonb, NULL)", _encode(request)
+        allow_for(self._store.connection, len(text))
+        try:
+            return json.loads(cursor.rows(sql, [self._config, text])[0][0])
+        except DatabaseError as error:
+            if self._is_declined(error) or (gives_up and is_lock_timeout(error)):
+                raise Declined from error
+            raise
+
+    def _is_declined(self, error: DatabaseError) -> bool:
+        code = str(error_code(error))
+        if advice := _ADVICE.get(code):
+            self._retry_at = time.monotonic() + RETRY_SECONDS
+            if (key := (self._store.alias, code)) not in _warned:
+                _warned.add(key)
+                logger.warning(
+                    "Queues in database %r are slower without their procedures. %s",
+                    self._store.alias,
+                    advice,
+                )
+            return True
+        # The portable code finds out which job has the data that cannot be stored.
+        return isinstance(error, DataError) or code == _PROGRAM_LIMIT

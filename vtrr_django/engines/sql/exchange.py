@@ -1,0 +1,217 @@
+"""Finish jobs and lease the next ones, and do what must happen before and after that."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.procedures import Declined
+from vtrr_django.domain.job import LeasedJob, Outcome
+from vtrr_django.domain.leasing.demand import DEMAND
+from vtrr_django.engines.sql.arrivals import (
+    MAX_ARRIVALS,
+    UNBLOCKED_IN_LEASE,
+    Arrivals,
+    read_arrivals,
+    read_unblocked,
+)
+from vtrr_django.engines.sql.candidates import ReadyJob
+from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
+from vtrr_django.engines.sql.lease import Leaser, LeaseResult, Request
+from vtrr_django.engines.sql.partitions import Partitions
+from vtrr_django.engines.sql.procedures import calls
+from vtrr_django.engines.sql.reclaim import Reclaimer
+
+_RECLAIMS_PER_LEASE = 200
+"""The size of the batches of due jobs and expired leases that are handled before each lease."""
+
+_CONCURRENT_LEASES = 100
+"""An allowance for the partitions that other workers lease from at the same time."""
+
+_EMPTY_ROUNDS = 20
+"""How often a lease is retried after finding only empty partitions."""
+
+
+class _Step(NamedTuple):
+    """The results of one transaction."""
+
+    done: list[bool]
+    leased: LeaseResult
+    arrivals: Arrivals
+
+
+@dataclass
+class Exchange:
+    """Does one queue's ``finish_and_lease()``.
+
+    Attributes:
+        reclaim: Reclaims up to this many expired leases.
+        report_errors: Its block's errors are only reported if the argument is true.
+    """
+
+    finisher: Finisher
+    leaser: Leaser
+    partitions: Partitions
+    reclaimer: Reclaimer
+    reclaim: Callable[[int], object]
+    report_errors: Callable[[bool], AbstractContextManager[None]]
+    _in_flood: bool = field(default=False, init=False)
+
+    def __post_init__(self) -> None:
+        self.name, self.config = self.partitions.name, self.partitions.config
+        self.store = self.partitions.store
+
+    def run(
+        self, outcomes: Sequence[Outcome], request: Request
+    ) -> tuple[list[bool], list[LeasedJob]]:
+        """See :meth:`Engine.finish_and_lease`."""
+        if not outcomes and not request.n:
+            return [], []
+        try:
+            done, leased, arrivals = self._step(
+                outcomes, request, None if request.n else Arrivals()
+            )
+        except SwappedTokens:
+            done, jobs = [self.run([one], request._replace(n=0))[0][0] for one in outcomes], []
+            with self.report_errors(any(done)):
+                jobs = self.run([], request)[1]
+            return done, jobs
+        if request.n and not arrivals.paused and not leased.jobs:
+            with self.report_errors(any(done)):
+                leased.jobs = self._retry_lease(leased, arrivals, request)
+        return done, arrivals.add_wait(leased.jobs, leased.waits)
+
+    def _step(
+        self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals | None
+    ) -> _Step:
+        """Finish and lease in one transaction. Without ``arrivals``, prepare the lease first."""
+        if self.partitions.uses_procedures and not self.finisher.queue_lock.is_stuck:
+            with suppress(Declined):
+                if not (self._in_flood and arrivals is None) and (
+                    step := self._call(outcomes, request, arrivals)
+                ):
+                    return step
+                arrivals = self._prepare(request.n)
+                if step := self._call(outcomes, request, arrivals):
+                    return step
+        return self._transact(outcomes, request, arrivals or self._prepare(request.n))
+
+    def _call(
+        self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals | None
+    ) -> _Step | None:
+        """Use the procedure. Return None if it did nothing, because the lease must be prepared."""
+        data = calls.encode_exchange(self.config, outcomes, request, arrivals)
+        reply = self.partitions.procedures.call("finish_and_lease", data, gives_up=True)
+        if reply is None:
+            return None
+        accepted, leased = set(reply["done"] or ()), LeaseResult()
+        if result := reply["leased"]:
+            if jobs := list(map(ReadyJob._make, reply["jobs"] or ())):
+                leased.jobs = self.leaser.leased_jobs(jobs, data["prefix"], request, jobs[0].now)
+            leased.kept_reserve, leased.waits = result["kept_reserve"], result["waits"]
+            leased.deactivated = result["deactivated"] or []
+            leased.unknown_plans = result["unknown_plans"] or []
+            leased.contended = reply["has_eligible"] and not leased.kept_reserve
+            if data["unreserved"] is not None:
+                DEMAND.get().busy = result["busy"]
+        if reply["batches"]:
+            self.finisher.history.members.report(set(reply["batches"]))
+        with self.report_errors(bool(accepted or leased.jobs)):
+            unsure = [*(reply["outdated"] or ()), *(reply["unknown_plans"] or ())]
+            self.partitions.refresh([*unsure, *leased.unknown_plans])
+            if reply["wakes"] and not result:
+                self.partitions.notifier.send()
+            if accepted and not reply["has_eligible"]:
+                self.partitions.end_busy_period()
+        done = [index in accepted for index in range(len(outcomes))]
+        return _Step(done, leased, arrivals or calls.decode_arrivals(reply["arrivals"]))
+
+    def _transact(self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals) -> _Step:
+        finisher, partitions = self.finisher, self.partitions
+        leasing = request.n > 0 and not arrivals.paused
+        if not outcomes and not leasing:
+            return _Step([], LeaseResult(), arrivals)
+
+        def work(cursor: Cursor) -> tuple[FinishResult, LeaseResult]:
+            finished = finisher.finish(cursor, outcomes) if outcomes else FinishResult()
+            if not leasing:
+                finisher.settle(cursor, finished)
+                return finished, LeaseResult()
+            charges = finisher.settle_for_lease(cursor, finished)
+            if outcomes:
+                partitions.before_lease(cursor, finished)
+            return finished, self.leaser.lease(cursor, request, arrivals, charges)
+
+        finished, leased = self.store.transact(work)
+        partitions.stuck.log()
+        partitions.seen_limit |= leased.has_limits
+        with self.report_errors(any(finished.done) or bool(leased.jobs)):
+            stranded = partitions.stranded(leased.deactivated)
+            stale = partitions.stale(leased.activated, leased.period)
+            partitions.refresh(
+                [*finished.returned, *stranded, *stale, *leased.unknown_plans],
+                refunds=None if leasing else finished.refunds,  # before_lease() applies them.
+            )
+            partitions.after_finish(
+                finished.freed - leased.still_active, still_busy=bool(leased.jobs)
+            )
+        return _Step(finished.done, leased, arrivals)
+
+    def _retry_lease(
+        self, leased: LeaseResult, arrivals: Arrivals, request: Request
+    ) -> list[LeasedJob]:
+        """Retry an empty lease with the next partitions, and once more after a sweep."""
+        # A rate makes most leases empty, and a sweep would read every blocked partition each time.
+        # In a test's transaction, it is the only way to activate partitions.
+        waits, swept = leased.waits, False
+        held_back = waits or arrivals.blocked_for is not None or leased.kept_reserve
+        may_sweep = self.store.in_transaction or not held_back
+        for _ in range(_EMPTY_ROUNDS):
+            if not (leased.deactivated or leased.waits or leased.contended):
+                # Another worker may have activated the partitions that were outdated.
+                if swept or not ((may_sweep and self.reclaimer.sweep()) or arrivals.outdated):
+                    break
+                swept = True
+            leased = self._step([], request, Arrivals()).leased
+            waits |= leased.waits
+            if leased.jobs:
+                return leased.jobs
+        return []
+
+    def _prepare(self, n: int) -> Arrivals:
+        """Make due and expired jobs available, and find the new ones."""
+        store, partitions = self.store, self.partitions
+        store.lock_for_writing()
+        enough = n + _CONCURRENT_LEASES
+        arrivals = read_arrivals(store, self.name, unless_behind=enough if self._in_flood else 0)
+        if self.config.counts_slots and 0 < len(arrivals.missing) <= n:
+            # Creating a partition is slow. Its later jobs must not get the slots of one that has
+            # arrived meanwhile.
+            partitions.refresh(arrivals.missing)
+            arrivals = read_arrivals(store, self.name)
+        has_more = len(arrivals.jobs) == MAX_ARRIVALS and not arrivals.paused
+        new = arrivals.missing | arrivals.outdated
+        self._in_flood = arrivals.can_wait or (has_more and len(new) > enough)
+        if self._in_flood:
+            partitions.refresh(new)  # A lease would also read their payloads.
+            arrivals.outdated.clear()
+        else:
+            partitions.refresh(arrivals.missing)
+            if has_more:
+                self.reclaimer.sweep()  # Other tenants must not wait until a flood has been read.
+        if not store.dialect.serial and store.in_transaction:
+            arrivals.jobs.clear()  # Unmarking would lock the jobs until the caller commits.
+        if arrivals.blocked_for is not None and arrivals.blocked_for <= 0 and not arrivals.paused:
+            arrivals.unblocked, arrivals.blocked_for = read_unblocked(store, self.name)
+            if len(arrivals.unblocked) > n + UNBLOCKED_IN_LEASE:
+                partitions.refresh(arrivals.unblocked)
+            else:
+                arrivals.outdated |= arrivals.unblocked
+        if arrivals.has_due:
+            self.reclaimer.promote(_RECLAIMS_PER_LEASE)
+        if arrivals.has_expired:
+            self.reclaim(_RECLAIMS_PER_LEASE)
+        return arrivals

@@ -1,0 +1,305 @@
+-- Lease jobs in fair order. This repeats lease.py, picking.py and slots.py.
+
+-- Lease the chosen jobs, and return the fields of ReadyJob. The arrays have an element for each.
+CREATE FUNCTION vtrr_v_mark_leased(
+    request jsonb, seqs bigint[], claims bigint[], charges float8[], now bigint
+) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    -- A job gets a new address if another worker unmarks it, so this must be a separate statement.
+    addresses tid[] := ARRAY(
+        SELECT ctid FROM vtrr_django_job WHERE seq = ANY(seqs) AND state + 0 = :READY
+        ORDER BY seq FOR NO KEY UPDATE
+    );
+    jobs json;
+BEGIN
+    IF cardinality(addresses) < cardinality(seqs) THEN
+        RAISE serialization_failure USING MESSAGE = 'A job was changed while it was being leased.';
+    END IF;
+    WITH leased AS (
+        UPDATE vtrr_django_job
+        SET state = :LEASED, token = (request ->> 'prefix') || seq,
+            claimed_by = request ->> 'worker_id', claimed_at = claims[array_position(seqs, seq)],
+            lease_expires_at = now + (request -> 'length')::bigint,
+            charged = COALESCE(charges[array_position(seqs, seq)], charged)
+        WHERE ctid = ANY(addresses) RETURNING *
+    )
+    SELECT json_agg(json_build_array(:READY_JOB) ORDER BY array_position(seqs, seq))
+    INTO jobs FROM leased;
+    RETURN jobs;
+END $$;
+
+-- Unmark the new jobs, except those whose partition another transaction had locked.
+CREATE FUNCTION vtrr_v_clear_marks(jobs jsonb, skipped text[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE vtrr_django_job SET lease_expires_at = NULL WHERE ctid = ANY(ARRAY(
+        SELECT ctid FROM vtrr_django_job
+        WHERE lease_expires_at + 0 = :NOT_ACTIVATED AND seq = ANY(ARRAY(
+            SELECT key::bigint FROM jsonb_each_text(jobs) WHERE value <> ALL(skipped)
+        ))
+        ORDER BY seq FOR NO KEY UPDATE SKIP LOCKED
+    ));
+END $$;
+
+-- Return the place of a partition in "waiting", which is sorted by tag and then by next job.
+CREATE FUNCTION vtrr_v_place(waiting int[], tags float8[], heads text[], own int)
+RETURNS int LANGUAGE plpgsql AS $$
+DECLARE
+    low int := 1;
+    high int := cardinality(waiting) + 1;
+    middle int;
+BEGIN
+    WHILE low < high LOOP
+        middle := (low + high) / 2;
+        IF (tags[waiting[middle]], heads[waiting[middle]] COLLATE "C") < (tags[own], heads[own]) THEN
+            low := middle + 1;
+        ELSE
+            high := middle;
+        END IF;
+    END LOOP;
+    RETURN low;
+END $$;
+
+-- Lease a job for each of the request's "slots". The results are those of LeaseResult.
+CREATE FUNCTION vtrr_v_lease(
+    config jsonb, request jsonb, arrivals jsonb, may_wait boolean,
+    OUT jobs json, OUT busy int, OUT kept_reserve boolean, OUT waits jsonb,
+    OUT activated text[], OUT deactivated text[], OUT still_active text[], OUT unknown_plans text[]
+) LANGUAGE plpgsql :SETTINGS AS $$
+DECLARE
+    name text := config ->> 'queue';
+    measured boolean := (config -> 'measured')::boolean;
+    counts_slots boolean := (config -> 'counts_slots')::boolean;
+    unreserved int := (request ->> 'unreserved')::int;
+    slots int[] := (request ->> 'slots')::int[];
+    n int := cardinality(slots);
+    outdated text[] := '{}';
+    holders text[] := '{}';  -- A partition's key for each slot that it holds.
+    current_period bigint;
+    current_tag float8;
+    now bigint;
+    tenant vtrr_django_partition;
+    saved vtrr_django_partition[];
+    job record;
+    rate bigint[];
+
+    -- These have an element for each candidate. The last five describe its next job.
+    tenants vtrr_django_partition[] := '{}';
+    keys text[] := '{}';
+    tags float8[];
+    leased_tags float8[];
+    shares float8[];
+    quick boolean[];
+    is_changed boolean[];
+    room bigint[];
+    taken int[];
+    held int[];
+    heads text[];
+    head_seqs bigint[];
+    head_precedences smallint[];
+    head_times bigint[];
+    head_weights int[];
+    head_sizes int[];
+
+    waiting int[] := '{}';  -- The candidates that can start a job, in the order of their tags.
+    crowded boolean;
+    slot int;
+    place int;
+    own int;
+    first_tag float8;
+    reserved boolean;
+    front_held int[];
+    front_shares float8[];
+    front_quick boolean[];
+    pairs bigint[] := '{}';  -- Has candidate << 32 | slot if that slot has one of its jobs.
+    kind int;
+    batch_sizes int[];
+    batch_kinds int[];
+
+    -- These have an element for each chosen job.
+    seqs bigint[];
+    owners int[];
+    claims bigint[];
+    charges float8[];
+BEGIN
+    kept_reserve := false;
+    waits := '{}';
+    IF arrivals -> 'outdated' <> '[]' THEN
+        outdated := ARRAY(SELECT jsonb_array_elements_text(arrivals -> 'outdated'));
+    END IF;
+    IF measured OR unreserved IS NOT NULL THEN
+        SELECT count(DISTINCT claimed_at), COALESCE(array_agg(partition_key), '{}')
+        INTO busy, holders FROM (
+            SELECT DISTINCT * FROM (
+                SELECT claimed_at, partition_key FROM vtrr_django_job
+                WHERE queue = name AND lease_expires_at > :NOT_ACTIVATED ORDER BY lease_expires_at
+            ) leased
+        ) slots_held;
+    END IF;
+    -- One more shows whether a partition is left waiting.
+    tenants := vtrr_v_lock_candidates(tenants, name, n + measured::int, outdated, holders, may_wait);
+    SELECT period INTO current_period FROM vtrr_django_queuestate WHERE queue = name;
+    now := vtrr_v_now(config);
+
+    FOR i IN 1..cardinality(tenants) LOOP
+        tenant := tenants[i];
+        keys[i] := tenant.partition_key;
+        is_changed[i] := tenant.period <> current_period OR keys[i] = ANY(outdated);
+        tags[i] := CASE WHEN tenant.period = current_period THEN tenant.virtual_time ELSE 0 END;
+        leased_tags[i] := CASE WHEN tenant.period = current_period THEN tenant.leased_tag ELSE 0 END;
+        IF tenant.period <> current_period OR NOT tenant.eligible THEN
+            current_tag := COALESCE(current_tag, vtrr_v_virtual_time(name));
+            tags[i] := GREATEST(tags[i], current_tag);
+        END IF;
+        shares[i] := COALESCE(tenant.share, tenant.declared_share);
+        quick[i] := COALESCE(tenant.quick, false);
+        taken[i] := 0;
+        held[i] := cardinality(array_positions(holders, keys[i]));
+        room[i] := vtrr_v_room(config, tenant);
+        rate := vtrr_v_rate(config, tenant.rate, tenant.declared_rate);
+        IF vtrr_v_blocked_until(config, tenant, rate, now) IS NOT NULL THEN
+            room[i] := 0;
+        ELSIF rate IS NOT NULL THEN
+            room[i] := LEAST(room[i], vtrr_v_tokens(rate, tenant.empty_at, now));
+        END IF;
+
+        SELECT id, seq, precedence, scheduled_at, weight, octet_length(payload) AS size
+        INTO job FROM vtrr_django_job
+        WHERE queue = name AND state = :READY AND partition_key = tenant.partition_key
+        ORDER BY precedence, scheduled_at, seq LIMIT 1;
+        heads[i] := job.id;
+        head_seqs[i] := job.seq;
+        head_precedences[i] := job.precedence;
+        head_times[i] := job.scheduled_at;
+        head_weights[i] := job.weight;
+        head_sizes[i] := job.size;
+        IF FOUND AND COALESCE(room[i] > 0, true) THEN
+            place := vtrr_v_place(waiting, tags, heads, i);
+            waiting := waiting[:place - 1] || i || waiting[place:];
+        END IF;
+    END LOOP;
+
+    crowded := cardinality(waiting) > n;
+    FOREACH slot IN ARRAY slots LOOP
+        EXIT WHEN cardinality(waiting) = 0;
+        place := 1;
+        reserved := COALESCE(busy + slot >= unreserved, false);
+        IF measured OR reserved THEN
+            front_held := '{}';
+            front_shares := '{}';
+            front_quick := '{}';
+            FOREACH own IN ARRAY waiting LOOP
+                -- Leave out this slot, so that its whole batch is chosen as its first job was.
+                front_held := front_held || held[own] - (own::bigint << 32 | slot = ANY(pairs))::int;
+                front_shares := front_shares || shares[own];
+                front_quick := front_quick || quick[own];
+                EXIT WHEN front_held[cardinality(front_held)] = 0;
+            END LOOP;
+            place := vtrr_v_choose(front_held, front_shares, front_quick, reserved);
+            kept_reserve := place IS NULL;
+            EXIT WHEN kept_reserve;
+        END IF;
+        own := waiting[place];
+        kind := CASE WHEN NOT measured OR quick[own] THEN 0 WHEN crowded THEN -1 ELSE own END;
+        EXIT WHEN batch_sizes[slot] + head_sizes[own] > :BATCH_BYTES OR batch_kinds[slot] <> kind;
+        batch_sizes[slot] := COALESCE(batch_sizes[slot], 0) + head_sizes[own];
+        batch_kinds[slot] := kind;
+        seqs := seqs || head_seqs[own];
+        owners := owners || own;
+        claims := claims || now - CASE WHEN counts_slots THEN slot ELSE 0 END;
+        taken[own] := taken[own] + 1;
+        IF busy IS NOT NULL AND own::bigint << 32 | slot <> ALL(pairs) THEN
+            pairs := pairs || (own::bigint << 32 | slot);
+            held[own] := held[own] + 1;
+        END IF;
+
+        first_tag := tags[waiting[1]];
+        waiting := waiting[:place - 1] || waiting[place + 1:];
+        IF measured THEN
+            leased_tags[own] := GREATEST(leased_tags[own], first_tag);
+            tags[own] := vtrr_v_after_charge(
+                tags[own], :OVERHEAD * (1 + head_sizes[own] / :OVERHEAD_BYTES), 0, shares[own],
+                first_tag
+            );
+        ELSE
+            IF place > 1 THEN  -- Those that were passed over save up no turns.
+                FOR i IN 1..place - 1 LOOP
+                    tags[waiting[i]] := tags[own];
+                    is_changed[waiting[i]] := true;
+                END LOOP;
+                waiting := ARRAY(
+                    SELECT one FROM unnest(waiting) one ORDER BY tags[one], heads[one] COLLATE "C"
+                );
+            END IF;
+            leased_tags[own] := GREATEST(leased_tags[own], tags[own]);
+            tags[own] := tags[own] + head_weights[own] / shares[own];
+        END IF;
+
+        SELECT id, seq, precedence, scheduled_at, weight, octet_length(payload) AS size
+        INTO job FROM vtrr_django_job
+        WHERE queue = name AND state = :READY AND partition_key = keys[own]
+            AND (precedence, scheduled_at, seq)
+                > (head_precedences[own], head_times[own], head_seqs[own])
+        ORDER BY precedence, scheduled_at, seq LIMIT 1;
+        heads[own] := job.id;
+        head_seqs[own] := job.seq;
+        head_precedences[own] := job.precedence;
+        head_times[own] := job.scheduled_at;
+        head_weights[own] := job.weight;
+        head_sizes[own] := job.size;
+        IF FOUND AND COALESCE(taken[own] < room[own], true) THEN
+            place := vtrr_v_place(waiting, tags, heads, own);
+            waiting := waiting[:place - 1] || own || waiting[place:];
+        END IF;
+    END LOOP;
+
+    IF seqs IS NOT NULL THEN
+        IF measured THEN
+            FOREACH own IN ARRAY owners LOOP
+                charges := charges
+                    || CASE WHEN own = ALL(waiting[:2]) THEN :UNCONTESTED ELSE 0::float8 END;
+            END LOOP;
+        END IF;
+        jobs := vtrr_v_mark_leased(request, seqs, claims, charges, now);
+    END IF;
+
+    FOR i IN 1..cardinality(tenants) LOOP
+        tenant := tenants[i];
+        rate := vtrr_v_rate(config, tenant.rate, tenant.declared_rate);
+        IF rate IS NOT NULL AND taken[i] > 0 THEN
+            tenant.empty_at := vtrr_v_spend(rate, tenant.empty_at, now, taken[i]);
+        END IF;
+        tenant.blocked_until := CASE
+            WHEN heads[i] IS NOT NULL THEN vtrr_v_blocked_until(config, tenant, rate, now)
+        END;
+        tenant.at_limit := heads[i] IS NOT NULL AND COALESCE(taken[i] >= room[i], false);
+        IF tenant.blocked_until IS NOT NULL THEN
+            waits := waits || jsonb_build_object(keys[i], tenant.blocked_until - now);
+            IF tenant.blocked_until = now THEN
+                unknown_plans := unknown_plans || keys[i];
+            END IF;
+        ELSIF heads[i] IS NOT NULL AND NOT tenant.at_limit THEN
+            still_active := still_active || keys[i];
+            IF NOT tenant.eligible THEN
+                activated := activated || keys[i];
+            END IF;
+            CONTINUE WHEN taken[i] = 0 AND NOT is_changed[i];
+        ELSIF tenant.eligible OR taken[i] >= room[i] THEN
+            deactivated := deactivated || keys[i];
+        END IF;
+        tenant.eligible := heads[i] IS NOT NULL AND NOT tenant.at_limit;
+        tenant.head_id := COALESCE(heads[i], '');
+        tenant.head_precedence := COALESCE(head_precedences[i], 0);
+        tenant.virtual_time := tags[i];
+        tenant.leased_tag := leased_tags[i];
+        tenant.period := current_period;
+        saved := saved || tenant;
+    END LOOP;
+    IF saved IS NOT NULL THEN
+        PERFORM vtrr_v_save(saved);
+    END IF;
+    IF arrivals -> 'jobs' <> '{}' THEN
+        PERFORM vtrr_v_clear_marks(
+            arrivals -> 'jobs', ARRAY(SELECT unnest(outdated) EXCEPT SELECT unnest(keys))
+        );
+    END IF;
+END $$;

@@ -1,0 +1,126 @@
+"""Assemble the ``.sql`` files of this folder, and install them after each ``migrate``.
+
+In the files, ``:NAME`` is one of the constants below, and each routine's name starts with
+``vtrr_v_``. A hash of the source replaces the ``v``, so that releases can run side by side. No
+routine depends on a table's type, so they don't get in the way of migrations or ``pg_restore``.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+import re
+from functools import cache
+from importlib import resources
+
+from django.db import DatabaseError, connections, router, transaction
+
+from vtrr_django.db import planner, timeouts
+from vtrr_django.db.failover import is_forbidden
+from vtrr_django.domain.attempts import MAX_LOG_LENGTH
+from vtrr_django.domain.job.batch_status import BATCH_MARK
+from vtrr_django.domain.leasing import fairness, shared_bucket
+from vtrr_django.domain.leasing.demand import BATCH_BYTES
+from vtrr_django.domain.settings import rates
+from vtrr_django.engines.sql import arrivals, history
+from vtrr_django.engines.sql.candidates import ReadyJob
+from vtrr_django.engines.sql.notify import CHANNEL
+from vtrr_django.models import Job, batches, tables
+
+logger = logging.getLogger("vtrr_django.queue")
+
+_FILES = (
+    *("limits", "fairness", "partitions", "finish", "candidates", "lease", "exchange"),
+    *("enqueue", "buckets"),
+)
+_CONSTANT = re.compile(r"(?<!:):([A-Z][A-Z_]+)\b")
+_ANY_VERSION = "^vtrr_[0-9a-f]{8}_"
+
+# Each statement must see what was committed while it waited for a lock.
+_READ_COMMITTED = """IF current_setting('transaction_isolation') <> 'read committed' THEN
+        COMMIT;
+        SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+    END IF;"""
+
+_ROUTINES = f"""
+    SELECT p.oid::regprocedure::text FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+    WHERE proname ~ '{_ANY_VERSION}' AND nspname = current_schema()
+"""
+_STATE = f"""
+    SELECT relnamespace::regnamespace::text,
+        EXISTS (SELECT FROM pg_proc WHERE pronamespace = relnamespace AND proname = %s)
+    FROM pg_class WHERE oid = to_regclass('{tables.JOB}')
+"""
+
+
+def _constants() -> dict[str, object]:
+    modules = {
+        tables: "SCHEDULED READY LEASED NOT_ACTIVATED CLEAR_LEASE",
+        fairness: "FIRST_TAG UNCONTESTED QUICK_SECONDS OVERHEAD OVERHEAD_BYTES MAX_LEAD_RUNS "
+        "MAX_LEAD_SECONDS",
+        shared_bucket: "RESERVATION RETRY MIN_HOLD MAX_HOLD CREDIT WAKEUP_PRECISION",
+        rates: "MAX_WAIT MAX_REFILL",
+        arrivals: "MAX_ARRIVALS UNBLOCKED_IN_LEASE",
+    }
+    found = {name: getattr(one, name) for one, names in modules.items() for name in names.split()}
+    # A cached plan is used whatever the statistics were when it was made. See db/planner.py.
+    settings = dict.fromkeys([*planner.SETTINGS, "enable_bitmapscan"], "off")
+    settings |= {"plan_cache_mode": "force_generic_plan", "lock_timeout": f"{timeouts.QUICK.lock}s"}
+    return found | {
+        "BATCH_BYTES": BATCH_BYTES,
+        "BATCH_MARK": f"'{BATCH_MARK}'",
+        "CHANNEL": f"'{CHANNEL}'",
+        "EMPTY_BUCKET": f"'{json.dumps(vars(shared_bucket.SharedBucket()))}'",
+        "HISTORY_COLUMNS": ", ".join(history.HISTORY_COLUMNS),
+        "MAX_LOG_LENGTH": MAX_LOG_LENGTH,
+        "MEMBER_COMPLETED": batches.COMPLETED,
+        "MEMBER_FAILED": batches.FAILED,
+        "MEMBER_PENDING": batches.PENDING,
+        "READY_JOB": ", ".join(ReadyJob._fields),
+        "READ_COMMITTED": _READ_COMMITTED,
+        "REPLACE_RESULT": ", ".join(f"{one} = excluded.{one}" for one in history.RESULTS.columns),
+        "SETTINGS": " ".join(f"SET {name} TO '{value}'" for name, value in settings.items()),
+        "SLOW_LOCK_TIMEOUT": f"'{timeouts.slow().lock}s'",
+        "UNITS": f"'{json.dumps({unit: size for unit, (size, _) in rates.UNITS.items()})}'",
+    }
+
+
+def _source() -> str:
+    folder, constants = resources.files(__package__), _constants()
+    text = "\n".join((folder / f"{name}.sql").read_text(encoding="utf-8") for name in _FILES)
+    text = re.sub(r" *--.*", "", text)  # Rewording a comment doesn't make a new version.
+    return _CONSTANT.sub(lambda found: str(constants[found[1]]), text)
+
+
+@cache
+def prefix() -> str:
+    """Return the start of this release's routines' names."""
+    return f"vtrr_{hashlib.sha256(_source().encode()).hexdigest()[:8]}_"
+
+
+def install(using: str) -> None:
+    """Create the routines next to the tables. If those are gone, drop all versions."""
+    connection = connections[using]
+    if connection.vendor != "postgresql" or not router.allow_migrate_model(using, Job):
+        return
+    try:
+        with transaction.atomic(using), connection.cursor() as cursor:
+            cursor.execute("SELECT pg_advisory_xact_lock(hashtext('vtrr_django procedures'))")
+            cursor.execute(_STATE, [f"{prefix()}finish_and_lease"])
+            schema, is_installed = cursor.fetchone() or (None, False)
+            if schema is None:
+                cursor.execute(_ROUTINES)
+                for (routine,) in cursor.fetchall():
+                    cursor.execute(f"DROP ROUTINE {routine}")
+            elif not is_installed:
+                source = re.sub(r"(FUNCTION|PROCEDURE) (?=vtrr_v_)", r"\1 \0", _source())
+                source = source.replace("\0", f"{schema}.").replace("vtrr_v_", prefix())
+                # An earlier migration's tables may lack columns.
+                planner.execute_several(
+                    connection, cursor, f"SET LOCAL check_function_bodies TO off; {source}"
+                )
+    except DatabaseError as error:
+        if not is_forbidden(error):
+            raise
+        logger.warning("Could not install the procedures in database %r: %s", using, error)
