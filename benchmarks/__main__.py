@@ -18,6 +18,7 @@ from benchmarks import (
     chart,
     databases,
     erase,
+    latency,
     neighbors,
     operations,
     pages,
@@ -32,6 +33,7 @@ from benchmarks.results import BenchmarkFailed, Result, table
 
 BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]] = {
     "throughput": (workers.throughput, list(workers.PEERS)),
+    "latency": (latency.measure, ["postgres", "mariadb"]),
     "pickup": (workers.pickup, list(workers.PEERS)),
     "waits": (workers.waits, list(workers.PEERS)),
     "replay": (replay.measure, STORES),
@@ -121,8 +123,8 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--only",
         default="",
-        help="use only the parts of pages, rates, neighbors, batches, replay or shares with this "
-        "in their names; "
+        help="use only the parts of pages, rates, neighbors, batches, latency, replay or shares "
+        "with this in their names; "
         "make_fair limits waits to Celery with and without make_fair()",
     )
     parser.add_argument(

@@ -75,16 +75,23 @@ class Deployment:
         self.producer.call("migrate")
 
     @contextlib.contextmanager
-    def worker(self, count: int = 1, **options: Any) -> Iterator[Agent]:
-        """Run new worker processes, and yield the last. Delete all jobs after they have stopped."""
+    def worker(self, count: int = 1, port: int | None = None, **options: Any) -> Iterator[Agent]:
+        """Run new worker processes, and yield the last. Delete all jobs after they have stopped.
+
+        With ``port``, they reach the database through a relay.
+        """
+        environment = self._environment | ({"VTRR_BENCH_PORT": str(port)} if port else {})
         for log in self.logs.iterdir():
             log.unlink()
         with contextlib.ExitStack() as stack:
-            for _ in range(count):
-                worker = stack.enter_context(Agent(self._interpreter, self._environment))
+            workers = [
+                stack.enter_context(Agent(self._interpreter, environment)) for _ in range(count)
+            ]
+            for worker in workers:
                 worker.call("gather_statistics")
+            for worker in workers:
                 worker.start("work", **options)
-            yield worker
+            yield workers[-1]
         self.producer.call("reset")
 
     def command(self, line: str) -> subprocess.Popen[bytes]:

@@ -51,7 +51,7 @@ def python() -> Path:
 
 def _requirements() -> list[str]:
     wanted = [f"Django=={django.__version__}", "django-tasks-db>=0.13,<0.14"]
-    wanted += ["huey~=3.5.0", "procrastinate~=3.10.0"]
+    wanted += ["huey~=3.5.0", "procrastinate~=3.10.0", "pgqueuer[asyncpg]~=1.6.0", "awa-pg~=0.6.9"]
     if sys.version_info >= (3, 12):
         wanted.append("django-ox~=1.9.0")
     if django.VERSION < (6, 0):

@@ -20,6 +20,8 @@ VTRR = Library("vtrr-django", "vtrr")
 TUNED = Library("tuned", "vtrr", {"default": {"PREFETCH": 100, "COMPLETED_RETENTION": 0}})
 HUEY = Library("Huey", "huey", is_peer=True)
 PROCRASTINATE = Library("Procrastinate", "procrastinate", is_peer=True)
+PGQUEUER = Library("PgQueuer", "pgqueuer", is_peer=True)
+AWA = Library("awa-pg", "awa", is_peer=True)
 OX = Library("django-ox", "ox", is_peer=True)
 TASKS_DB = Library("django-tasks-db", "tasks_db", is_peer=True)
 CELERY = Library("Celery", "celery", has_broker=True)
@@ -30,7 +32,7 @@ CELERY_POOLS = {"solo pool": "--pool solo", "two prefork processes": "--concurre
 
 PEERS = {
     "sqlite": [HUEY],
-    "postgres": [PROCRASTINATE, OX] if sys.version_info >= (3, 12) else [PROCRASTINATE],
+    "postgres": [PGQUEUER, AWA, PROCRASTINATE, *([OX] if sys.version_info >= (3, 12) else [])],
     "redis": [HUEY, CELERY],
 }
 
@@ -43,7 +45,7 @@ JOB_SECONDS = 0.001
 
 def throughput(bench: Bench) -> Iterator[Result]:
     """Enqueue no-op jobs for ten tenants one at a time, then run them."""
-    full = {"sqlite": 10_000, "postgres": 2000, "redis": 20_000}[bench.store]
+    full = {"sqlite": 10_000, "postgres": 5000, "redis": 20_000}[bench.store]
     jobs = bench.size(full, step=REPORT_EVERY, least=2 * REPORT_EVERY)
 
     def run(deployment: Deployment) -> Measurements:

@@ -41,6 +41,13 @@ def stamp() -> None:
     report(time.time())
 
 
+def count() -> None:
+    """Report the time. A process's first call also reports that its worker is running."""
+    if next(_count) == 1:
+        report(os.getpid(), "workers")
+    report(time.time())
+
+
 def sleep(seconds: float) -> None:
     """Sleep unless ``seconds`` is 0, then report the time."""
     if seconds:

@@ -12,13 +12,17 @@ _config = json.loads(os.environ["VTRR_BENCH"])
 MODULE, REDIS_URL, LOGS = _config["module"], _config["redis"], _config["logs"]
 VTRR = {"QUEUES": _config["queues"], **_config["settings"]}
 DATABASES = _config["databases"]
+if _port := os.environ.get("VTRR_BENCH_PORT"):
+    DATABASES["default"] |= {"HOST": "127.0.0.1", "PORT": _port}
 if DATABASES["default"]["ENGINE"].endswith("mysql"):
     install_mysql_driver()
 
 _APPS = {
+    "awa": [],
     "celery": [],
     "huey": [],
     "ox": ["django_ox"],
+    "pgqueuer": [],
     "procrastinate": ["procrastinate.contrib.django"],
     "tasks": ["vtrr_django", "benchmarks.sites"],
     "tasks_db": ["django_tasks_db"],

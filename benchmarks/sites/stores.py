@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import time
 from typing import Any
+from urllib.parse import quote
 
 from django.apps import apps
 from django.conf import settings
@@ -15,6 +16,12 @@ from django.db import connection, connections
 def migrate() -> None:
     for alias in connections:
         call_command("migrate", database=alias, verbosity=0, interactive=False)
+
+
+def postgres_url() -> str:
+    """Return the database's URL, for libraries that don't use Django's connections."""
+    at = {name: quote(str(value)) for name, value in settings.DATABASES["default"].items()}
+    return "postgresql://{USER}:{PASSWORD}@{HOST}:{PORT}/{NAME}".format(**at)
 
 
 def _tables() -> list[str]:

@@ -40,6 +40,12 @@ def wait(self: Any, seconds: float) -> None:
     jobs.report(time.time(), "ends")
 
 
+@queue.task
+def pause_and_count(self: Any, seconds: float) -> None:
+    time.sleep(seconds)
+    jobs.count()
+
+
 def clear() -> None:
     if queue.config.engine == "redis":
         queue.engine.commands.call("FLUSHDB")  # type: ignore[attr-defined]
@@ -69,6 +75,11 @@ def send_no_ops(n: int) -> None:
 def send_waits(n: int, seconds: float) -> None:
     for tenant in range(10):
         wait.queue(f"tenant {tenant}", [{"args": [seconds]}] * (n // 10))
+
+
+def send_pauses(n: int, seconds: float, tenants: int) -> None:
+    for tenant in range(tenants):
+        pause_and_count.queue(f"tenant {tenant}", [{"args": [seconds]}] * (n // tenants))
 
 
 def send_computations(n: int, steps: int) -> None:

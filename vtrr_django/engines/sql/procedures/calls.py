@@ -26,6 +26,7 @@ def queue_procedures(store: Store, name: str, config: QueueConfig) -> Procedures
         "queue": name,
         "measured": config.cost == "runtime",
         "counts_slots": config.counts_slots,
+        "has_limits": any(one is not None for one in (limit, rate, config.partition_cap)),
         "has_plans": config.has_plans,
         "limit": limit if isinstance(limit, int) else None,
         "limit_varies": not isinstance(limit, int | None),

@@ -40,6 +40,26 @@ BEGIN
     ));
 END $$;
 
+-- Read up to "most" jobs of each partition that come after a position in its backlog. "owners" has
+-- the index of each job's key.
+CREATE FUNCTION vtrr_v_next_jobs(
+    name text, keys text[], most int, after_precedence smallint, after_time bigint, after_seq bigint,
+    OUT owners int[], OUT ids text[], OUT seqs bigint[], OUT precedences smallint[],
+    OUT times bigint[], OUT weights int[], OUT sizes int[]
+) LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT array_agg(owner::int), array_agg(id::text), array_agg(seq), array_agg(precedence),
+        array_agg(scheduled_at), array_agg(weight), array_agg(size)
+    INTO owners, ids, seqs, precedences, times, weights, sizes
+    FROM unnest(keys) WITH ORDINALITY listed (key, owner), LATERAL (
+        SELECT id, seq, precedence, scheduled_at, weight, octet_length(payload) AS size
+        FROM vtrr_django_job
+        WHERE queue = name AND state = :READY AND partition_key = key
+            AND (precedence, scheduled_at, seq) > (after_precedence, after_time, after_seq)
+        ORDER BY precedence, scheduled_at, seq LIMIT most
+    ) jobs;
+END $$;
+
 -- Return the place of a partition in "waiting", which is sorted by tag and then by next job.
 CREATE FUNCTION vtrr_v_place(waiting int[], tags float8[], heads text[], own int)
 RETURNS int LANGUAGE plpgsql AS $$
@@ -69,6 +89,7 @@ DECLARE
     name text := config ->> 'queue';
     measured boolean := (config -> 'measured')::boolean;
     counts_slots boolean := (config -> 'counts_slots')::boolean;
+    has_limits boolean := (config -> 'has_limits')::boolean;
     unreserved int := (request ->> 'unreserved')::int;
     slots int[] := (request ->> 'slots')::int[];
     n int := cardinality(slots);
@@ -79,10 +100,21 @@ DECLARE
     now bigint;
     tenant vtrr_django_partition;
     saved vtrr_django_partition[];
-    job record;
+    most int;
     rate bigint[];
 
-    -- These have an element for each candidate. The last five describe its next job.
+    -- These have an element for each job that has been read.
+    job_owners int[];
+    job_ids text[];
+    job_seqs bigint[];
+    job_precedences smallint[];
+    job_times bigint[];
+    job_weights int[];
+    job_sizes int[];
+    more record;
+    job int;
+
+    -- These have an element for each candidate.
     tenants vtrr_django_partition[] := '{}';
     keys text[] := '{}';
     tags float8[];
@@ -92,13 +124,11 @@ DECLARE
     is_changed boolean[];
     room bigint[];
     taken int[];
+    is_limited boolean[];
     held int[];
-    heads text[];
-    head_seqs bigint[];
-    head_precedences smallint[];
-    head_times bigint[];
-    head_weights int[];
-    head_sizes int[];
+    fetched int[];  -- How many of its jobs were requested.
+    next_jobs int[];
+    heads text[];  -- The next job's id.
 
     waiting int[] := '{}';  -- The candidates that can start a job, in the order of their tags.
     crowded boolean;
@@ -140,39 +170,55 @@ BEGIN
     SELECT period INTO current_period FROM vtrr_django_queuestate WHERE queue = name;
     now := vtrr_v_now(config);
 
+    FOREACH tenant IN ARRAY tenants LOOP
+        keys := keys || tenant.partition_key::text;
+    END LOOP;
+    IF keys <> '{}' THEN
+        most := GREATEST(2, n / cardinality(keys) + 1);
+        more := vtrr_v_next_jobs(name, keys, most, '-32768', 0, 0);
+        job_owners := more.owners;
+        job_ids := more.ids;
+        job_seqs := more.seqs;
+        job_precedences := more.precedences;
+        job_times := more.times;
+        job_weights := more.weights;
+        job_sizes := more.sizes;
+        fetched := array_fill(most, ARRAY[cardinality(keys)]);
+        taken := array_fill(0, ARRAY[cardinality(keys)]);
+    END IF;
+
     FOR i IN 1..cardinality(tenants) LOOP
         tenant := tenants[i];
-        keys[i] := tenant.partition_key;
-        is_changed[i] := tenant.period <> current_period OR keys[i] = ANY(outdated);
-        tags[i] := CASE WHEN tenant.period = current_period THEN tenant.virtual_time ELSE 0 END;
-        leased_tags[i] := CASE WHEN tenant.period = current_period THEN tenant.leased_tag ELSE 0 END;
+        tags[i] := tenant.virtual_time;
+        leased_tags[i] := tenant.leased_tag;
+        shares[i] := COALESCE(tenant.share, tenant.declared_share);
         IF tenant.period <> current_period OR NOT tenant.eligible THEN
+            IF tenant.period <> current_period THEN
+                tags[i] := 0;
+                leased_tags[i] := 0;
+            END IF;
             current_tag := COALESCE(current_tag, vtrr_v_virtual_time(name));
             tags[i] := GREATEST(tags[i], current_tag);
+            is_changed[i] := true;
         END IF;
-        shares[i] := COALESCE(tenant.share, tenant.declared_share);
-        quick[i] := COALESCE(tenant.quick, false);
-        taken[i] := 0;
-        held[i] := cardinality(array_positions(holders, keys[i]));
-        room[i] := vtrr_v_room(config, tenant);
-        rate := vtrr_v_rate(config, tenant.rate, tenant.declared_rate);
-        IF vtrr_v_blocked_until(config, tenant, rate, now) IS NOT NULL THEN
-            room[i] := 0;
-        ELSIF rate IS NOT NULL THEN
-            room[i] := LEAST(room[i], vtrr_v_tokens(rate, tenant.empty_at, now));
+        IF busy IS NOT NULL THEN
+            quick[i] := COALESCE(tenant.quick, false);
+            held[i] := cardinality(array_positions(holders, keys[i]));
         END IF;
-
-        SELECT id, seq, precedence, scheduled_at, weight, octet_length(payload) AS size
-        INTO job FROM vtrr_django_job
-        WHERE queue = name AND state = :READY AND partition_key = tenant.partition_key
-        ORDER BY precedence, scheduled_at, seq LIMIT 1;
-        heads[i] := job.id;
-        head_seqs[i] := job.seq;
-        head_precedences[i] := job.precedence;
-        head_times[i] := job.scheduled_at;
-        head_weights[i] := job.weight;
-        head_sizes[i] := job.size;
-        IF FOUND AND COALESCE(room[i] > 0, true) THEN
+        IF has_limits OR num_nonnulls(tenant.in_flight_limit, tenant.rate, tenant.throttled_until) > 0
+        THEN
+            is_limited[i] := true;
+            room[i] := vtrr_v_room(config, tenant);
+            rate := vtrr_v_rate(config, tenant.rate, tenant.declared_rate);
+            IF vtrr_v_blocked_until(config, tenant, rate, now) IS NOT NULL THEN
+                room[i] := 0;
+            ELSIF rate IS NOT NULL THEN
+                room[i] := LEAST(room[i], vtrr_v_tokens(rate, tenant.empty_at, now));
+            END IF;
+        END IF;
+        next_jobs[i] := array_position(job_owners, i);
+        heads[i] := job_ids[next_jobs[i]];
+        IF heads[i] IS NOT NULL AND COALESCE(room[i] > 0, true) THEN
             place := vtrr_v_place(waiting, tags, heads, i);
             waiting := waiting[:place - 1] || i || waiting[place:];
         END IF;
@@ -199,11 +245,12 @@ BEGIN
             EXIT WHEN kept_reserve;
         END IF;
         own := waiting[place];
+        job := next_jobs[own];
         kind := CASE WHEN NOT measured OR quick[own] THEN 0 WHEN crowded THEN -1 ELSE own END;
-        EXIT WHEN batch_sizes[slot] + head_sizes[own] > :BATCH_BYTES OR batch_kinds[slot] <> kind;
-        batch_sizes[slot] := COALESCE(batch_sizes[slot], 0) + head_sizes[own];
+        EXIT WHEN batch_sizes[slot] + job_sizes[job] > :BATCH_BYTES OR batch_kinds[slot] <> kind;
+        batch_sizes[slot] := COALESCE(batch_sizes[slot], 0) + job_sizes[job];
         batch_kinds[slot] := kind;
-        seqs := seqs || head_seqs[own];
+        seqs := seqs || job_seqs[job];
         owners := owners || own;
         claims := claims || now - CASE WHEN counts_slots THEN slot ELSE 0 END;
         taken[own] := taken[own] + 1;
@@ -217,7 +264,7 @@ BEGIN
         IF measured THEN
             leased_tags[own] := GREATEST(leased_tags[own], first_tag);
             tags[own] := vtrr_v_after_charge(
-                tags[own], :OVERHEAD * (1 + head_sizes[own] / :OVERHEAD_BYTES), 0, shares[own],
+                tags[own], :OVERHEAD * (1 + job_sizes[job] / :OVERHEAD_BYTES), 0, shares[own],
                 first_tag
             );
         ELSE
@@ -231,22 +278,27 @@ BEGIN
                 );
             END IF;
             leased_tags[own] := GREATEST(leased_tags[own], tags[own]);
-            tags[own] := tags[own] + head_weights[own] / shares[own];
+            tags[own] := tags[own] + job_weights[job] / shares[own];
         END IF;
 
-        SELECT id, seq, precedence, scheduled_at, weight, octet_length(payload) AS size
-        INTO job FROM vtrr_django_job
-        WHERE queue = name AND state = :READY AND partition_key = keys[own]
-            AND (precedence, scheduled_at, seq)
-                > (head_precedences[own], head_times[own], head_seqs[own])
-        ORDER BY precedence, scheduled_at, seq LIMIT 1;
-        heads[own] := job.id;
-        head_seqs[own] := job.seq;
-        head_precedences[own] := job.precedence;
-        head_times[own] := job.scheduled_at;
-        head_weights[own] := job.weight;
-        head_sizes[own] := job.size;
-        IF FOUND AND COALESCE(taken[own] < room[own], true) THEN
+        next_jobs[own] := CASE WHEN job_owners[job + 1] = own THEN job + 1 END;
+        IF taken[own] = fetched[own] THEN
+            most := n - cardinality(seqs) + 1;
+            more := vtrr_v_next_jobs(
+                name, keys[own:own], most, job_precedences[job], job_times[job], job_seqs[job]
+            );
+            fetched[own] := fetched[own] + most;
+            next_jobs[own] := CASE WHEN more.ids IS NOT NULL THEN cardinality(job_ids) + 1 END;
+            job_owners := job_owners || array_replace(more.owners, 1, own);
+            job_ids := job_ids || more.ids;
+            job_seqs := job_seqs || more.seqs;
+            job_precedences := job_precedences || more.precedences;
+            job_times := job_times || more.times;
+            job_weights := job_weights || more.weights;
+            job_sizes := job_sizes || more.sizes;
+        END IF;
+        heads[own] := job_ids[next_jobs[own]];
+        IF heads[own] IS NOT NULL AND COALESCE(taken[own] < room[own], true) THEN
             place := vtrr_v_place(waiting, tags, heads, own);
             waiting := waiting[:place - 1] || own || waiting[place:];
         END IF;
@@ -264,13 +316,16 @@ BEGIN
 
     FOR i IN 1..cardinality(tenants) LOOP
         tenant := tenants[i];
-        rate := vtrr_v_rate(config, tenant.rate, tenant.declared_rate);
-        IF rate IS NOT NULL AND taken[i] > 0 THEN
-            tenant.empty_at := vtrr_v_spend(rate, tenant.empty_at, now, taken[i]);
+        tenant.blocked_until := NULL;
+        IF is_limited[i] THEN
+            rate := vtrr_v_rate(config, tenant.rate, tenant.declared_rate);
+            IF rate IS NOT NULL AND taken[i] > 0 THEN
+                tenant.empty_at := vtrr_v_spend(rate, tenant.empty_at, now, taken[i]);
+            END IF;
+            IF heads[i] IS NOT NULL THEN
+                tenant.blocked_until := vtrr_v_blocked_until(config, tenant, rate, now);
+            END IF;
         END IF;
-        tenant.blocked_until := CASE
-            WHEN heads[i] IS NOT NULL THEN vtrr_v_blocked_until(config, tenant, rate, now)
-        END;
         tenant.at_limit := heads[i] IS NOT NULL AND COALESCE(taken[i] >= room[i], false);
         IF tenant.blocked_until IS NOT NULL THEN
             waits := waits || jsonb_build_object(keys[i], tenant.blocked_until - now);
@@ -282,13 +337,13 @@ BEGIN
             IF NOT tenant.eligible THEN
                 activated := activated || keys[i];
             END IF;
-            CONTINUE WHEN taken[i] = 0 AND NOT is_changed[i];
+            CONTINUE WHEN taken[i] = 0 AND is_changed[i] IS NULL AND keys[i] <> ALL(outdated);
         ELSIF tenant.eligible OR taken[i] >= room[i] THEN
             deactivated := deactivated || keys[i];
         END IF;
         tenant.eligible := heads[i] IS NOT NULL AND NOT tenant.at_limit;
         tenant.head_id := COALESCE(heads[i], '');
-        tenant.head_precedence := COALESCE(head_precedences[i], 0);
+        tenant.head_precedence := COALESCE(job_precedences[next_jobs[i]], 0);
         tenant.virtual_time := tags[i];
         tenant.leased_tag := leased_tags[i];
         tenant.period := current_period;
