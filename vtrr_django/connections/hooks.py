@@ -60,6 +60,16 @@ def borrowed_connections() -> Iterator[None]:
         _thread.borrowed -= 1
 
 
+@contextmanager
+def lent_connections() -> Iterator[None]:
+    """Let the hooks see connections that this thread only has during the block."""
+    before, _thread.has_connected = _thread.has_connected, True
+    try:
+        yield
+    finally:
+        _thread.has_connected = before
+
+
 def _own_connections() -> Sequence[BaseDatabaseWrapper]:
     if _thread.borrowed or not _thread.has_connected:
         return ()

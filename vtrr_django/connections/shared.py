@@ -11,7 +11,7 @@ from typing import Final
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from vtrr_django.connections.hooks import clean_up
+from vtrr_django.connections.hooks import clean_up, lent_connections
 from vtrr_django.connections.pools import create_unpooled
 
 STALE_SECONDS: Final = 0.05
@@ -33,7 +33,8 @@ class SharedConnections:
         self._used_at = -math.inf  # They also need a check after an exception.
         own = _replace_connections(self._wrappers)
         try:
-            yield stale
+            with lent_connections():
+                yield stale
             self._used_at = time.monotonic()
         finally:
             self._wrappers = _replace_connections(own)

@@ -44,6 +44,8 @@ class Cursor:
         self._transaction = transaction
         self._needs_settings = dialect.order_selects_index
         self._callers_settings: Sequence[str] = ()
+        if dialect.serial and hasattr(cursor := getattr(raw, "cursor", None), "convert_query"):
+            vars(cursor)["convert_query"] = _convert_query
 
     @property
     def in_callers_transaction(self) -> bool:
@@ -154,6 +156,11 @@ class Cursor:
         if self.dialect.clock_is_parameter:
             return self.dialect.clock_params()[0]
         return int(self.rows(f"SELECT {self.dialect.clock}")[0][0])
+
+
+def _convert_query(sql: str, *, param_names: None = None) -> str:
+    """Replace the method of Django's SQLite cursor, whose regular expression is slow."""
+    return "%".join(part.replace("%s", "?") for part in sql.split("%%"))
 
 
 def placeholders(values: Sized) -> str:

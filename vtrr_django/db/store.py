@@ -9,8 +9,8 @@ import sqlite3
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
-from datetime import datetime
-from functools import cache
+from datetime import UTC, datetime, timedelta
+from functools import cache, partial
 from typing import Any, Final, TypeVar
 
 from django.conf import settings
@@ -43,6 +43,8 @@ _POSTGRESQL_CONTENTION = ("40001", "40P01", "55P03")
 _MYSQL_CONTENTION = (1020, 1205, 1213)
 _POSTGRESQL_NO_TABLE, _MYSQL_NO_TABLE = "42P01", 1146
 _SQLITE_BUSY, _SQLITE_LOCKED = 5, 6
+
+_NAIVE_EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001 - SQLite stores times without a zone
 
 _lock_timeout: ContextVar[float | None] = ContextVar("vtrr_lock_timeout", default=None)
 
@@ -110,7 +112,7 @@ class Store:
 
     def call(self, work: Callable[[Cursor], T]) -> T:
         """Call ``work`` with a cursor, retrying on contention. This starts no transaction."""
-        return self.with_retries(lambda: self.in_cursor(work))
+        return self.with_retries(partial(self.in_cursor, work))
 
     def read(self, sql: str, params: Sequence[Any] = ()) -> list[Row]:
         """Run one query without starting a transaction."""
@@ -170,7 +172,10 @@ class Store:
 
     def time_adapter(self) -> Callable[[int], Any]:
         """Return a faster :meth:`adapt_time` for one batch of jobs, which share most times."""
-        adapt = self.connection.ops.adapt_datetimefield_value
+        connection = self.connection
+        if self.dialect.serial and settings.USE_TZ and connection.timezone is UTC:
+            return cache(lambda microseconds: str(_NAIVE_EPOCH + timedelta(0, 0, microseconds)))
+        adapt = connection.ops.adapt_datetimefield_value
         return cache(lambda microseconds: adapt(field_time(microseconds)))
 
     def in_cursor(self, work: Callable[[Cursor], T], *, owns_transaction: bool = False) -> T:

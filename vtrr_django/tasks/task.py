@@ -354,7 +354,7 @@ def synchronous(function: Callable[..., Any], name: str) -> Callable[..., Any]:
 
 def reject_awaitable(result: object, name: str) -> object:
     """Return a task's return value, unless it would have to be awaited."""
-    if inspect.isawaitable(result):
+    if result is not None and inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()
         raise TypeError(

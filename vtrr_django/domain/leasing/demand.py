@@ -35,6 +35,8 @@ class Demand:
 
     def slots(self, n: int) -> list[int]:
         """Return the slot of each of ``n`` jobs. Every slot gets one before any gets a second."""
+        if len(self.batches) == 1 and n <= self.batches[0]:
+            return [0] * n
         rounds = range(min(n, max(self.batches, default=0)))
         dealt = [slot for turn in rounds for slot, size in enumerate(self.batches) if size > turn]
         return [*dealt[:n], *islice(count(len(self.batches)), max(0, n - len(dealt)))]

@@ -12,7 +12,7 @@ from django.db import transaction
 
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor, placeholders
-from vtrr_django.db.limits import may_be_too_large
+from vtrr_django.db.limits import SAFE_BYTES, may_be_too_large
 from vtrr_django.db.store import Store, field_time
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
@@ -127,6 +127,8 @@ def _reductions(job: EndedJob, error: DataRejected) -> list[EndedJob]:
 
 
 def _is_large(job: EndedJob) -> bool:
+    if job.failure is None and job.attempts is None and len(job.payload) < SAFE_BYTES // 4:
+        return False
     return may_be_too_large((job.payload, job.attempts, *(job.failure or ())))
 
 

@@ -14,7 +14,7 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from functools import partial
+from functools import cache, partial
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -43,6 +43,7 @@ _COLUMNS = ", ".join(name for name in ReadyJob._fields if name != "now")
 _job_order = attrgetter("precedence", "scheduled_at", "seq")
 
 
+@cache
 def _columns(dialect: Dialect) -> str:
     """Return the columns of ``ReadyJob``."""
     small = f"CASE WHEN {dialect.payload_size} <= {BATCH_BYTES} THEN payload ELSE '' END"
@@ -55,6 +56,16 @@ class Request(NamedTuple):
     n: int
     worker_id: str
     lease_seconds: float
+
+
+class _Advance(NamedTuple):
+    """What usually changes. SQLite rewrites the index of every column that a statement sets."""
+
+    head_id: str
+    head_precedence: int
+    virtual_time: float
+    leased_tag: float
+    id: int
 
 
 @dataclass(slots=True)
@@ -226,11 +237,11 @@ class Leaser:
     def _save_partitions(
         self, cursor: Cursor, candidates: Sequence[Candidate], now: int, result: LeaseResult
     ) -> None:
-        updates = []
+        updates, advances = [], []
         for candidate in candidates:
             jobs, full = candidate.jobs, candidate.taken >= candidate.capacity
             blocked = None
-            if candidate.is_timed(self.config):
+            if is_timed := candidate.is_timed(self.config):
                 candidate.spend(self.config, now, candidate.taken)
                 if jobs and (blocked := candidate.blocked_until(self.config, now)) is not None:
                     result.waits[candidate.partition_key] = blocked - now
@@ -242,12 +253,17 @@ class Leaser:
                     result.activated.append(candidate.partition_key)
                 if not (candidate.taken or candidate.outdated):
                     continue
+                if cursor.dialect.serial and not (candidate.outdated or is_timed):
+                    tags = candidate.virtual_time, candidate.leased_tag
+                    advances.append(_Advance(jobs[0].id, jobs[0].precedence, *tags, candidate.id))
+                    continue
             elif blocked is None and (candidate.eligible or full):
                 # Otherwise it will be checked again anyway, or no enqueue has relied on its flags.
                 result.deactivated.append(candidate.partition_key)
             head = (jobs[0].id, jobs[0].precedence) if jobs else None
             updates.append(candidate.update(head, full, result.period, blocked))
         save_partitions(cursor, updates)
+        save_partitions(cursor, advances)
 
 
 def _by_seq(values: Mapping[int, float]) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, fields
+from functools import cache
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -124,8 +125,7 @@ def save_partitions(cursor: Cursor, rows: Sequence[Any]) -> None:
         return
     names = rows[0]._fields[:-1]
     if len(rows) <= 2 or cursor.dialect.serial:
-        assignments = ", ".join(f"{name} = %s" for name in names)
-        cursor.run_each(f"UPDATE {PARTITION} SET {assignments} WHERE id = %s", rows)
+        cursor.run_each(_update(names), rows)
     elif cursor.dialect.json_rows:
         objects = [row._asdict() for row in rows]
         cursor.run(
@@ -142,6 +142,11 @@ def save_partitions(cursor: Cursor, rows: Sequence[Any]) -> None:
             f"ON p.id = saved.id SET {', '.join(f'p.{name} = saved.{name}' for name in names)}",
             [value for row in rows for value in row],
         )
+
+
+@cache
+def _update(names: tuple[str, ...]) -> str:
+    return f"UPDATE {PARTITION} SET {', '.join(f'{name} = %s' for name in names)} WHERE id = %s"
 
 
 def save_or_create(
