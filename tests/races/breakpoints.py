@@ -10,7 +10,7 @@ from vtrr_django.engines.sql import partitions
 
 STEPS = {
     "end busy period": "_partitions._end_period",
-    "find inactive partitions": "_partitions._changed_by_jobs",
+    "find inactive partitions": "_partitions.changed_by_jobs",
     "refresh partitions": "_partitions.refresh",
     "refresh locked partitions": "_partitions._refresh_locked",
     "read next jobs": "_partitions._heads",

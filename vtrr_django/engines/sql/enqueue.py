@@ -1,4 +1,4 @@
-"""Enqueue jobs with plain INSERTs in the caller's transaction, and detect duplicates.
+"""Enqueue jobs with plain INSERTs in the caller's transaction, or else with a procedure.
 
 Partitions are activated after the commit, so that no worker waits for the caller's transaction.
 A single small job is marked instead, and the next lease activates its partition. See ``arrivals``.
@@ -9,11 +9,10 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.db import IntegrityError
 
@@ -23,11 +22,16 @@ from vtrr_django.db.procedures import Declined
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
-from vtrr_django.domain.job.keys import is_unique
+from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.leasing.demand import BATCH_BYTES
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql.lookups import Lookup, rows_of_all
+from vtrr_django.engines.sql.duplicates import (
+    deduplicate,
+    find_existing,
+    keys_in,
+    with_unique_msg_ids,
+)
+from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.procedures.calls import encode_job
 from vtrr_django.models.tables import (
@@ -49,9 +53,6 @@ _COLUMNS = f"{_OWN_COLUMNS}, state, scheduled_at, created_at, timeouts, charged"
 _OWN_PLACEHOLDERS = ", ".join("%s" for _ in _OWN_COLUMNS.split())
 _ROW = placeholders(_COLUMNS.split())
 
-_ALL_TABLES = (JOB, COMPLETED, FAILED)
-"""Jobs move from the first table to the others, so searching in this order misses none."""
-
 _HISTORY_BYTES = 16 * 1024
 """The room that a new job must leave for its worker's id and the reason of a failure."""
 
@@ -61,6 +62,14 @@ _MAX_CALL_BYTES, _ROW_BYTES = 8 * 1024 * 1024, 150
 _MAX_CLOCK_SKEW = 60_000_000  # microseconds
 _MAX_LOCKS, _LOCK_SECONDS = 20, 10
 _CONFLICT = "Another transaction added a job with the same id or msg_id to queue {}."
+
+
+class _Inserted(NamedTuple):
+    """New jobs, and the partitions that they ``changed`` if the procedure has checked that."""
+
+    jobs: Sequence[NewJob]
+    marked: bool = False
+    changed: list[str] | None = None
 
 
 @dataclass
@@ -73,35 +82,35 @@ class Enqueuer:
     partitions: Partitions
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
-        ids, stored, marked = [job.id for job in jobs], jobs, False
-        if len(jobs) != 1 or _has_keys(jobs):
-            ids, stored = self._store_all(jobs)
-        else:
-            marked = _can_mark(jobs[0])
-            self.store.call(lambda cursor: self._insert_one(cursor, jobs[0], mark=marked))
-        precedences: dict[str, int | None] = {}
-        for job in stored:
-            key = job.partition_key
-            if not marked and _may_be_ready(job):
-                lowest = precedences.get(key)
-                precedences[key] = -job.priority if lowest is None else min(lowest, -job.priority)
-            elif key in shares:
-                # Save the share now, because the worker won't look it up.
-                precedences.setdefault(key, None)
-        if precedences:
+        ids, inserted = self._store_all(jobs, shares)
+        partitions, changed = self.partitions, inserted.changed
+        precedences = _precedences(inserted.jobs, shares, marked=inserted.marked)
+        if precedences and changed != []:
             # If this fails, Django logs the error and the next reclaim activates the partitions.
-            after_commit(self.store.alias, lambda: self.partitions.activate(precedences, shares))
-        if marked:
+            after_commit(
+                self.store.alias,
+                lambda: partitions.refresh(
+                    changed or partitions.changed_by_jobs(precedences, shares), shares
+                ),
+            )
+        if inserted.marked:
             # A reserved slot is idle although other tenants are waiting.
-            self.partitions.notifier.send(unless_busy=not self.config.reserve)
+            partitions.notifier.send(unless_busy=not self.config.reserve)
         return ids
 
-    def _store_all(self, jobs: Sequence[NewJob]) -> tuple[list[str], Sequence[NewJob]]:
-        """Insert the jobs that don't exist. Return an id for every job, and the inserted jobs."""
+    def _store_all(
+        self, jobs: Sequence[NewJob], shares: Mapping[str, float]
+    ) -> tuple[list[str], _Inserted]:
+        """Insert the jobs that don't exist. Also return an id for every job."""
+        if len(jobs) == 1 and not _has_keys(jobs):
+            marked = _can_mark(jobs[0])
+            self.store.call(partial(self._insert_one, job=jobs[0], mark=marked))
+            return [jobs[0].id], _Inserted(jobs, marked)
         size = sum(len(job.payload) + _ROW_BYTES for job in jobs)
         if size <= _MAX_CALL_BYTES and self.partitions.procedures.usable:
             with contextlib.suppress(Declined):
-                return self.store.call(partial(self._store, jobs=jobs, insert=self._call))
+                call = partial(self._call, shares=shares)
+                return self.store.call(partial(self._store, jobs=jobs, insert=call))
         work = partial(self._store, jobs=jobs, insert=self._insert_new)
         return self.store.transact(work, timeouts=slow(len(jobs)))
 
@@ -170,44 +179,50 @@ class Enqueuer:
         self,
         cursor: Cursor,
         jobs: Sequence[NewJob],
-        insert: Callable[[Cursor, Sequence[NewJob]], bool],
-    ) -> tuple[list[str], Sequence[NewJob]]:
+        insert: Callable[[Cursor, Sequence[NewJob]], _Inserted],
+    ) -> tuple[list[str], _Inserted]:
         """Look the jobs up first, so that a duplicate locks nothing.
 
         If another transaction stores (or stores and finishes) one of them after the lookup,
-        ``insert`` returns False, and this is retried.
+        ``insert`` raises Conflict, and this is retried.
         """
         if not _has_keys(jobs):
-            if not insert(cursor, jobs):
-                raise Conflict(_CONFLICT.format(self.name))
-            return [job.id for job in jobs], jobs
+            return [job.id for job in jobs], insert(cursor, jobs)
         existing = find_existing(cursor, self.name, jobs, self.config.rerun_finished_ids)
-        if new := _deduplicate([job for job in jobs if existing.match(job) is None]):
-            if not insert(cursor, new):
-                raise Conflict(_CONFLICT.format(self.name))
-            existing.add([(j.id, j.msg_id, j.partition_key, j.task_name, j.payload) for j in new])
-        return [existing.match(job) or job.id for job in jobs], new
+        new = deduplicate([job for job in jobs if existing.match(job) is None])
+        inserted = insert(cursor, new) if new else _Inserted(new)
+        existing.add([(j.id, j.msg_id, j.partition_key, j.task_name, j.payload) for j in new])
+        return [existing.match(job) or job.id for job in jobs], inserted
 
-    def _insert_new(self, cursor: Cursor, jobs: Sequence[NewJob]) -> bool:
+    def _insert_new(self, cursor: Cursor, jobs: Sequence[NewJob]) -> _Inserted:
         if not _has_keys(jobs):
-            return self._insert_all(cursor, jobs) == len(jobs)
+            self._insert_all(cursor, jobs)
+            return _Inserted(jobs)
         rerun = self.config.rerun_finished_ids
         with self._named_locks(cursor, jobs):
-            return not (
+            if (
                 # The previous holder of a lock has probably stored the job.
                 (cursor.dialect.named_locks and find_existing(cursor, self.name, jobs, rerun))
                 or self._insert_all(cursor, jobs, new_only=True) != len(jobs)
                 or find_existing(cursor, self.name, jobs, rerun, (COMPLETED, FAILED))
-            )
+            ):
+                raise Conflict(_CONFLICT.format(self.name))
+        return _Inserted(jobs)
 
-    def _call(self, cursor: Cursor, jobs: Sequence[NewJob]) -> bool:
-        keys = _keys_in(COMPLETED, jobs, self.config.rerun_finished_ids)
+    def _call(
+        self, cursor: Cursor, jobs: Sequence[NewJob], shares: Mapping[str, float]
+    ) -> _Inserted:
+        keys = keys_in(COMPLETED, jobs, self.config.rerun_finished_ids)
         request = {
             "jobs": list(map(encode_job, jobs)),
             "ids": keys["id"],
             "msg_ids": keys["msg_id"],
+            "precedences": _precedences(jobs, shares, marked=False),
+            "shares": dict(shares),
         }
-        return bool(self.partitions.procedures.call_once(cursor, "insert_new", request))
+        if (changed := self.partitions.procedures.call_once(cursor, "enqueue", request)) is None:
+            raise Conflict(_CONFLICT.format(self.name))
+        return _Inserted(jobs, changed=changed)
 
     @contextlib.contextmanager
     def _named_locks(self, cursor: Cursor, jobs: Sequence[NewJob]) -> Iterator[None]:
@@ -258,86 +273,19 @@ class Enqueuer:
         return {value for (value,) in Lookup(JOB, column, column).rows(cursor, self.name, values)}
 
 
-class ExistingJobs:
-    """Existing jobs, indexed by id and msg_id. If several share a key, the first one wins."""
-
-    def __init__(self) -> None:
-        self._by_id: dict[str, tuple[str, str, str]] = {}
-        self._by_msg_id: dict[str, str] = {}
-
-    def add(self, rows: Sequence[Sequence[Any]], *, msg_ids_only: bool = False) -> None:
-        """Add existing jobs. With ``msg_ids_only``, their ids remain available."""
-        for job_id, msg_id, partition_key, task_name, payload in rows:
-            if not msg_ids_only:
-                self._by_id.setdefault(job_id, (partition_key, task_name, payload))
-            if msg_id is not None:
-                self._by_msg_id.setdefault(msg_id, MatchedId.of(job_id, partition_key, task_name))
-
-    def __bool__(self) -> bool:
-        return bool(self._by_id or self._by_msg_id)
-
-    def match(self, job: NewJob) -> str | None:
-        """Return the matching job's id. Raise DuplicateJobError if a different job has the id."""
-        found = self._by_id.get(job.id)
-        if found is not None:
-            check_same_job(job, *found)
-            return job.id
-        return None if job.msg_id is None else self._by_msg_id.get(job.msg_id)
-
-
-def find_existing(
-    cursor: Cursor,
-    queue: str,
-    jobs: Sequence[NewJob],
-    rerun: bool,
-    tables: Sequence[str] = _ALL_TABLES,
-) -> ExistingJobs:
-    """Look up the given ids and the msg_ids. With ``rerun``, finished jobs match only by msg_id."""
-    columns = "id, msg_id, partition_key, task_name, payload"
-    lookups = [
-        (Lookup(table, column, f"{number}, {columns}"), values)
-        for number, table in enumerate(tables)
-        for column, values in _keys_in(table, jobs, rerun).items()
-    ]
-    existing = ExistingJobs()
-    for number, *row in sorted(rows_of_all(cursor, queue, lookups), key=itemgetter(0)):
-        existing.add([row], msg_ids_only=rerun and tables[number] != JOB)
-    return existing
-
-
-def _keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[str]]:
-    """Return the values that match these jobs in each column of a table."""
-    is_live = table == JOB
-    msg_ids = [job.msg_id for job in jobs if job.msg_id is not None]
-    return {
-        "id": [job.id for job in jobs if job.given_id and (is_live or not rerun)],
-        "msg_id": [msg_id for msg_id in msg_ids if is_live or not is_unique(msg_id)],
-    }
-
-
-def with_unique_msg_ids(jobs: Sequence[NewJob], taken: Iterable[str]) -> list[NewJob]:
-    """Clear the msg_ids that are taken or repeated. Imported failed jobs can share one."""
-    seen: set[str | None] = set(taken)
-    unique = []
+def _precedences(
+    jobs: Sequence[NewJob], shares: Mapping[str, float], *, marked: bool
+) -> dict[str, int | None]:
+    """Return the first argument of :meth:`Partitions.changed_by_jobs`."""
+    precedences: dict[str, int | None] = {}
     for job in jobs:
-        unique.append(job._replace(msg_id=None) if job.msg_id in seen else job)
-        seen.add(job.msg_id)
-    return unique
-
-
-def _deduplicate(jobs: Sequence[NewJob]) -> list[NewJob]:
-    """Drop jobs that repeat an earlier job's id or msg_id."""
-    ids: set[str] = set()
-    msg_ids: set[str] = set()
-    kept = []
-    for job in jobs:
-        if job.id in ids or (job.msg_id is not None and job.msg_id in msg_ids):
-            continue
-        ids.add(job.id)
-        if job.msg_id is not None:
-            msg_ids.add(job.msg_id)
-        kept.append(job)
-    return kept
+        key = job.partition_key
+        if not marked and _may_be_ready(job):
+            lowest = precedences.get(key)
+            precedences[key] = -job.priority if lowest is None else min(lowest, -job.priority)
+        elif key in shares:
+            precedences.setdefault(key, None)  # Save it now, because the worker won't look it up.
+    return precedences
 
 
 def _has_keys(jobs: Sequence[NewJob]) -> bool:

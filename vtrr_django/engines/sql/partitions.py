@@ -94,9 +94,9 @@ class _Changes:
 class _Refreshed(NamedTuple):
     """The keys of the partitions that need more work after a refresh has committed."""
 
-    created: Sequence[str] = ()
-    outdated: Sequence[str] = ()
-    unknown_plans: Sequence[str] = ()
+    created: Sequence[str]
+    outdated: Sequence[str]
+    unknown_plans: Sequence[str]
 
 
 @dataclass
@@ -140,22 +140,13 @@ class Partitions:
             owed = {key: refunds.pop(key) for key in batch if key in refunds}
             pending += self._follow_up(self._refresh_batch(batch, shares, owed), shares)
 
-    def activate(self, precedences: Mapping[str, int | None], shares: Mapping[str, float]) -> None:
-        """Refresh the partitions that new jobs or shares have changed. Usually there are none.
+    def changed_by_jobs(
+        self, precedences: Mapping[str, int | None], shares: Mapping[str, float]
+    ) -> list[str]:
+        """Return the partitions that need a refresh, without locking. Usually there are none.
 
         ``precedences`` has each partition's lowest among the new ready jobs, or None without any.
         """
-        if len(precedences) <= REFRESH_BATCH and self.uses_procedures:
-            with suppress(Declined):
-                known = dict(shares)
-                refreshed = self._call({"precedences": precedences}, precedences, known)
-                self.refresh(self._follow_up(refreshed, known), known)
-                return
-        self.refresh(self._changed_by_jobs(precedences, shares), shares)
-
-    def _changed_by_jobs(
-        self, precedences: Mapping[str, int | None], shares: Mapping[str, float]
-    ) -> list[str]:
         rows = self.store.call(lambda cursor: _HEADS.rows(cursor, self.name, precedences))
         by_key = {key: values for key, *values in rows}
         changed = []
@@ -171,19 +162,17 @@ class Partitions:
     ) -> _Refreshed:
         if not refunds and self.uses_procedures:
             with suppress(Declined):
-                return self._call({"keys": keys}, keys, shares)
+                return self._call(keys, shares)
         # If the database crashes and loses this commit, the sweep repeats it, without refunds.
         work = partial(self._refresh_locked, keys=keys, shares=shares, refunds=refunds)
         changes = self.store.transact(work, durable=False)
         return _Refreshed(changes.created, self._recheck(changes), changes.unknown_plans)
 
-    def _call(
-        self, request: dict[str, Any], keys: Iterable[str], shares: Mapping[str, float]
-    ) -> _Refreshed:
-        request["shares"] = {key: shares[key] for key in keys if key in shares}
-        request["notify"], began = self.notifier.is_due, time.monotonic()
+    def _call(self, keys: Sequence[str], shares: Mapping[str, float]) -> _Refreshed:
+        own, began = {key: shares[key] for key in keys if key in shares}, time.monotonic()
+        request = {"keys": keys, "shares": own, "notify": self.notifier.is_due}
         reply = self.procedures.call("refresh_partitions", request, gives_up=True)
-        if reply.pop("notified", False):
+        if reply.pop("notified"):
             self.notifier.record_sent(began)
         return _Refreshed(**reply)
 

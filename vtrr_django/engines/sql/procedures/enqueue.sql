@@ -1,25 +1,9 @@
--- Insert all of the request's jobs or none. This repeats Enqueuer._insert_new().
+-- Insert all of a request's jobs or none. This repeats enqueue.py.
 
--- Return whether all were inserted, and none has ended since the caller looked it up.
-CREATE FUNCTION vtrr_v_try_insert(config jsonb, request jsonb)
-RETURNS boolean LANGUAGE plpgsql :SETTINGS SET lock_timeout TO :SLOW_LOCK_TIMEOUT AS $$
-DECLARE
-    name text := config ->> 'queue';
-    now bigint := (config -> 'started')::bigint;
-    inserted int;
+-- Return whether a job has ended with one of the request's "ids" or "msg_ids".
+CREATE FUNCTION vtrr_v_has_ended(name text, request jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO vtrr_django_job (
-        id, queue, partition_key, task_name, payload, weight, precedence, msg_id, parent_id,
-        delivery_count, state, scheduled_at, created_at, timeouts, charged
-    )
-    SELECT job ->> 0, name, job ->> 1, job ->> 2, job ->> 3, (job -> 4)::int, (job -> 5)::int,
-        job ->> 6, job ->> 7, (job -> 8)::int,
-        CASE WHEN due > now THEN :SCHEDULED ELSE :READY END, GREATEST(due, now), now, 0, 0
-    FROM jsonb_array_elements(request -> 'jobs') job,
-        LATERAL (SELECT COALESCE((job ->> 10)::bigint, now + (job -> 9)::bigint) AS due) times
-    ON CONFLICT DO NOTHING;
-    GET DIAGNOSTICS inserted = ROW_COUNT;
-    RETURN inserted = jsonb_array_length(request -> 'jobs') AND NOT EXISTS (
+    RETURN EXISTS (
         SELECT FROM jsonb_array_elements_text(request -> 'ids') wanted, LATERAL (
             (SELECT FROM vtrr_django_completedjob
                 WHERE queue = name AND id BETWEEN wanted AND wanted ORDER BY id)
@@ -38,14 +22,61 @@ BEGIN
     );
 END $$;
 
-CREATE PROCEDURE vtrr_v_insert_new(config jsonb, request jsonb, INOUT reply text)
+-- Return false if the jobs conflict with others.
+CREATE FUNCTION vtrr_v_insert(config jsonb, request jsonb) RETURNS boolean
+LANGUAGE plpgsql :SETTINGS SET lock_timeout TO :SLOW_LOCK_TIMEOUT AS $$
+DECLARE
+    name text := config ->> 'queue';
+    now bigint := (config -> 'started')::bigint;
+    inserted int;
+BEGIN
+    INSERT INTO vtrr_django_job (
+        id, queue, partition_key, task_name, payload, weight, precedence, msg_id, parent_id,
+        delivery_count, state, scheduled_at, created_at, timeouts, charged
+    )
+    SELECT job ->> 0, name, job ->> 1, job ->> 2, job ->> 3, (job -> 4)::int, (job -> 5)::int,
+        job ->> 6, job ->> 7, (job -> 8)::int, CASE WHEN due > now THEN :SCHEDULED ELSE :READY END,
+        GREATEST(due, now), now, 0, 0
+    FROM jsonb_array_elements(request -> 'jobs') job,
+        LATERAL (SELECT COALESCE((job ->> 10)::bigint, now + (job -> 9)::bigint) AS due) times
+    ON CONFLICT DO NOTHING;
+    GET DIAGNOSTICS inserted = ROW_COUNT;
+    IF inserted < jsonb_array_length(request -> 'jobs') THEN
+        RETURN false;
+    ELSIF request -> 'ids' = '[]' AND request -> 'msg_ids' = '[]' THEN
+        RETURN true;
+    END IF;
+    RETURN NOT vtrr_v_has_ended(name, request);
+END $$;
+
+-- See Partitions.changed_by_jobs().
+CREATE FUNCTION vtrr_v_changed_by_jobs(name text, precedences jsonb, shares jsonb)
+RETURNS text[] LANGUAGE plpgsql :SETTINGS AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT key FROM jsonb_each_text(precedences) new (key, lowest) LEFT JOIN LATERAL (
+            SELECT * FROM vtrr_django_partition
+            WHERE queue = name AND partition_key BETWEEN key AND key ORDER BY partition_key
+        ) p ON true
+        WHERE (shares -> key)::float8 <> COALESCE(p.declared_share, 1) OR (
+            lowest IS NULL OR p.at_limit OR p.paused
+            OR (p.eligible AND p.head_precedence <= lowest::int)
+        ) IS NOT TRUE
+    );
+END $$;
+
+-- Reply with the partitions that need a refresh, or with null after a conflict.
+CREATE PROCEDURE vtrr_v_enqueue(config jsonb, request jsonb, INOUT reply text)
 LANGUAGE plpgsql AS $$
 BEGIN
     :READ_COMMITTED
-    reply := vtrr_v_try_insert(config, request);
-    IF reply::boolean THEN
-        COMMIT;
-    ELSE
+    IF NOT vtrr_v_insert(config, request) THEN
         ROLLBACK;
+        reply := 'null';
+        RETURN;
     END IF;
+    COMMIT AND CHAIN;
+    reply := to_json(
+        vtrr_v_changed_by_jobs(config ->> 'queue', request -> 'precedences', request -> 'shares')
+    );
 END $$;

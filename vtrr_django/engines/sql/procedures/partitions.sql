@@ -134,43 +134,15 @@ BEGIN
     );
 END $$;
 
--- Return the partitions that new jobs have changed, given the lowest precedence among each one's
--- new ready jobs. See Partitions.activate().
-CREATE FUNCTION vtrr_v_changed_by_jobs(config jsonb, precedences jsonb, shares jsonb)
-RETURNS text[] LANGUAGE plpgsql :SETTINGS AS $$
-BEGIN
-    RETURN ARRAY(
-        SELECT key FROM jsonb_each_text(precedences) new (key, lowest) LEFT JOIN LATERAL (
-            SELECT * FROM vtrr_django_partition
-            WHERE queue = config ->> 'queue' AND partition_key BETWEEN key AND key
-            ORDER BY partition_key
-        ) p ON true
-        WHERE (shares -> key)::float8 <> COALESCE(p.declared_share, 1) OR (
-            lowest IS NULL OR p.at_limit OR p.paused
-            OR (p.eligible AND p.head_precedence <= lowest::int)
-        ) IS NOT TRUE
-    );
-END $$;
-
--- The request has "keys" or "precedences", and "shares" and "notify".
-CREATE PROCEDURE vtrr_v_refresh_partitions(
-    config jsonb, request jsonb, INOUT reply text
-) LANGUAGE plpgsql AS $$
+-- The request has "keys", "shares" and "notify".
+CREATE PROCEDURE vtrr_v_refresh_partitions(config jsonb, request jsonb, INOUT reply text)
+LANGUAGE plpgsql AS $$
 DECLARE
-    keys text[];
+    keys text[] := ARRAY(SELECT jsonb_array_elements_text(request -> 'keys'));
     changes record;
     notifies boolean;
 BEGIN
     :READ_COMMITTED
-    IF request ? 'keys' THEN
-        keys := ARRAY(SELECT jsonb_array_elements_text(request -> 'keys'));
-    ELSE
-        keys := vtrr_v_changed_by_jobs(config, request -> 'precedences', request -> 'shares');
-    END IF;
-    IF keys = '{}' THEN
-        reply := '{}';
-        RETURN;
-    END IF;
     SET LOCAL synchronous_commit TO off;  -- If this commit is lost, the sweep repeats it.
     changes := vtrr_v_refresh(config, keys, request -> 'shares');
     COMMIT AND CHAIN;

@@ -1,0 +1,98 @@
+"""Find the jobs that already have the ids or msg_ids of new ones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from operator import itemgetter
+from typing import Any
+
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
+from vtrr_django.domain.job.keys import is_unique
+from vtrr_django.engines.sql.lookups import Lookup, rows_of_all
+from vtrr_django.models.tables import COMPLETED, FAILED, JOB
+
+_ALL_TABLES = (JOB, COMPLETED, FAILED)
+"""Jobs move from the first table to the others, so searching in this order misses none."""
+
+
+class ExistingJobs:
+    """Existing jobs, indexed by id and msg_id. If several share a key, the first one wins."""
+
+    def __init__(self) -> None:
+        self._by_id: dict[str, tuple[str, str, str]] = {}
+        self._by_msg_id: dict[str, str] = {}
+
+    def add(self, rows: Sequence[Sequence[Any]], *, msg_ids_only: bool = False) -> None:
+        """Add existing jobs. With ``msg_ids_only``, their ids remain available."""
+        for job_id, msg_id, partition_key, task_name, payload in rows:
+            if not msg_ids_only:
+                self._by_id.setdefault(job_id, (partition_key, task_name, payload))
+            if msg_id is not None:
+                self._by_msg_id.setdefault(msg_id, MatchedId.of(job_id, partition_key, task_name))
+
+    def __bool__(self) -> bool:
+        return bool(self._by_id or self._by_msg_id)
+
+    def match(self, job: NewJob) -> str | None:
+        """Return the matching job's id. Raise DuplicateJobError if a different job has the id."""
+        found = self._by_id.get(job.id)
+        if found is not None:
+            check_same_job(job, *found)
+            return job.id
+        return None if job.msg_id is None else self._by_msg_id.get(job.msg_id)
+
+
+def find_existing(
+    cursor: Cursor,
+    queue: str,
+    jobs: Sequence[NewJob],
+    rerun: bool,
+    tables: Sequence[str] = _ALL_TABLES,
+) -> ExistingJobs:
+    """Look up the given ids and the msg_ids. With ``rerun``, finished jobs match only by msg_id."""
+    columns = "id, msg_id, partition_key, task_name, payload"
+    lookups = [
+        (Lookup(table, column, f"{number}, {columns}"), values)
+        for number, table in enumerate(tables)
+        for column, values in keys_in(table, jobs, rerun).items()
+    ]
+    existing = ExistingJobs()
+    for number, *row in sorted(rows_of_all(cursor, queue, lookups), key=itemgetter(0)):
+        existing.add([row], msg_ids_only=rerun and tables[number] != JOB)
+    return existing
+
+
+def keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[str]]:
+    """Return the values that match these jobs in each column of a table."""
+    is_live = table == JOB
+    msg_ids = [job.msg_id for job in jobs if job.msg_id is not None]
+    return {
+        "id": [job.id for job in jobs if job.given_id and (is_live or not rerun)],
+        "msg_id": [msg_id for msg_id in msg_ids if is_live or not is_unique(msg_id)],
+    }
+
+
+def with_unique_msg_ids(jobs: Sequence[NewJob], taken: Iterable[str]) -> list[NewJob]:
+    """Clear the msg_ids that are taken or repeated. Imported failed jobs can share one."""
+    seen: set[str | None] = set(taken)
+    unique = []
+    for job in jobs:
+        unique.append(job._replace(msg_id=None) if job.msg_id in seen else job)
+        seen.add(job.msg_id)
+    return unique
+
+
+def deduplicate(jobs: Sequence[NewJob]) -> list[NewJob]:
+    """Drop jobs that repeat an earlier job's id or msg_id."""
+    ids: set[str] = set()
+    msg_ids: set[str] = set()
+    kept = []
+    for job in jobs:
+        if job.id in ids or (job.msg_id is not None and job.msg_id in msg_ids):
+            continue
+        ids.add(job.id)
+        if job.msg_id is not None:
+            msg_ids.add(job.msg_id)
+        kept.append(job)
+    return kept
