@@ -13,6 +13,7 @@ from contextlib import closing
 from unittest.mock import create_autospec
 
 import pytest
+from django.db import connections
 
 from tests import services
 from tests.contract.redis_store import FakeRedisEngine
@@ -20,6 +21,7 @@ from tests.contract.stores import STORES
 from tests.own_redis import PROGRAM, OwnRedis
 from tests.races.processes import ProcessGroup
 from vtrr_django import get_queue
+from vtrr_django.engines.sql.procedures.source import install, prefix
 
 
 def pytest_generate_tests(metafunc):
@@ -65,6 +67,26 @@ def store(request, transactional_db):
         store.use_own_server(lambda: request.getfixturevalue("disposable_redis"))
     yield store
     store.close()
+
+
+@pytest.fixture
+def portable(store):
+    """Drop PostgreSQL's procedures for this test, so that every process does without them."""
+    connection = connections[store.history_alias]
+    if connection.vendor != "postgresql":
+        yield
+        return
+    with connection.cursor() as cursor:
+        cursor.execute(f"SELECT oid::regproc::text FROM pg_proc WHERE proname ~ '^{prefix()}'")
+        cursor.execute("DROP ROUTINE " + ", ".join(name for (name,) in cursor.fetchall()))
+    yield
+    install(connection.alias)
+    forget_procedures(connection)
+
+
+def forget_procedures(connection):
+    """Make a connection try the procedures again."""
+    vars(connection).pop("vtrr_procedures_retry_at", None)
 
 
 @pytest.fixture(scope="session")

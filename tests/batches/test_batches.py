@@ -332,7 +332,7 @@ def test_a_worker_calls_back_if_another_process_archived_the_last_member(tasks):
     [lease] = tracker.finish_and_lease([], 1)
     Runner().run(lease)
     tracker.finish_and_lease([lease], 0)
-    with mock.patch.object(Members, "_report"):  # The other process's memory is separate.
+    with mock.patch.object(Members, "report"):  # The other process's memory is separate.
         tasks.queue.stats()
     assert tasks.queue.finish_batches(changed_only=True) == 1
     assert tasks.queue.find(batch).status == "waiting"

@@ -55,6 +55,9 @@ class NetworkRun(Run):
         self._leasing = (["worker-"], "tenant-") if url else (["claimed_by = '"], "")
         finishing = ["\r\nack\r\n"] if url else ["INTO vtrr_django_completedjob", "COMMIT"]
         self._finishing = finishing, ""
+        if not url and "postgresql" in database["ENGINE"]:
+            self._leasing = ["finish_and_lease"], '"jobs" : [['
+            self._finishing = ['"kind":"ack"'], ""
         for _ in range(WORKERS):
             relay = self._stack.enter_context(Relay("127.0.0.1", port))
             if url:

@@ -69,6 +69,7 @@ def _explained(connection, found):
         found.append((_rows_in(explained["Plan"]), explained["Query Text"]))
 
     options = {"min_duration": 0, "analyze": "on", "timing": "off", "format": "json"}
+    options["nested_statements"] = "on"  # Those of the procedures.
     with connection.cursor() as cursor:
         try:
             cursor.execute("LOAD 'auto_explain'")

@@ -398,6 +398,17 @@ CONFIGS: dict[str, Callable[[], dict[str, Any]]] = {
 @one_sql_store
 @pytest.mark.parametrize("config", CONFIGS)
 def test_the_engine_and_the_oracle_lease_the_same_jobs(store, config):
+    compare(store, config)
+
+
+@pytest.mark.stores(slow=["postgres"])
+@pytest.mark.parametrize("config", CONFIGS)
+@pytest.mark.usefixtures("portable")
+def test_postgresql_does_so_without_its_procedures_too(store, config):
+    compare(store, config)
+
+
+def compare(store, config):
     machine = type(
         "Machine",
         (Machine,),

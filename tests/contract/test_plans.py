@@ -17,7 +17,7 @@ from tests.contract.stores import SQL_STORES, OrmStore
 from vtrr_django.db.store import Store as Database
 from vtrr_django.domain.job.states import State
 from vtrr_django.engines.sql.orphans import find_orphans
-from vtrr_django.models.tables import JOB, PARTITION, QUEUE
+from vtrr_django.models.tables import COMPLETED, JOB, PARTITION, QUEUE
 
 EXPLAIN = {
     "sqlite": "EXPLAIN QUERY PLAN ",
@@ -153,22 +153,36 @@ def check_queue_overview(store, filled):
         assert "Using index for group-by" in walk
 
 
+RECORD_WRITES = """
+    CREATE FUNCTION pg_temp.record() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+        RAISE NOTICE '% %', TG_TABLE_NAME, current_setting('synchronous_commit');
+        RETURN NULL;
+    END $$;
+    SET synchronous_commit TO on
+"""
+
+
 @pytest.mark.stores("postgres")
-def test_only_what_can_be_found_out_again_is_committed_without_the_disk(store):
+@pytest.mark.parametrize("path", ["procedures", "portable"])
+def test_only_what_can_be_found_out_again_is_committed_without_the_disk(store, request, path):
+    if path == "portable":
+        request.getfixturevalue("portable")
     engine, connection = store.engine(), connections[store.alias]
     writes = set()
-
-    def record(execute, sql, params, many, context):
-        if written := re.search(r"(?:INSERT INTO|UPDATE|DELETE FROM) (vtrr_\w+)", sql):
-            with connection.connection.cursor() as cursor:
-                cursor.execute("SHOW synchronous_commit")
-                writes.add((written[1], cursor.fetchone()[0]))
-        return execute(sql, params, many, context)
-
-    with closing(connection), connection.execute_wrapper(record):
-        engine.store.write("SET synchronous_commit TO on")
-        put(engine, "a", "b", "a")
-        ack_all(engine, take(engine, 2))
-        put(engine, "c", msg_id="m")
-    assert (JOB, "on") in writes
-    assert {table for table, durable in writes if durable == "off"} == {PARTITION, QUEUE}
+    with closing(connection), connection.cursor() as cursor:
+        cursor.execute(RECORD_WRITES)
+        for table in (JOB, PARTITION, QUEUE, COMPLETED):
+            cursor.execute(
+                f"CREATE TRIGGER record AFTER INSERT OR UPDATE OR DELETE ON {table} "
+                "FOR EACH ROW EXECUTE FUNCTION pg_temp.record()"
+            )
+        connection.connection.add_notice_handler(lambda one: writes.add(one.message_primary))
+        try:
+            put(engine, "a", "b", "a")
+            ack_all(engine, take(engine, 2))
+            put(engine, "c", msg_id="m")
+            seen = writes.copy()
+        finally:
+            cursor.execute("DROP FUNCTION pg_temp.record CASCADE")
+    assert {f"{JOB} on", f"{COMPLETED} on"} <= seen
+    assert {one for one in seen if one.endswith("off")} == {f"{PARTITION} off", f"{QUEUE} off"}

@@ -188,7 +188,7 @@ def test_a_new_tenant_with_one_job_gets_the_next_turn(store):
 
 
 def test_a_flood_of_new_jobs_hides_neither_a_tenant_nor_an_expired_lease(store, monkeypatch):
-    for module in ("arrivals", "engine"):
+    for module in ("arrivals", "exchange"):
         monkeypatch.setattr(f"vtrr_django.engines.sql.{module}.MAX_ARRIVALS", 2)
     engine = store.engine()
     put(engine, "crashed")

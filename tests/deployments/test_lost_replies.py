@@ -24,7 +24,7 @@ def lose_reply(site, task, *requests):
 @pytest.mark.stores("postgres", "redis", slow=["mariadb"])
 def test_the_job_is_reported_as_completed(make_site, store):
     site = make_site("worker")
-    lose_reply(site, "wait", *(() if store.name == "redis" else COMMIT))
+    lose_reply(site, "wait", *(COMMIT if store.name == "mariadb" else ()))
     assert [event["status"] for event in site.events("finished")] == ["completed"]
 
 

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import ExitStack, closing, contextmanager
+from unittest import mock
 
 import pytest
 from django.db import connections
@@ -55,6 +56,11 @@ class Site:
             yield other
         finally:
             connections[alias] = own
+
+    def relayed_threads(self):
+        """Make the connections of new threads use the relay."""
+        relay = {"HOST": "127.0.0.1", "PORT": self.relay.port}
+        return mock.patch.dict(connections.settings[self.store.alias], relay)
 
     def relayed(self):
         return self.another_connection(HOST="127.0.0.1", PORT=self.relay.port)

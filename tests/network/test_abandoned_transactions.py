@@ -22,6 +22,7 @@ LIMITS = {
 
 
 @pytest.mark.extended
+@pytest.mark.usefixtures("portable")
 def test_a_frozen_worker_releases_its_tenant_and_later_continues(site):
     site.configure(LEASE_SECONDS=6)
     frozen = site.worker()
@@ -50,6 +51,7 @@ def test_a_frozen_worker_releases_its_tenant_and_later_continues(site):
     ],
     ids=["lease", "large reply", "atomic"],
 )
+@pytest.mark.usefixtures("portable")
 def test_a_vanished_worker_releases_its_job(site, task, statement, size):
     site.configure(LEASE_SECONDS=2, RECLAIM_INTERVAL=1, MAX_PAYLOAD_BYTES=15_000_000)
     ids = site.enqueue("acme", "SELECT 1" + " " * size, task=task)

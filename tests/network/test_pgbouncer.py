@@ -47,11 +47,23 @@ def pooled(site, tmp_path):
             give_back(port)
 
 
+@pytest.mark.usefixtures("portable")
 def test_a_worker_recovers_from_silence_in_the_middle_of_a_lease(site, pooled):
     site.relay.trap(LEASING, action=lambda link: site.relay.silence())
     worker = site.worker(**pooled)
     site.completed(site.enqueue("acme", count=3))
     assert "the server is not running the statement" in worker.err
+
+
+def test_the_procedures_work_and_leave_no_settings(site, pooled):
+    site.configure(RATE="1000/s", COST="runtime")
+    store, show = site.queue.engine.store, "SELECT name, setting FROM pg_settings ORDER BY name"
+    worker = site.worker("--concurrency=4", **pooled)
+    with site.another_connection(**pooled):
+        before = store.read(show)
+        site.completed(site.enqueue("acme", count=30) + site.enqueue("globex", msg_id="m"))
+        assert store.read(show) == before
+    assert "procedures" not in worker.err
 
 
 def test_a_slow_statement_completes_and_leaves_no_settings(site, pooled, monkeypatch):

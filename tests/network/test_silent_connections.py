@@ -86,7 +86,8 @@ def test_an_atomic_job_doesnt_wait_for_the_locks_of_its_lost_attempt(site, tmp_p
 def test_sigterm_stops_a_worker_that_cannot_reach_its_database(site):
     worker = site.worker()
     site.completed(site.enqueue("acme"))
-    assert site.relay.trap("marked", action=lambda link: site.relay.go_down()).wait(SECONDS)
+    poll = "finish_and_lease" if site.store.name == "postgres" else "marked"
+    assert site.relay.trap(poll, action=lambda link: site.relay.go_down()).wait(SECONDS)
     worker.terminate()
     assert worker.end(SECONDS).status == 0
 

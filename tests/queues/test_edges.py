@@ -308,6 +308,7 @@ def test_a_share_that_cannot_be_asked_in_the_midst_of_a_lease_is_logged(store, m
 
 @pytest.mark.stores(*SQL_STORES)
 @pytest.mark.parametrize("n", [0, 2])
+@pytest.mark.usefixtures("portable")
 def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
     store, make_queue, listen, caplog, n
 ):
@@ -324,6 +325,7 @@ def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
     first = queue.lease(2)
     acks = [Outcome(kind=OutcomeKind.ACK, job_id=one.id, token=one.token) for one in first]
     finished = listen(job_finished, queue)
+    caplog.clear()
     with connections[store.alias].execute_wrapper(lose):
         done, leased = queue.source.finish_and_lease(acks, n, worker_id="w")
     assert done == [True, True]

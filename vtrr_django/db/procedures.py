@@ -14,13 +14,13 @@ from django.db import DatabaseError, DataError
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.deadlines import allow_for
 from vtrr_django.db.failover import error_code
-from vtrr_django.db.store import Store
+from vtrr_django.db.store import Store, in_transaction
 from vtrr_django.db.timeouts import is_lock_timeout
 
 logger = logging.getLogger("vtrr_django.queue")
 
 RETRY_SECONDS: Final = 60.0
-"""How long a process does without the procedures after it could not call them."""
+"""How long a connection does without the procedures after it could not call them."""
 
 _ADVICE: Final = {
     "42883": 'They are not installed. Run "manage.py migrate".',
@@ -28,6 +28,7 @@ _ADVICE: Final = {
     "2D000": "They cannot commit, because something adds a statement to each query.",
 }
 _PROGRAM_LIMIT: Final = "54000"
+_RETRY_AT: Final = "vtrr_procedures_retry_at"
 
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 _warned: set[tuple[str, object]] = set()
@@ -44,15 +45,15 @@ class Procedures:
         self._store = store
         self._prefix = prefix
         self._config = _encode(config)
-        self._retry_at = 0.0
 
     @property
     def usable(self) -> bool:
         """Whether to try :meth:`call`. A procedure cannot commit in the caller's transaction."""
-        store = self._store
-        if not store.dialect.has_procedures or store.in_transaction:
+        if not self._store.dialect.has_procedures:
             return False
-        return time.monotonic() >= self._retry_at
+        connection = self._store.connection
+        retry_at: float = vars(connection).get(_RETRY_AT, 0.0)
+        return time.monotonic() >= retry_at and not in_transaction(connection)
 
     def call(self, name: str, request: Mapping[str, Any], *, gives_up: bool = False) -> Any:
         """Return a procedure's reply, or raise Declined.
@@ -80,7 +81,8 @@ class Procedures:
     def _is_declined(self, error: DatabaseError) -> bool:
         code = str(error_code(error))
         if advice := _ADVICE.get(code):
-            self._retry_at = time.monotonic() + RETRY_SECONDS
+            # A job's role or query wrapper must not slow down the worker's own connections.
+            vars(self._store.connection)[_RETRY_AT] = time.monotonic() + RETRY_SECONDS
             if (key := (self._store.alias, code)) not in _warned:
                 _warned.add(key)
                 logger.warning(

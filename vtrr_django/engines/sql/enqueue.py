@@ -83,20 +83,26 @@ class Enqueuer:
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         ids, inserted = self._store_all(jobs, shares)
-        partitions, changed = self.partitions, inserted.changed
-        precedences = _precedences(inserted.jobs, shares, marked=inserted.marked)
-        if precedences and changed != []:
+        if precedences := _precedences(inserted.jobs, shares, marked=inserted.marked):
             # If this fails, Django logs the error and the next reclaim activates the partitions.
-            after_commit(
-                self.store.alias,
-                lambda: partitions.refresh(
-                    changed or partitions.changed_by_jobs(precedences, shares), shares
-                ),
-            )
-        if inserted.marked:
-            # A reserved slot is idle although other tenants are waiting.
-            partitions.notifier.send(unless_busy=not self.config.reserve)
+            after_commit(self.store.alias, lambda: self._activate(inserted, precedences, shares))
+        elif inserted.marked:
+            self._notify()
         return ids
+
+    def _activate(
+        self, inserted: _Inserted, precedences: dict[str, int | None], shares: Mapping[str, float]
+    ) -> None:
+        if (changed := inserted.changed) is None:
+            changed = self.partitions.changed_by_jobs(precedences, shares)
+        if changed:
+            self.partitions.refresh(changed, shares)  # It notifies the workers too.
+        elif inserted.marked:
+            self._notify()
+
+    def _notify(self) -> None:
+        # A reserved slot is idle although other tenants are waiting.
+        self.partitions.notifier.send(unless_busy=not self.config.reserve)
 
     def _store_all(
         self, jobs: Sequence[NewJob], shares: Mapping[str, float]

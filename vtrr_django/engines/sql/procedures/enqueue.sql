@@ -35,10 +35,12 @@ BEGIN
         delivery_count, state, scheduled_at, created_at, timeouts, charged
     )
     SELECT job ->> 0, name, job ->> 1, job ->> 2, job ->> 3, (job -> 4)::int, (job -> 5)::int,
-        job ->> 6, job ->> 7, (job -> 8)::int, CASE WHEN due > now THEN :SCHEDULED ELSE :READY END,
-        GREATEST(due, now), now, 0, 0
-    FROM jsonb_array_elements(request -> 'jobs') job,
-        LATERAL (SELECT COALESCE((job ->> 10)::bigint, now + (job -> 9)::bigint) AS due) times
+        job ->> 6, job ->> 7, (job -> 8)::int, CASE WHEN due > at THEN :SCHEDULED ELSE :READY END,
+        GREATEST(due, at), at, 0, 0
+    FROM jsonb_array_elements(request -> 'jobs') WITH ORDINALITY listed (job, number),
+        -- A listing has to sort all jobs that have the same time.
+        LATERAL (SELECT now + number / 500 AS at) created,
+        LATERAL (SELECT COALESCE((job ->> 10)::bigint, at + (job -> 9)::bigint) AS due) scheduled
     ON CONFLICT DO NOTHING;
     GET DIAGNOSTICS inserted = ROW_COUNT;
     IF inserted < jsonb_array_length(request -> 'jobs') THEN
@@ -63,6 +65,8 @@ BEGIN
             OR (p.eligible AND p.head_precedence <= lowest::int)
         ) IS NOT TRUE
     );
+EXCEPTION WHEN query_canceled OR OTHERS THEN  -- See vtrr_v_recheck().
+    RETURN ARRAY(SELECT jsonb_object_keys(precedences));
 END $$;
 
 -- Reply with the partitions that need a refresh, or with null after a conflict.

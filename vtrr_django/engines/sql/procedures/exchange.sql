@@ -1,10 +1,12 @@
--- Finish jobs and lease the next ones. See exchange.py for the request and the reply.
+-- Finish jobs and lease the next ones. See calls.py and exchange.py for the request and the reply.
 
 CREATE FUNCTION vtrr_v_has_eligible(name text) RETURNS boolean LANGUAGE plpgsql :SETTINGS AS $$
 BEGIN
     PERFORM FROM vtrr_django_partition WHERE queue = name AND eligible
     ORDER BY virtual_time LIMIT 1;
     RETURN FOUND;
+EXCEPTION WHEN query_canceled OR OTHERS THEN  -- See vtrr_v_recheck().
+    RETURN false;
 END $$;
 
 CREATE PROCEDURE vtrr_v_finish_and_lease(config jsonb, request jsonb, INOUT reply text)
@@ -48,7 +50,7 @@ BEGIN
         'done', finished.done, 'batches', finished.batches, 'wakes', finished.wakes,
         'unknown_plans', finished.unknown_plans, 'arrivals', arrivals - 'jobs',
         'jobs', jobs, 'leased', result,
-        'outdated', CASE WHEN unsure <> '{}' THEN vtrr_v_outdated(config, unsure) END,
+        'outdated', CASE WHEN unsure <> '{}' THEN vtrr_v_recheck(config, unsure) END,
         'has_eligible', jobs IS NOT NULL OR vtrr_v_has_eligible(config ->> 'queue')
     );
 END $$;

@@ -23,7 +23,7 @@ BEGIN
 END $$;
 
 -- Lock partitions in the order of their keys, create missing ones, and recompute their flags.
--- "changed" has those that vtrr_v_outdated() must check after the commit.
+-- "changed" has those that vtrr_v_recheck() must check after the commit.
 CREATE FUNCTION vtrr_v_refresh(
     config jsonb, keys text[], shares jsonb,
     OUT created text[], OUT changed text[], OUT unknown_plans text[], OUT wakes boolean
@@ -134,6 +134,14 @@ BEGIN
     );
 END $$;
 
+-- The same after a commit. An error would hide that commit from the caller, so return all keys.
+CREATE FUNCTION vtrr_v_recheck(config jsonb, keys text[]) RETURNS text[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN vtrr_v_outdated(config, keys);
+EXCEPTION WHEN query_canceled OR OTHERS THEN  -- A migration may have locked a table meanwhile.
+    RETURN keys;
+END $$;
+
 -- The request has "keys", "shares" and "notify".
 CREATE PROCEDURE vtrr_v_refresh_partitions(config jsonb, request jsonb, INOUT reply text)
 LANGUAGE plpgsql AS $$
@@ -154,7 +162,7 @@ BEGIN
     reply := json_build_object(
         'created', changes.created,
         'unknown_plans', changes.unknown_plans,
-        'outdated', vtrr_v_outdated(config, changes.changed),
+        'outdated', vtrr_v_recheck(config, changes.changed),
         'notified', notifies
     );
 END $$;

@@ -35,6 +35,7 @@ _FILES = (
     *("enqueue", "buckets"),
 )
 _CONSTANT = re.compile(r"(?<!:):([A-Z][A-Z_]+)\b")
+_CREATE = re.compile(r"CREATE (FUNCTION|PROCEDURE) ")
 _ANY_VERSION = "^vtrr_[0-9a-f]{8}_"
 
 # Each statement must see what was committed while it waited for a lock.
@@ -114,8 +115,8 @@ def install(using: str) -> None:
                 for (routine,) in cursor.fetchall():
                     cursor.execute(f"DROP ROUTINE {routine}")
             elif not is_installed:
-                source = re.sub(r"(FUNCTION|PROCEDURE) (?=vtrr_v_)", r"\1 \0", _source())
-                source = source.replace("\0", f"{schema}.").replace("vtrr_v_", prefix())
+                source = _CREATE.sub(lambda at: f"CREATE OR REPLACE {at[1]} {schema}.", _source())
+                source = source.replace("vtrr_v_", prefix())
                 # An earlier migration's tables may lack columns.
                 planner.execute_several(
                     connection, cursor, f"SET LOCAL check_function_bodies TO off; {source}"

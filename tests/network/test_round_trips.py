@@ -1,0 +1,98 @@
+"""The round trips of the frequent calls to PostgreSQL, and the locks that they hold meanwhile."""
+
+import pytest
+from django.db import connections
+
+from tests.network.conftest import SECONDS
+from tests.relay import Link
+from vtrr_django.domain.job import Outcome, OutcomeKind
+from vtrr_django.models import JobResult
+
+pytestmark = pytest.mark.stores("postgres")
+
+CONFIGS = {
+    "weight": {},
+    "runtime": {"COST": "runtime", "RESERVE": 1, "MAX_CONCURRENCY": 4},
+    "limits": {"PARTITION_LIMIT": 1, "PARTITION_RATE": "9999/s", "SHARES": {"acme": 2}},
+}
+
+
+@pytest.mark.parametrize("config", CONFIGS)
+@pytest.mark.parametrize("tenants", [["acme"], ["acme", "globex", "initech"]], ids=len)
+def test_a_job_in_a_backlog_takes_one(site, config, tenants):
+    site.configure(PREFETCH=1, **CONFIGS[config])
+    counts = []
+
+    @site.queue.task(name=f"count {config} {len(tenants)}", store_result=True)
+    def count(self):
+        counts.append(site.relay.round_trips)
+        return len(counts)
+
+    for tenant in tenants:
+        count.queue(tenant, [{}] * (180 // len(tenants)))
+    with site.relayed_threads():
+        site.queue.worker().run_burst()
+    assert JobResult.objects.using(site.store.alias).count() == 180
+    assert 1 <= (counts[120] - counts[20]) / 100 <= 1.2
+
+
+@pytest.mark.parametrize("shares", [{}, {"acme": 2}], ids=["equal", "shares"])
+@pytest.mark.parametrize(
+    "options",
+    [[{}], [{}] * 1000, [{"msg_id": "m"}], [{"msg_id": "m"}, {"msg_id": "n"}], [{"delay": 5}]],
+    ids=["plain", "bulk", "msg_id", "bulk msg_ids", "delay"],
+)
+def test_an_enqueue_takes_at_most_three(site, shares, options):
+    site.configure(SHARES=shares)
+    site.enqueue("other", count=2)
+    taken = []
+    with site.relayed() as connection:
+        connection.ensure_connection()
+        for turn in ("new tenant", "known tenant"):
+            items = [
+                one | {"msg_id": one["msg_id"] + turn} if "msg_id" in one else one
+                for one in options
+            ]
+            before = site.relay.round_trips
+            site.queue.put_each("plain", [("acme", item) for item in items])
+            taken.append(site.relay.round_trips - before)
+    depth = site.queue.depth()
+    assert depth.ready + depth.scheduled == 2 + 2 * len(options)
+    assert max(taken) <= 3, taken
+
+
+@pytest.mark.parametrize("config", [*CONFIGS.values(), {"RATE": "99/s"}], ids=[*CONFIGS, "RATE"])
+def test_no_transaction_is_open_while_a_reply_travels(site, config):
+    site.configure(**config)
+    own, seen = connections[site.store.alias], []
+    busy = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND "
+    busy += "state LIKE 'idle in transaction%'"
+
+    def check(execute, *arguments):
+        result = execute(*arguments)
+        with own.cursor() as cursor:
+            seen.append(cursor.execute(busy).fetchone()[0])
+        return result
+
+    with site.relayed() as connection, connection.execute_wrapper(check):
+        site.enqueue("acme", count=9)
+        site.enqueue("globex", msg_id="m")
+        site.enqueue("initech")
+        [job] = site.queue.lease()
+        for kind in OutcomeKind:
+            outcome = Outcome(kind=kind, job_id=job.id, token=job.token)
+            done, [job] = site.queue.source.finish_and_lease([outcome], 1, worker_id="w")
+            assert done == [True]
+    assert set(seen) == {0}
+
+
+@pytest.mark.extended
+def test_a_worker_that_stops_reading_a_large_reply_holds_no_lock(site):
+    site.configure(MAX_PAYLOAD_BYTES=15_000_000)
+    site.enqueue("acme", "SELECT 1" + " " * 12_000_000, priority=1)
+    others = site.enqueue("acme", count=2)
+    vanished = site.relay.trap("finish_and_lease", reply='"jobs" : [[', action=Link.silence)
+    site.worker("--max-jobs=1")
+    assert vanished.wait(SECONDS)
+    assert site.queue.depth().leased == 1
+    assert [job.id for job in site.queue.lease(2)] == others
