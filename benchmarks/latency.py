@@ -49,8 +49,8 @@ def measure(bench: Bench) -> Iterator[Result]:
                 trips = f"{median(ours['round trips']):.2f} round trips per job"
                 yield Result(what, rate(median(ours["rate"])), trips)
             for peer in compared:
-                ours, theirs = runs["one tenant"]["rate"], runs[peer]["rate"]
-                yield compare(f"{label}, one tenant", rate, ours, peer, theirs)
+                own, theirs = runs["one tenant"]["rate"], runs[peer]["rate"]
+                yield compare(f"{label}, one tenant", rate, own, peer, theirs)
 
 
 def _run(

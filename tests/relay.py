@@ -66,7 +66,7 @@ class Relay:
         self._acceptor.start()
 
     @classmethod
-    def to_service(cls, name):
+    def to_service(cls, name: str) -> "Relay":
         """Return a relay to "postgres", "mariadb" or "redis"."""
         service = services.SERVICES[name]
         host, port = service.settings()["HOST"], service.settings()["PORT"]

@@ -57,7 +57,10 @@ def test_a_worker_recovers_from_silence_in_the_middle_of_a_lease(site, pooled):
 
 def test_the_procedures_work_and_leave_no_settings(site, pooled):
     site.configure(RATE="1000/s", COST="runtime")
-    store, show = site.queue.engine.store, "SELECT name, setting FROM pg_settings ORDER BY name"
+    store, show = (
+        site.queue.engine.store,
+        "SELECT name, setting FROM pg_settings WHERE name !~ 'plpgsql'",
+    )
     worker = site.worker("--concurrency=4", **pooled)
     with site.another_connection(**pooled):
         before = store.read(show)

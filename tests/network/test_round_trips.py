@@ -1,7 +1,9 @@
 """The round trips of the frequent calls to PostgreSQL, and the locks that they hold meanwhile."""
 
+from unittest import mock
+
 import pytest
-from django.db import connections
+from django.db import connections, transaction
 
 from tests.network.conftest import SECONDS
 from tests.relay import Link
@@ -83,6 +85,13 @@ def test_no_transaction_is_open_while_a_reply_travels(site, config):
             outcome = Outcome(kind=kind, job_id=job.id, token=job.token)
             done, [job] = site.queue.source.finish_and_lease([outcome], 1, worker_id="w")
             assert done == [True]
+        ack = Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token)
+        with (
+            transaction.atomic(site.store.alias),
+            mock.patch.object(connection, "execute_wrappers", []),
+        ):
+            ended = site.queue.engine.finish_in_transaction(ack)
+        site.queue.engine.after_commit(ack, ended)
     assert set(seen) == {0}
 
 

@@ -43,7 +43,7 @@ from vtrr_django.engines.sql.enqueue import Enqueuer
 from vtrr_django.engines.sql.erase import erase_history, erase_partition
 from vtrr_django.engines.sql.exchange import Exchange
 from vtrr_django.engines.sql.find import find_job
-from vtrr_django.engines.sql.finish import Finisher, FinishResult
+from vtrr_django.engines.sql.finish import Finisher
 from vtrr_django.engines.sql.history import EndedJob, History, requeue_in_batches
 from vtrr_django.engines.sql.lease import Leaser, Request
 from vtrr_django.engines.sql.notify import Notifier, open_listener
@@ -133,8 +133,7 @@ class SQLEngine(Engine):
         """Update the job's partition, which its own transaction must not lock or wait for."""
         with self._report_errors(done=True):
             if self.config.cost == "runtime":
-                settle = partial(self._finisher.settle, finished=FinishResult(ended=[job]))
-                self.store.transact(settle, durable=False)
+                self._exchange.charge(job)
             self._partitions.after_finish({job.partition_key})
 
     @contextlib.contextmanager

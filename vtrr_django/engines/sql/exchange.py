@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor
@@ -20,6 +21,7 @@ from vtrr_django.engines.sql.arrivals import (
 )
 from vtrr_django.engines.sql.candidates import ReadyJob
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
+from vtrr_django.engines.sql.history import EndedJob
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult, Request
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.procedures import calls
@@ -84,19 +86,31 @@ class Exchange:
                 leased.jobs = self._retry_lease(leased, arrivals, request)
         return done, arrivals.add_wait(leased.jobs, leased.waits)
 
+    def charge(self, job: EndedJob) -> None:
+        """Charge for the run time of a job that has ended in its own transaction."""
+        if self._uses_procedures:
+            request = {"key": job.partition_key, "runtime": job.runtime, "charged": job.charged}
+            with suppress(Declined):
+                self.partitions.procedures.call("charge_job", request, gives_up=True)
+                return
+        settle = partial(self.finisher.settle, finished=FinishResult(ended=[job]))
+        self.store.transact(settle, durable=False)
+
+    @property
+    def _uses_procedures(self) -> bool:
+        return self.partitions.uses_procedures and not self.finisher.queue_lock.is_stuck
+
     def _step(
         self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals | None
     ) -> _Step:
         """Finish and lease in one transaction. Without ``arrivals``, prepare the lease first."""
-        if self.partitions.uses_procedures and not self.finisher.queue_lock.is_stuck:
+        if self._uses_procedures:
             with suppress(Declined):
-                if not (self._in_flood and arrivals is None) and (
-                    step := self._call(outcomes, request, arrivals)
-                ):
-                    return step
-                arrivals = self._prepare(request.n)
-                if step := self._call(outcomes, request, arrivals):
-                    return step
+                if arrivals is None and self._in_flood:
+                    arrivals = self._prepare(request.n)
+                while (step := self._call(outcomes, request, arrivals)) is None:
+                    arrivals = self._prepare(request.n)
+                return step
         return self._transact(outcomes, request, arrivals or self._prepare(request.n))
 
     def _call(

@@ -1,4 +1,4 @@
--- Save outcomes. This repeats finish.py, cost.py, and the writes of history.py and members.py.
+-- Save outcomes. This repeats finish.py, and the writes of history.py and members.py.
 
 CREATE FUNCTION vtrr_v_time(microseconds bigint) RETURNS timestamptz LANGUAGE sql AS $$
     SELECT timestamptz 'epoch' + microseconds * interval '1 microsecond'
@@ -94,60 +94,14 @@ BEGIN
             + (outcome ->> 'kind' = 'retry')::int,
         attempts = CASE
             WHEN outcome ? 'attempt' AND COALESCE(length(attempts), 0) < :MAX_LOG_LENGTH
-            THEN concat(attempts, claimed_at, E'\t', claimed_by, E'\t', outcome ->> 'attempt', E'\n')
+            THEN concat(
+                attempts, claimed_at, E'\t', claimed_by, E'\t', outcome ->> 'attempt', E'\n'
+            )
             ELSE attempts
         END,
         :CLEAR_LEASE
     WHERE ctid = address;
     RETURN COALESCE(delay, 0) = 0;
-END $$;
-
--- Charge locked partitions for their jobs' run time. The arrays have an element for each job.
-CREATE FUNCTION vtrr_v_charge(config jsonb, keys text[], runtimes float8[], charged float8[])
-RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    name text := config ->> 'queue';
-    current_tag float8 := vtrr_v_virtual_time(name);
-    waiting text[];
-    tenant vtrr_django_partition;
-    is_alone boolean;
-BEGIN
-    waiting := ARRAY(
-        SELECT partition_key FROM vtrr_django_partition WHERE queue = name AND eligible
-        ORDER BY virtual_time, head_id LIMIT 2
-    );
-    IF cardinality(waiting) < 2 THEN  -- A partition with a new job may be waiting too.
-        waiting := waiting || vtrr_v_outdated(config, ARRAY(
-            SELECT DISTINCT partition_key::text FROM (
-                SELECT partition_key FROM vtrr_django_job
-                WHERE queue = name AND lease_expires_at <= :NOT_ACTIVATED
-                ORDER BY lease_expires_at LIMIT :MAX_ARRIVALS
-            ) marked
-        ), 3);
-    END IF;
-    FOR i IN 1..cardinality(keys) LOOP
-        is_alone := keys[i] = ALL(waiting);
-        CONTINUE WHEN charged[i] = :UNCONTESTED AND NOT is_alone;
-        IF tenant.partition_key IS DISTINCT FROM keys[i] THEN
-            SELECT * INTO tenant FROM vtrr_django_partition
-            WHERE queue = name AND partition_key BETWEEN keys[i] AND keys[i] ORDER BY partition_key;
-            CONTINUE WHEN NOT FOUND;
-        END IF;
-        tenant.virtual_time := vtrr_v_after_charge(
-            tenant.virtual_time, runtimes[i] - GREATEST(0, charged[i]), runtimes[i],
-            COALESCE(tenant.share, tenant.declared_share), current_tag
-        );
-        IF runtimes[i] > 0 THEN
-            tenant.quick := runtimes[i] < :QUICK_SECONDS;
-        END IF;
-        IF is_alone THEN
-            current_tag := tenant.virtual_time;
-            tenant.leased_tag := current_tag;
-        END IF;
-        UPDATE vtrr_django_partition
-        SET virtual_time = tenant.virtual_time, leased_tag = tenant.leased_tag, quick = tenant.quick
-        WHERE id = tenant.id;
-    END LOOP;
 END $$;
 
 -- Refund the tokens of jobs that never started. The arrays have an element for each.
@@ -258,12 +212,7 @@ BEGIN
         RETURN;
     END IF;
     IF measured OR unstarted IS NOT NULL THEN
-        PERFORM FROM (SELECT DISTINCT one COLLATE "C" AS key FROM unnest(freed) one ORDER BY 1) keys,
-        LATERAL (
-            SELECT FROM vtrr_django_partition
-            WHERE queue = name AND partition_key BETWEEN key AND key
-            ORDER BY partition_key FOR NO KEY UPDATE
-        ) p;
+        PERFORM vtrr_v_lock_partitions(name, freed);
         locks_partitions := true;
     END IF;
     IF measured THEN

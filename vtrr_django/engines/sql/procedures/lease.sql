@@ -43,7 +43,8 @@ END $$;
 -- Read up to "most" jobs of each partition that come after a position in its backlog. "owners" has
 -- the index of each job's key.
 CREATE FUNCTION vtrr_v_next_jobs(
-    name text, keys text[], most int, after_precedence smallint, after_time bigint, after_seq bigint,
+    name text, keys text[], most int,
+    after_precedence smallint, after_time bigint, after_seq bigint,
     OUT owners int[], OUT ids text[], OUT seqs bigint[], OUT precedences smallint[],
     OUT times bigint[], OUT weights int[], OUT sizes int[]
 ) LANGUAGE plpgsql AS $$
@@ -70,7 +71,8 @@ DECLARE
 BEGIN
     WHILE low < high LOOP
         middle := (low + high) / 2;
-        IF (tags[waiting[middle]], heads[waiting[middle]] COLLATE "C") < (tags[own], heads[own]) THEN
+        IF (tags[waiting[middle]], heads[waiting[middle]] COLLATE "C") < (tags[own], heads[own])
+        THEN
             low := middle + 1;
         ELSE
             high := middle;
@@ -166,7 +168,9 @@ BEGIN
         ) slots_held;
     END IF;
     -- One more shows whether a partition is left waiting.
-    tenants := vtrr_v_lock_candidates(tenants, name, n + measured::int, outdated, holders, may_wait);
+    tenants := vtrr_v_lock_candidates(
+        tenants, name, n + measured::int, outdated, holders, may_wait
+    );
     SELECT period INTO current_period FROM vtrr_django_queuestate WHERE queue = name;
     now := vtrr_v_now(config);
 
@@ -205,7 +209,8 @@ BEGIN
             quick[i] := COALESCE(tenant.quick, false);
             held[i] := cardinality(array_positions(holders, keys[i]));
         END IF;
-        IF has_limits OR num_nonnulls(tenant.in_flight_limit, tenant.rate, tenant.throttled_until) > 0
+        IF has_limits
+            OR num_nonnulls(tenant.in_flight_limit, tenant.rate, tenant.throttled_until) > 0
         THEN
             is_limited[i] := true;
             room[i] := vtrr_v_room(config, tenant);
@@ -235,7 +240,8 @@ BEGIN
             front_quick := '{}';
             FOREACH own IN ARRAY waiting LOOP
                 -- Leave out this slot, so that its whole batch is chosen as its first job was.
-                front_held := front_held || held[own] - (own::bigint << 32 | slot = ANY(pairs))::int;
+                front_held := front_held
+                    || held[own] - (own::bigint << 32 | slot = ANY(pairs))::int;
                 front_shares := front_shares || shares[own];
                 front_quick := front_quick || quick[own];
                 EXIT WHEN front_held[cardinality(front_held)] = 0;

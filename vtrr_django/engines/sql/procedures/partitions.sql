@@ -10,6 +10,15 @@ BEGIN
     ));
 END $$;
 
+CREATE FUNCTION vtrr_v_lock_partitions(name text, keys text[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM FROM (SELECT DISTINCT one COLLATE "C" AS key FROM unnest(keys) one ORDER BY 1) sorted,
+    LATERAL (
+        SELECT FROM vtrr_django_partition WHERE queue = name AND partition_key BETWEEN key AND key
+        ORDER BY partition_key FOR NO KEY UPDATE
+    ) p;
+END $$;
+
 -- Save the scheduling columns of an array of locked rows.
 CREATE FUNCTION vtrr_v_save(tenants anyarray) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN

@@ -31,7 +31,7 @@ from vtrr_django.models import Job, batches, tables
 logger = logging.getLogger("vtrr_django.queue")
 
 _FILES = (
-    *("limits", "fairness", "partitions", "finish", "candidates", "lease", "exchange"),
+    *("limits", "fairness", "partitions", "cost", "finish", "candidates", "lease", "exchange"),
     *("enqueue", "buckets"),
 )
 _CONSTANT = re.compile(r"(?<!:):([A-Z][A-Z_]+)\b")

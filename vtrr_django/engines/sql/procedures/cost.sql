@@ -1,0 +1,72 @@
+-- Charge for run time (COST="runtime"). This repeats cost.py and QueueLock.
+
+-- Charge locked partitions for their jobs' run time. The arrays have an element for each job.
+CREATE FUNCTION vtrr_v_charge(config jsonb, keys text[], runtimes float8[], charged float8[])
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    name text := config ->> 'queue';
+    current_tag float8 := vtrr_v_virtual_time(name);
+    waiting text[];
+    tenant vtrr_django_partition;
+    is_alone boolean;
+BEGIN
+    waiting := ARRAY(
+        SELECT partition_key FROM vtrr_django_partition WHERE queue = name AND eligible
+        ORDER BY virtual_time, head_id LIMIT 2
+    );
+    IF cardinality(waiting) < 2 THEN  -- A partition with a new job may be waiting too.
+        waiting := waiting || vtrr_v_outdated(config, ARRAY(
+            SELECT DISTINCT partition_key::text FROM (
+                SELECT partition_key FROM vtrr_django_job
+                WHERE queue = name AND lease_expires_at <= :NOT_ACTIVATED
+                ORDER BY lease_expires_at LIMIT :MAX_ARRIVALS
+            ) marked
+        ), 3);
+    END IF;
+    FOR i IN 1..cardinality(keys) LOOP
+        is_alone := keys[i] = ALL(waiting);
+        CONTINUE WHEN charged[i] = :UNCONTESTED AND NOT is_alone;
+        IF tenant.partition_key IS DISTINCT FROM keys[i] THEN
+            SELECT * INTO tenant FROM vtrr_django_partition
+            WHERE queue = name AND partition_key BETWEEN keys[i] AND keys[i] ORDER BY partition_key;
+            CONTINUE WHEN NOT FOUND;
+        END IF;
+        tenant.virtual_time := vtrr_v_after_charge(
+            tenant.virtual_time, runtimes[i] - GREATEST(0, charged[i]), runtimes[i],
+            COALESCE(tenant.share, tenant.declared_share), current_tag
+        );
+        IF runtimes[i] > 0 THEN
+            tenant.quick := runtimes[i] < :QUICK_SECONDS;
+        END IF;
+        IF is_alone THEN
+            current_tag := tenant.virtual_time;
+            tenant.leased_tag := current_tag;
+        END IF;
+        UPDATE vtrr_django_partition
+        SET virtual_time = tenant.virtual_time, leased_tag = tenant.leased_tag, quick = tenant.quick
+        WHERE id = tenant.id;
+    END LOOP;
+END $$;
+
+CREATE FUNCTION vtrr_v_lock_and_charge(config jsonb, job jsonb)
+RETURNS void LANGUAGE plpgsql :SETTINGS AS $$
+DECLARE
+    name text := config ->> 'queue';
+    keys text[] := ARRAY[job ->> 'key'];
+BEGIN
+    PERFORM FROM vtrr_django_queuestate WHERE queue = name FOR NO KEY UPDATE;
+    PERFORM vtrr_v_lock_partitions(name, keys);
+    PERFORM vtrr_v_charge(
+        config, keys, ARRAY[(job -> 'runtime')::float8], ARRAY[(job -> 'charged')::float8]
+    );
+END $$;
+
+-- Charge for a job that has ended in its own transaction.
+CREATE PROCEDURE vtrr_v_charge_job(config jsonb, request jsonb, INOUT reply text)
+LANGUAGE plpgsql AS $$
+BEGIN
+    :READ_COMMITTED
+    SET LOCAL synchronous_commit TO off;
+    PERFORM vtrr_v_lock_and_charge(config, request);
+    reply := 'null';
+END $$;
