@@ -10,7 +10,7 @@ from uuid import uuid4
 
 import pytest
 from django.core.management import call_command
-from django.db import connections, transaction
+from django.db import OperationalError, connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tests.contract.jobs import LEASE_SECONDS, drain, ids_of, outcome, put, take
@@ -216,6 +216,33 @@ def test_a_table_that_is_locked_after_the_commit_fails_no_enqueue(store, connect
     ids = put(engine, "a", "a")
     migration.result()
     assert ids_of(drain(engine)) == ids
+
+
+@pytest.mark.extended
+def test_a_locked_tenant_is_waited_for_once_and_avoided_until_it_is_free(store, connection):
+    engine, waits = store.engine(cost="runtime"), []
+    put(engine, "locked")
+    acks = [outcome(OutcomeKind.ACK, take(engine)[0])]
+
+    def record_timeouts(execute, sql, *arguments):
+        timeout = connection.connection.execute("SHOW lock_timeout").fetchone()[0]
+        try:
+            return execute(sql, *arguments)
+        except OperationalError:
+            waits.append(sql[:4] if sql.startswith("CALL") else timeout)
+            raise
+
+    with closing(connections.create_connection(store.alias)) as holder:
+        run(holder, f"BEGIN; SELECT FROM {PARTITION} FOR UPDATE")
+        with connection.execute_wrapper(record_timeouts):
+            assert engine.finish(acks) == [True]
+            works(engine, connection)
+        run(holder, "COMMIT")
+    assert waits == ["CALL", "250ms"]
+    engine.reclaim()
+    with successful_calls(connection) as calls:
+        take(engine)
+    assert len(calls) == 1
 
 
 def test_rates_are_parsed_alike(connection):

@@ -37,6 +37,11 @@ _warned: set[tuple[str, object]] = set()
 class Declined(Exception):
     """A procedure changed nothing, and its portable equivalent must be used."""
 
+    @property
+    def has_waited(self) -> bool:
+        """Whether it waited for a lock in vain."""
+        return isinstance(self.__cause__, Exception) and is_lock_timeout(self.__cause__)
+
 
 class Procedures:
     """The procedures of one database. Each gets ``config``, with the time as "started"."""

@@ -125,18 +125,26 @@ class Store:
         return count
 
     def transact(
-        self, work: Callable[[Cursor], T], *, durable: bool = True, timeouts: Timeouts | None = None
+        self,
+        work: Callable[[Cursor], T],
+        *,
+        durable: bool = True,
+        timeouts: Timeouts | None = None,
+        has_waited: bool = False,
     ) -> T:
         """Call ``work`` in a transaction, and retry the whole transaction on contention.
 
         ``work`` must be safe to repeat. Pass ``durable=False`` if its writes can be recomputed, so
         that the commit doesn't have to wait for the disk. ``timeouts`` replaces the store's.
-        Neither applies inside the caller's transaction.
+        If the caller ``has_waited`` for the same locks in vain, the first attempt waits only
+        briefly. None of these applies inside the caller's transaction.
         """
         connection, limits = self.connection, timeouts or self._timeouts
 
         def attempt() -> T:
-            nonlocal limits
+            nonlocal limits, has_waited
+            own = limits._replace(lock=SHORT_TIMEOUT) if has_waited else limits
+            has_waited = False
             connection.close_if_health_check_failed()
             connection.ensure_connection()
             if in_transaction(connection):
@@ -145,7 +153,7 @@ class Store:
                     return self.in_cursor(work)
             driver, began, committing = connection.connection, time.monotonic(), False
             try:
-                with begin(connection, limits, durable=durable):
+                with begin(connection, own, durable=durable):
                     result = self.in_cursor(work, owns_transaction=True)
                     committing = True
             except NoReply:

@@ -29,7 +29,7 @@ class Timeouts(NamedTuple):
     """
 
     idle: int
-    lock: int | None
+    lock: float | None
 
 
 QUICK: Final = Timeouts(idle=5, lock=2)

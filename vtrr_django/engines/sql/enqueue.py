@@ -59,6 +59,9 @@ _HISTORY_BYTES = 16 * 1024
 _MAX_CALL_BYTES, _ROW_BYTES = 8 * 1024 * 1024, 150
 """The most that one procedure call stores, and an allowance for each job's other values."""
 
+_MAX_CALL_JOBS = 10_000
+"""A project's ``statement_timeout`` applies to the whole call."""
+
 _MAX_CLOCK_SKEW = 60_000_000  # microseconds
 _MAX_LOCKS, _LOCK_SECONDS = 20, 10
 _CONFLICT = "Another transaction added a job with the same id or msg_id to queue {}."
@@ -113,7 +116,11 @@ class Enqueuer:
             self.store.call(partial(self._insert_one, job=jobs[0], mark=marked))
             return [jobs[0].id], _Inserted(jobs, marked)
         size = sum(len(job.payload) + _ROW_BYTES for job in jobs)
-        if size <= _MAX_CALL_BYTES and self.partitions.procedures.usable:
+        if (
+            size <= _MAX_CALL_BYTES
+            and len(jobs) <= _MAX_CALL_JOBS
+            and self.partitions.procedures.usable
+        ):
             with contextlib.suppress(Declined):
                 call = partial(self._call, shares=shares)
                 return self.store.call(partial(self._store, jobs=jobs, insert=call))

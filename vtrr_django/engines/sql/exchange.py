@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -88,13 +88,17 @@ class Exchange:
 
     def charge(self, job: EndedJob) -> None:
         """Charge for the run time of a job that has ended in its own transaction."""
+        has_waited = False
         if self._uses_procedures:
             request = {"key": job.partition_key, "runtime": job.runtime, "charged": job.charged}
-            with suppress(Declined):
+            try:
                 self.partitions.procedures.call("charge_job", request, gives_up=True)
+            except Declined as declined:
+                has_waited = declined.has_waited
+            else:
                 return
         settle = partial(self.finisher.settle, finished=FinishResult(ended=[job]))
-        self.store.transact(settle, durable=False)
+        self.store.transact(settle, durable=False, has_waited=has_waited)
 
     @property
     def _uses_procedures(self) -> bool:
@@ -104,14 +108,18 @@ class Exchange:
         self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals | None
     ) -> _Step:
         """Finish and lease in one transaction. Without ``arrivals``, prepare the lease first."""
+        has_waited = False
         if self._uses_procedures:
-            with suppress(Declined):
+            try:
                 if arrivals is None and self._in_flood:
                     arrivals = self._prepare(request.n)
                 while (step := self._call(outcomes, request, arrivals)) is None:
                     arrivals = self._prepare(request.n)
+            except Declined as declined:
+                has_waited = declined.has_waited
+            else:
                 return step
-        return self._transact(outcomes, request, arrivals or self._prepare(request.n))
+        return self._transact(outcomes, request, arrivals or self._prepare(request.n), has_waited)
 
     def _call(
         self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals | None
@@ -143,7 +151,9 @@ class Exchange:
         done = [index in accepted for index in range(len(outcomes))]
         return _Step(done, leased, arrivals or calls.decode_arrivals(reply["arrivals"]))
 
-    def _transact(self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals) -> _Step:
+    def _transact(
+        self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals, has_waited: bool
+    ) -> _Step:
         finisher, partitions = self.finisher, self.partitions
         leasing = request.n > 0 and not arrivals.paused
         if not outcomes and not leasing:
@@ -159,7 +169,7 @@ class Exchange:
                 partitions.before_lease(cursor, finished)
             return finished, self.leaser.lease(cursor, request, arrivals, charges)
 
-        finished, leased = self.store.transact(work)
+        finished, leased = self.store.transact(work, has_waited=has_waited)
         partitions.stuck.log()
         partitions.seen_limit |= leased.has_limits
         with self.report_errors(any(finished.done) or bool(leased.jobs)):

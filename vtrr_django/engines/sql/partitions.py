@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
@@ -160,12 +159,15 @@ class Partitions:
     def _refresh_batch(
         self, keys: Sequence[str], shares: Mapping[str, float], refunds: Mapping[str, int]
     ) -> _Refreshed:
+        has_waited = False
         if not refunds and self.uses_procedures:
-            with suppress(Declined):
+            try:
                 return self._call(keys, shares)
+            except Declined as declined:
+                has_waited = declined.has_waited
         # If the database crashes and loses this commit, the sweep repeats it, without refunds.
         work = partial(self._refresh_locked, keys=keys, shares=shares, refunds=refunds)
-        changes = self.store.transact(work, durable=False)
+        changes = self.store.transact(work, durable=False, has_waited=has_waited)
         return _Refreshed(changes.created, self._recheck(changes), changes.unknown_plans)
 
     def _call(self, keys: Sequence[str], shares: Mapping[str, float]) -> _Refreshed:

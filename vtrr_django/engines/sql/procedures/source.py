@@ -46,7 +46,7 @@ _READ_COMMITTED = """IF current_setting('transaction_isolation') <> 'read commit
 
 _ROUTINES = f"""
     SELECT p.oid::regprocedure::text FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
-    WHERE proname ~ '{_ANY_VERSION}' AND nspname = current_schema()
+    WHERE proname ~ '{_ANY_VERSION}' AND nspname = ANY(current_schemas(false))
 """
 _STATE = f"""
     SELECT relnamespace::regnamespace::text,
