@@ -151,6 +151,16 @@ def test_a_wrapper_that_adds_a_statement_only_affects_its_connection(store, conn
         connections[store.alias] = connection
 
 
+def test_a_new_connection_without_autocommit_keeps_its_transaction(store, connection, monkeypatch):
+    engine = store.engine()
+    connection.close()
+    monkeypatch.setitem(connection.settings_dict, "AUTOCOMMIT", False)
+    put(engine, "a", "a")
+    assert engine.depth().ready == 2
+    connection.rollback()
+    assert engine.depth().ready == 0
+
+
 def test_they_read_committed_rows_whatever_the_default(store, connection):
     engine = store.engine(partition_limit=1)
     put(engine, "a", "a")
@@ -283,7 +293,7 @@ def test_a_bucket_changes_alike(store, connection, share):
                     assert row.settle(request, used) == request.settle(bucket, now, used)
                 if number % 7 == 0:
                     row.refund(refund := Refund(rate, [(30_000, 1), (150_000, 2)]))
-                    refund.apply(bucket, now)
+                    refund.apply(bucket, 0)
                     own = rng.choice([None, bucket.wakeup_at])
                     stamp, delay = Wakeup(2_000_000, own).apply(bucket, now)
                     assert row.claim_wakeup(2.0, own) == (stamp, delay / 1e6)

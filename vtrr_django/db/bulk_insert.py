@@ -24,9 +24,9 @@ def insert_rows(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence
 
     The last table must start with the others' columns.
     """
-    inserted = 0
     if not rows:
         return 0
+    inserted = 0
     for batch in [rows] if cursor.dialect.serial else insert_batches(rows, text_length):
         if cursor.dialect.json_rows:
             inserted += _insert_as_json(cursor, tables, batch)

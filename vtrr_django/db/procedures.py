@@ -73,6 +73,8 @@ class Procedures:
         self, cursor: Cursor, name: str, request: Mapping[str, Any], *, gives_up: bool = False
     ) -> Any:
         """Do the same inside :meth:`Store.call`, which retries."""
+        if cursor.in_callers_transaction:  # It has just connected, with "AUTOCOMMIT": False.
+            raise Declined
         config = f"%s::jsonb || jsonb_build_object('started', {cursor.dialect.clock})"
         sql, text = f"CALL {self._prefix()}{name}({config}, %s::jsonb, NULL)", _encode(request)
         allow_for(self._store.connection, len(text))

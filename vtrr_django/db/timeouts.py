@@ -6,6 +6,7 @@ end with it, so they never affect the project's own transactions, and they work 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Any, Final, NamedTuple
@@ -135,8 +136,8 @@ def _mysql_settings(timeouts: Timeouts) -> tuple[str, str]:
     """Return the assignments that apply limits to the session, and those that remove them."""
     idle = min(timeouts.idle, _MAX_IDLE)
     values = {"wait_timeout": idle, "net_read_timeout": idle, "net_write_timeout": idle}
-    if timeouts.lock:
-        values |= {"innodb_lock_wait_timeout": timeouts.lock, "lock_wait_timeout": timeouts.lock}
+    if lock := math.ceil(timeouts.lock or 0):
+        values |= {"innodb_lock_wait_timeout": lock, "lock_wait_timeout": lock}
     return (
         ", ".join(f"@vtrr_{name} = @@{name}, {name} = {value}" for name, value in values.items()),
         ", ".join(f"{name} = @vtrr_{name}" for name in values),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import asdict, dataclass
@@ -45,7 +46,12 @@ class BucketRow:
 
     def refund(self, refund: Refund) -> None:
         """Return the tokens of jobs that never started."""
-        self._apply(refund.apply, "refund", leases=refund.leases, **_rate(refund))
+        began = time.monotonic()
+
+        def change(bucket: SharedBucket, now: int) -> None:
+            refund.apply(bucket, round((time.monotonic() - began) * SECOND))
+
+        self._apply(change, "refund", leases=refund.leases, **_rate(refund))
 
     def claim_wakeup(self, seconds: float, own: int | None) -> tuple[int | None, float]:
         """See :meth:`Wakeup.apply`, but the delays are in seconds."""
@@ -85,8 +91,8 @@ class BucketRow:
     def _lock(self, cursor: Cursor) -> tuple[str, int]:
         """Return the state, and the time after the wait for its lock."""
         dialect = cursor.dialect
-        time = "NULL" if dialect.waited is None else f"{dialect.clock} + {dialect.waited}"
-        select = f"SELECT state, {time} FROM {BUCKET} WHERE name = %s{dialect.lock_wait}"
+        clock = "NULL" if dialect.waited is None else f"{dialect.clock} + {dialect.waited}"
+        select = f"SELECT state, {clock} FROM {BUCKET} WHERE name = %s{dialect.lock_wait}"
         for state, now in cursor.rows(select, [self.name]):
             return str(state), int(now or cursor.now())
         insert = f"{dialect.insert_new} {BUCKET} (name, state) VALUES (%s, '{{}}')"

@@ -128,10 +128,11 @@ class Refund(NamedTuple):
     rate: Rate
     leases: list[tuple[int, int]]
 
-    def apply(self, bucket: SharedBucket, now: int) -> None:
+    def apply(self, bucket: SharedBucket, waited: int) -> None:
+        """Change the bucket, after having ``waited`` this long for its lock."""
         for held, count in self.leases:
             if bucket.empty_at is not None:
-                bucket.empty_at = self.rate.refund(bucket.empty_at, held, count)
+                bucket.empty_at = self.rate.refund(bucket.empty_at, held + waited, count)
 
 
 class Wakeup(NamedTuple):
