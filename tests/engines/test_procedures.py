@@ -2,7 +2,6 @@
 
 import json
 import random
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from functools import partial
@@ -14,6 +13,7 @@ from django.db import OperationalError, connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tests.contract.jobs import LEASE_SECONDS, drain, ids_of, outcome, put, take
+from tests.races.threads import Background
 from tests.races.waiting import until
 from tests.store_fixtures import forget_procedures
 from vtrr_django.db import procedures
@@ -172,7 +172,7 @@ def test_they_read_committed_rows_whatever_the_default(store, connection):
 
     with transaction.atomic(store.alias):
         run(connection, f"UPDATE {PARTITION} SET virtual_time = virtual_time + 1")
-        leasing = in_thread(store, lease)
+        leasing = Background(lease)
         until(lambda: blocked(connection), "the lease to wait")
     assert leasing.result() == (1, 1, 1)
 
@@ -182,23 +182,10 @@ def blocked(connection):
     return run(connection, f"SELECT count(*) FROM pg_locks WHERE NOT granted AND {own}")[0][0]
 
 
-def in_thread(store, work):
-    """Start a function on a connection of its own, and return its future."""
-
-    def call():
-        with closing(connections[store.alias]):
-            return work()
-
-    pool = ThreadPoolExecutor(1)
-    future = pool.submit(call)
-    pool.shutdown(wait=False)
-    return future
-
-
 def migrate(store, table):
     """Lock a table for longer than a procedure waits."""
     sql = f"BEGIN; LOCK {table}; SELECT pg_sleep(3); COMMIT"
-    return in_thread(store, lambda: run(connections[store.alias], sql))
+    return Background(lambda: run(connections[store.alias], sql))
 
 
 @pytest.mark.extended
@@ -209,7 +196,7 @@ def test_a_table_that_is_locked_after_the_commit_hides_no_lease(store, connectio
     call = partial(engine.finish_and_lease, acks, 1, worker_id="w", lease_seconds=LEASE_SECONDS)
     with transaction.atomic(store.alias):
         run(connection, f"SELECT FROM {QUEUE} FOR UPDATE")
-        leasing = in_thread(store, call)
+        leasing = Background(call)
         until(lambda: blocked(connection) == 1, "the lease to wait")
         migration = migrate(store, QUEUE)
         until(lambda: blocked(connection) == 2, "the migration to wait")

@@ -15,7 +15,7 @@ from tests.races.threads import Background, Halt
 from tests.races.waiting import until
 from vtrr_django import Queue
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.models import Job
+from vtrr_django.models import Job, Partition
 
 pytestmark = pytest.mark.extended
 
@@ -221,3 +221,36 @@ def test_a_job_that_is_being_finished_does_not_delay_the_other_shutdown_marks(st
         marking = Background(lambda: queue.engine.mark_stopping({j.token: j.id for j in jobs}))
         until(marked.exists, "the running job's mark")
     marking.result()
+
+
+@pytest.mark.stores("mariadb")
+def test_a_waiting_lease_does_not_deadlock_with_the_holder_of_its_tenant(store, make_queue):
+    queue, connection = make_queue(), connections[store.alias]
+    enqueue_notes(queue, "a", 2)
+    rows = Partition.objects.using(store.alias).filter(queue=queue.name)
+    [pk] = rows.values_list("pk", flat=True)
+    waiting = (
+        "SELECT 1 FROM information_schema.processlist WHERE db = DATABASE() "
+        "AND info LIKE '%FOR UPDATE' AND id <> CONNECTION_ID() AND time >= 1"
+    )
+    errors = []
+
+    def record_errors(execute, *arguments):
+        try:
+            return execute(*arguments)
+        except Exception as error:
+            errors.append(error.args[0])
+            raise
+
+    def lease():
+        with connections[store.alias].execute_wrapper(record_errors):
+            return queue.lease()
+
+    with _atomic(queue), connection.cursor() as cursor:
+        row = Partition.objects.using(store.alias).select_for_update().get(pk=pk)
+        leasing = Background(lease)
+        until(lambda: cursor.execute(waiting), "the lease to wait")
+        row.virtual_time += 1
+        row.save()
+    assert len(leasing.result()) == 1
+    assert 1213 not in errors  # ER_LOCK_DEADLOCK

@@ -27,6 +27,8 @@ _KEY = 1 + _COLUMNS.split(", ").index("partition_key")  # Its place in a row of 
 _PERIOD = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
 
 _MAX_LOCK_WAITS = 5
+_LOCKED_BY_OTHERS = 200
+"""How many locked partitions a lease can skip on MariaDB and MySQL, before it waits for one."""
 
 
 class ReadyJob(NamedTuple):
@@ -164,9 +166,17 @@ def _eligible(
     cursor: Cursor, queue: str, n: int, lock: str, excluded: Sequence[str] = ()
 ) -> list[Row]:
     where = f" AND partition_key NOT IN {placeholders(excluded)}" if excluded else ""
+    select = f"SELECT {_PERIOD}, {_COLUMNS} FROM"
+    front = (
+        f"{PARTITION}{cursor.dialect.using('vtrr_partition_next')} WHERE queue = %s "
+        f"AND eligible = %s{where} ORDER BY virtual_time, head_id LIMIT %s"
+    )
+    params = [queue, queue, True, *excluded]
+    if not (lock and cursor.dialect.hints):
+        return cursor.rows(f"{select} {front}{lock}", [*params, n])
+    # InnoDB would also lock the index entry, and deadlock with a transaction that has the row.
     return cursor.rows(
-        f"SELECT {_PERIOD}, {_COLUMNS} "
-        f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} WHERE queue = %s "
-        f"AND eligible = %s{where} ORDER BY virtual_time, head_id LIMIT %s{lock}",
-        [queue, queue, True, *excluded, n],
+        f"{select} (SELECT id AS chosen FROM {front}) front STRAIGHT_JOIN {PARTITION} "
+        f"FORCE INDEX (PRIMARY) ON id = chosen WHERE eligible LIMIT %s{lock}",
+        [*params, n + _LOCKED_BY_OTHERS, n],
     )
