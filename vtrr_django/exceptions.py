@@ -1,7 +1,7 @@
 """Exceptions used by vtrr_django.
 
-Errors derive from :class:`VTRRError`. ``Snooze``, ``Discard``, ``Retry``, ``JobStopped`` and
-``SoftTimeLimitExceeded`` control a running job and do not derive from it.
+Errors derive from :class:`VTRRError`. ``Snooze``, ``Discard``, ``Retry``, ``JobStopped``,
+``JobYielded`` and ``SoftTimeLimitExceeded`` control a running job and do not derive from it.
 """
 
 from __future__ import annotations
@@ -181,3 +181,17 @@ class JobStopped(Exception):
 
     def __str__(self) -> str:
         return super().__str__() or "The job was asked to stop."
+
+
+class JobYielded(BaseException):
+    """Raised by ``step()`` and ``iterate()`` in a job that gives up its slot, and resumes later.
+
+    Like ``KeyboardInterrupt``, it is not caught by ``except Exception``.
+    """
+
+
+def is_yield(exc: BaseException | None) -> bool:
+    """Return whether an exception is only ``JobYielded``, perhaps wrapped by a ``TaskGroup``."""
+    if isinstance(exc, BaseExceptionGroup):
+        return all(map(is_yield, exc.exceptions))
+    return isinstance(exc, JobYielded)

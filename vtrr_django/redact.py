@@ -1,17 +1,23 @@
-"""Apply ``VTRR["REDACT"]`` to a job's arguments, context and result before they are displayed."""
+"""Apply ``VTRR["REDACT"]`` to a job's data before it is displayed."""
 
 from __future__ import annotations
 
 import json
 import logging
-from typing import Any, Final
+import textwrap
+from collections.abc import Mapping
+from typing import Any, Final, cast
 
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.payloads.payload import load_options, load_result
+from vtrr_django.domain.steps.state import Saved
+from vtrr_django.domain.values import pluralize
 
 logger = logging.getLogger("vtrr_django.redact")
 
 HIDDEN: Final = "(Hidden because VTRR['REDACT'] failed for this job. See the log.)"
+
+MAX_STEP_LENGTH: Final = 2000
 
 
 def arguments_for_people(task_name: str, payload: str) -> str:
@@ -81,6 +87,30 @@ def context_for_people(task_name: str, payload: str) -> str:
         if isinstance(value, dict):
             context[name] = redact_result(task_name, value)
     return _indented(context)
+
+
+def steps_for_people(task_name: str, steps: Mapping[str, Saved], indent: str = "") -> str:
+    """Return a line for each step and loop. Cursors are left out.
+
+    ``REDACT`` receives each step's value as it does a result, and then by its name in ``kwargs``.
+    """
+    lines = []
+    for name, saved in steps.items():
+        if saved.done is None:
+            value = redact_result(task_name, load_result(saved.value)["value"])
+            named = HIDDEN if value is HIDDEN else redact_result(task_name, {name: value})
+            text = HIDDEN if named is HIDDEN else _indented(cast("dict[str, Any]", named).get(name))
+        elif saved.finished:
+            text = f"finished after {pluralize(saved.done, 'item')}"
+        else:
+            total = "" if saved.total is None else f" of {saved.total:,}"
+            text = f"{pluralize(saved.done, 'item')}{total} finished"
+        if len(text) > MAX_STEP_LENGTH:
+            text = f"{text[:MAX_STEP_LENGTH]}…"
+        lines.append(textwrap.indent(f"{name}: {text}", indent))
+        if saved.inner:
+            lines.append(steps_for_people(task_name, saved.inner, indent + "  "))
+    return "\n".join(lines)
 
 
 def _hidden(error: Exception, task_name: str, subject: str) -> str:

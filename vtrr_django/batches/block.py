@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
 from typing import Any, Self
@@ -42,6 +42,7 @@ class BatchBlock:
 
     Attributes:
         id: The batch's id.
+        on_saved: Functions to call once the jobs are stored.
     """
 
     def __init__(
@@ -54,6 +55,7 @@ class BatchBlock:
         self.id = batch_id
         self.is_open = False
         self.left_out: set[str] = set()
+        self.on_saved: list[Callable[[], None]] = []
         self._queue = queue
         self._fields, self._parent = fields, parent  # Without fields, it extends the parent's.
         self._count = self._size = 0
@@ -144,6 +146,11 @@ class BatchBlock:
             must_wait(engine, True)
             for engine in {self._queue.engine, *(one.engine for one in insertions)}
         ):
-            transaction.on_commit(work)
+            transaction.on_commit(partial(self._store, work))
         else:
-            work()
+            self._store(work)
+
+    def _store(self, work: Callable[[], object]) -> None:
+        work()
+        for callback in self.on_saved:
+            callback()

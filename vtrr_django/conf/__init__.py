@@ -158,6 +158,7 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
     "PARTITION_BACKLOG": parsers.per_tenant(parsers.integer(0, MAX_INT32, optional=True), "limit"),
     "RATE": rates.rate_or_name,
     "RESERVE": parsers.integer(0),
+    "TIME_SLICE": parsers.seconds(0, optional=True),
     "SHARES": parsers.shares,
     "COMPLETED_RETENTION": parsers.integer(0, optional=True),
     "FAILED_RETENTION": parsers.integer(0, optional=True),

@@ -35,7 +35,7 @@ def confirm(
 
 def _shows(found: JobStatus | None, job: LeasedJob, kind: OutcomeKind, worker_id: str) -> bool:
     """Return whether a job's state results from this lease, and not from a reclaim."""
-    if found is None or found.timeouts != job.timeouts:
+    if found is None or found.timeouts > job.timeouts:
         return False
     if kind is OutcomeKind.RETRY:
         return found.delivery_count > job.delivery_count

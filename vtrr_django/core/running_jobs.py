@@ -31,7 +31,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.base import Engine
 from vtrr_django.execution.error_text import storable
-from vtrr_django.models import JobProgress, MergedJob, StopRequest
+from vtrr_django.models import JobProgress, JobStep, MergedJob, StopRequest, YieldClaim
 
 _COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at")
 _REQUESTS = Table(StopRequest._meta.db_table, _COLUMNS, overwrite=True)
@@ -43,6 +43,7 @@ _KEPT: Final = {
     JobProgress: (timedelta(days=1), "id"),
     StopRequest: (timedelta(0), "id"),
     MergedJob: (timedelta(days=1), "merged_into"),
+    YieldClaim: (timedelta(minutes=1), "id"),
 }
 """How old a row must be before it is pruned, and the field of the job that must have ended."""
 
@@ -149,7 +150,7 @@ class RunningJobs:
 
     def erase(self, key: str) -> Iterator[dict[str, int]]:
         """Delete a tenant's rows, and yield after each batch."""
-        for model in _KEPT:
+        for model in (*_KEPT, JobStep):
             for rows in scan(self.store, model, self.engine.name, key):
                 delete_rows(self.store, model._meta.db_table, "seq", [seq for (seq,) in rows])
                 yield {}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
+from functools import partial
 from typing import Any, TypeVar
 
 from django.core.exceptions import ObjectDoesNotExist
@@ -14,6 +15,7 @@ from vtrr_django.connections import schemas
 from vtrr_django.core.atomic import AtomicJob, Call
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.lost_replies import confirm
+from vtrr_django.db.transactions import open_transactions
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import ConfigurationError, Discard
@@ -26,10 +28,14 @@ T = TypeVar("T")
 
 def call_in_scope(queue: BaseQueue, lease: Lease, call: Call, *, atomic: bool) -> Outcome | None:
     """Run a job inside ``TENANT_SCOPE``, and inside a transaction if it is atomic."""
-    if not atomic:
-        return call_as_tenant(lease.job.partition_key, call)
-    # The scope is outermost so that it also covers the job's on_commit() callbacks.
     scoped = get_settings().tenant_scope is not None and bool(lease.job.partition_key)
+    if not atomic:
+        return (
+            call_as_tenant(lease.job.partition_key, partial(_call, lease, call))
+            if scoped
+            else call()
+        )
+    # The scope is outermost so that it also covers the job's on_commit() callbacks.
     job = AtomicJob(queue, lease, call, scoped=scoped)
     try:
         outcome = call_as_tenant(lease.job.partition_key, job.run)
@@ -39,6 +45,11 @@ def call_in_scope(queue: BaseQueue, lease: Lease, call: Call, *, atomic: bool) -
         raise
     job.confirm()
     return outcome
+
+
+def _call(lease: Lease, call: Call) -> Outcome | None:
+    lease.in_transaction = bool(open_transactions())
+    return call()
 
 
 def _committed_anyway(queue: BaseQueue, lease: Lease) -> Outcome | None:

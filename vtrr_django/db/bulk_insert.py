@@ -17,6 +17,7 @@ class Table(NamedTuple):
     name: str
     columns: Sequence[str]
     overwrite: bool = False
+    key: str = "queue, id"
 
 
 def insert_rows(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence[Any]]) -> int:
@@ -68,7 +69,7 @@ def _statement(dialect: Dialect, table: Table, source: str) -> str:
     start, end = dialect.insert_new, dialect.ignore_conflict
     if table.overwrite:
         start = "INSERT INTO"
-        end = dialect.on_conflict.format(key="queue, id") + ", ".join(
+        end = dialect.on_conflict.format(key=table.key) + ", ".join(
             f"{name} = {dialect.incoming.format(column=name)}" for name in table.columns
         )
     return f"{start} {table.name} ({', '.join(table.columns)}) {source}{end}"

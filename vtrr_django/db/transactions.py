@@ -36,6 +36,17 @@ def after_commit(alias: str | None, callback: Callback) -> None:
         transaction.on_commit(callback, using=alias, robust=True)
 
 
+def open_transactions() -> list[str]:
+    """Return the aliases on which this thread has a transaction open, other than a test's."""
+    return [
+        connection.alias
+        for connection in connections.all(initialized_only=True)
+        if connection.connection is not None
+        and not connection.get_autocommit()
+        and not any(getattr(one, "_from_testcase", False) for one in connection.atomic_blocks[-1:])
+    ]
+
+
 def after_commit_once(alias: str, name: object, callback: Callback) -> None:
     """Like :func:`after_commit`, but :func:`named_callback` returns it while it is pending."""
     after_commit(alias, callback)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from vtrr_django.db.cursor import Row
 from vtrr_django.db.store import Store
 
@@ -38,3 +41,16 @@ class WorkerSession:
         # A local change ends with the transaction, so the scope's own SET or SET LOCAL still holds.
         (role, search_path), local = settings, self._store.in_transaction
         self._store.read(_WRITE, [role, local, search_path, local])
+
+
+@contextmanager
+def default_session(store: Store) -> Iterator[None]:
+    """Use the server's defaults, if it is too late to read the worker's settings."""
+    session = WorkerSession(store, scoped=False)
+    if store.connection.vendor == "postgresql":
+        session._workers = (None, None)
+    session.switch_to_worker()
+    try:
+        yield
+    finally:
+        session.switch_back()

@@ -30,6 +30,7 @@ from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus, unfinished_status
 from vtrr_django.domain.leasing.listener import Listener
+from vtrr_django.domain.leasing.turns import Standings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
@@ -78,6 +79,9 @@ class Engine(ABC):
 
     has_batches: bool = False
     """Whether it keeps its history in SQL, and updates the members of batches there."""
+
+    resumes_jobs: bool = False
+    """Whether :meth:`standings`, :meth:`advance` and :meth:`reset_timeouts` are implemented."""
 
     changed_batches: set[str]
     """The ids of batches whose members have ended in this process. The queue removes them."""
@@ -227,6 +231,21 @@ class Engine(ABC):
     def replace_payload(self, job: JobInfo, payload: str) -> bool:
         """Change a leased job's payload, for its later leases. Return False if it is not leased."""
         self._unsupported("stopping running jobs")
+
+    def standings(self, partition_keys: Collection[str], job: LeasedJob | None = None) -> Standings:
+        """Return which of these partitions are paused, and which partitions a lease would consider.
+
+        With a ``job`` of one of them, also return what decides whether it should yield.
+        """
+        self._unsupported("resumable jobs")
+
+    def advance(self, partition_key: str, amount: float) -> None:
+        """Add to the virtual time of a partition that has a leased job."""
+        self._unsupported("resumable jobs")
+
+    def reset_timeouts(self, job_id: str, token: str) -> None:
+        """Set a leased job's count of expired leases to 0, unless the token is outdated."""
+        self._unsupported("resumable jobs")
 
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         """Reclaim these leases now, and skip those with outdated tokens.

@@ -11,6 +11,7 @@ from typing import Any, Protocol, cast
 
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.job.progress import LISTENERS, check_progress
+from vtrr_django.domain.steps.calls import StepMethods
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, ValidationError, VTRRError
 from vtrr_django.execution.celery_exceptions import catchable
@@ -92,7 +93,7 @@ def report_state(job: LeasedJob, task_id: object, meta: object) -> None:
             listener.remember(job, check_progress(done, meta.get("total"), text))
 
 
-class TaskContext:
+class TaskContext(StepMethods):
     """A task's first argument. One is created for every job, so ``request`` is lazy."""
 
     __slots__ = (
@@ -126,6 +127,9 @@ class TaskContext:
     def progress(self, done: float, total: float | None = None, text: str = "") -> None:
         """Report how far the job is, and raise ``JobStopped`` if it has been asked to stop."""
         self.job.progress(done, total, text)
+
+    def _vtrr_token(self) -> str:
+        return self.job.token
 
     def update_state(
         self, task_id: object = None, state: object = None, meta: object = None, **kwargs: object

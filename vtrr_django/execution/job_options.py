@@ -10,7 +10,7 @@ from vtrr_django.domain.context import propagation
 from vtrr_django.domain.job import expiry_time
 from vtrr_django.domain.job.merging import EXPIRED_OPTION
 from vtrr_django.domain.payloads.typed_values import unpack
-from vtrr_django.exceptions import JobExpired, Retry, Snooze
+from vtrr_django.exceptions import JobExpired, Retry, Snooze, is_yield
 from vtrr_django.execution.celery_exceptions import is_celery
 from vtrr_django.execution.error_text import shortened
 from vtrr_django.execution.leases import Lease
@@ -74,6 +74,6 @@ def _error_of(exc: BaseException | None) -> BaseException | None:
     """Return the error behind an exception, or None if it only controls the job."""
     while isinstance(exc, Retry) or is_celery(exc, "Retry"):  # Ours can replace Celery's.
         exc = getattr(exc, "exc", None) or getattr(exc, "__context__", None)
-    if exc is None or isinstance(exc, Snooze) or is_celery(exc, "Ignore"):
+    if exc is None or isinstance(exc, Snooze) or is_yield(exc) or is_celery(exc, "Ignore"):
         return None
     return shortened(exc)

@@ -18,6 +18,7 @@ from vtrr_django.domain.job.batch_status import owners
 from vtrr_django.domain.leasing.demand import DEMAND, Demand
 from vtrr_django.domain.leasing.tokens import PREFIX
 from vtrr_django.domain.leasing.waits import Wait, wait_of
+from vtrr_django.domain.steps.calls import Steps
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage, job_extra, label, logger
@@ -65,6 +66,8 @@ class Lease:
         unanswered: A call with the outcome got no reply, so the store may have it.
         dropped_as: The reason given to :meth:`LeaseTracker.drop`.
         batch: Is the same object for jobs that must run one after another, in one slot.
+        in_transaction: ``TENANT_SCOPE`` has opened a transaction around the job.
+        steps: Set once the job has called ``step()`` or ``iterate()``.
     """
 
     job: LeasedJob
@@ -81,6 +84,8 @@ class Lease:
     dropped_as: str = ""
     batch: object = None
     save_attempts: int = 0
+    in_transaction: bool = False
+    steps: Steps | None = None
     received_at: float = field(init=False)
 
     def __post_init__(self) -> None:
@@ -118,6 +123,8 @@ class LeaseTracker:
         before_mark: Called before leases are marked because the worker is shutting down.
         grants_grace: Whether other workers get time to reconnect after a possible outage.
         slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
+        is_stopping: Returns whether resumable jobs should yield, so that the worker can exit.
+        interrupts: Whether they yield whenever they can, for a test.
     """
 
     def __init__(
@@ -135,6 +142,8 @@ class LeaseTracker:
         self.before_mark: Callable[[Collection[Lease]], object] = lambda leases: None
         self.grants_grace = False
         self.slots = 0
+        self.is_stopping: Callable[[], bool] = lambda: False
+        self.interrupts = False
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
         self.monitor = Monitor(source, hooks, worker_id, self.log_extra)
@@ -260,7 +269,7 @@ class LeaseTracker:
             for lease, outcome, accepted in zip(finished, outcomes, results, strict=False):
                 if accepted or lease.ended_by_own_call():
                     self._counts[_COUNTED_AS[outcome.kind]] += 1
-                elif outcome.kind is not OutcomeKind.RELEASE:
+                elif outcome.kind is not OutcomeKind.RELEASE or outcome.yielded:
                     self._counts["lost"] += 1
                     rejected.append(lease)
         if self.monitor.has_run_members:
@@ -382,7 +391,7 @@ class LeaseTracker:
 
 
 def count_released(leases: Iterable[Lease]) -> int:
-    """Count the jobs that were released before they started."""
+    """Count the jobs that were released before they started, or have yielded."""
     return sum(1 for lease in leases if lease.outcome and lease.outcome.kind is OutcomeKind.RELEASE)
 
 

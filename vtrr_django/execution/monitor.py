@@ -1,4 +1,4 @@
-"""Save the progress of running jobs, and pass stop requests on to them."""
+"""Save the progress and the steps of running jobs, and pass stop requests on to them."""
 
 from __future__ import annotations
 
@@ -7,18 +7,23 @@ import math
 import threading
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Final
+from queue import Empty, SimpleQueue
+from typing import Any, Final, TypeVar
 
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.job.progress import LISTENERS, Report, Values, has_stop_option
-from vtrr_django.exceptions import JobStopped
+from vtrr_django.exceptions import JobStopped, StoreUnavailable
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage
+from vtrr_django.execution.slices import Slices
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.threads import BackgroundThread
+
+T = TypeVar("T")
 
 INTERVAL: Final = 0.5
 MAX_AGE: Final = 0.6
@@ -49,6 +54,7 @@ class Monitor(BackgroundThread):
         watches: By lease token.
         requests: The ``enqueued_at`` of each job of the queue that should stop, by id.
         has_run_members: Whether a member of a batch has started.
+        slices: The resumable jobs, or None if the queue cannot have any.
     """
 
     def __init__(
@@ -56,14 +62,15 @@ class Monitor(BackgroundThread):
     ) -> None:
         super().__init__(f"vtrr-monitor-{source.name}", hooks, worker_id)
         self._source = source
-        self._outage = Outage(
-            f"saving progress for queue {source.name}", log_extra, logging.WARNING
-        )
+        self.outage = Outage(f"saving progress for queue {source.name}", log_extra, logging.WARNING)
         self._starting, self._saving, self._polling = (threading.Lock() for _ in range(3))
         self.enabled = self.has_run_members = False
         self.watches: dict[str, Watch] = {}
         self.requests: Mapping[str, datetime] = {}
-        self._polled_at = self._wait_until = -math.inf
+        self._polled_at = self._wait_until = self._due = -math.inf
+        store = source.step_store()
+        self.slices = None if store is None else Slices(store, source.config.time_slice)
+        self._calls: SimpleQueue[tuple[Callable[[], Any], SimpleQueue[Any]]] = SimpleQueue()
 
     def begin(self, job: LeasedJob) -> None:
         """Raise JobStopped if a job must not start."""
@@ -88,6 +95,33 @@ class Monitor(BackgroundThread):
         """Remember a job's progress, without telling it whether it should stop."""
         self._watch(job).values = values
 
+    def values(self, job: LeasedJob) -> Values | None:
+        """Return a job's latest progress."""
+        watch = self.watches.get(job.token)
+        return None if watch is None else watch.values
+
+    def call(self, function: Callable[[], T]) -> T:
+        """Call a function in this thread, and wait for its result."""
+        reply: SimpleQueue[tuple[T, Exception | None]] = SimpleQueue()
+        self._calls.put((function, reply))
+        self._start_once()
+        self.wake()
+        while not (self.stopping and not self.is_alive()):
+            with suppress(Empty):  # A time limit cannot interrupt the wait itself.
+                result, error = reply.get(timeout=0.1)
+                break
+        else:
+            raise StoreUnavailable("The worker has stopped.")
+        if error is not None:
+            raise error
+        return result
+
+    def on_pause(self) -> None:
+        """Let resumable jobs notice a pause without delay, as a test would expect."""
+        if self.slices is not None:
+            self.slices.due = 0.0
+            self.wake()
+
     def _wait_for_poll(self) -> None:
         """Let a job's first check see earlier requests. In an outage, only a few jobs wait."""
         now = time.monotonic()
@@ -97,9 +131,12 @@ class Monitor(BackgroundThread):
         while self._polled_at + MAX_AGE < time.monotonic() < self._wait_until:
             time.sleep(0.001)
 
-    def _watch(self, job: LeasedJob) -> Watch:
+    def _start_once(self) -> None:
         if self.enabled and self._starting.acquire(blocking=False):
             self.start()
+
+    def _watch(self, job: LeasedJob) -> Watch:
+        self._start_once()
         return self.watches.setdefault(job.token, Watch(job))
 
     def should_stop(self, job: LeasedJob) -> bool:
@@ -124,7 +161,7 @@ class Monitor(BackgroundThread):
                 with connections():
                     self._source.save_progress([watch.report(values, token)])
         except Exception as error:  # noqa: BLE001 - it must not change the job's outcome
-            self._outage.failed(error)
+            self.outage.failed(error)
 
     def poll(self) -> None:
         """Read the stop requests, and interrupt the async jobs among them."""
@@ -138,19 +175,39 @@ class Monitor(BackgroundThread):
                     stop()
 
     def tick(self) -> float:
-        due = time.monotonic() + INTERVAL
+        for _ in range(self._calls.qsize()):
+            self._answer(*self._calls.get())
         for token in self.watches.copy().keys() - LISTENERS.copy().keys():
             self.watches.pop(token, None)  # A thread outlived its job.
+        now, slices = time.monotonic(), self.slices
         if not self.watches:
-            return due
+            return now + INTERVAL
+        if now >= self._due:
+            self._due = now + INTERVAL + self._try(self.poll, self._save)
+        if slices is None or not slices.running:
+            return self._due
+        if now >= slices.due:
+            pause = self._try(slices.tick)
+            slices.due += pause
+        return min(self._due, slices.due)
+
+    def _answer(self, function: Callable[[], object], reply: SimpleQueue[Any]) -> None:
         try:
             self.hooks.before_store()
-            self.poll()
-            self._save()
+            reply.put((function(), None))
+        except BaseException as error:  # noqa: BLE001 - the job's thread raises it
+            reply.put((None, error))
+
+    def _try(self, *actions: Callable[[], None]) -> float:
+        """Call the store, and return the seconds to back off."""
+        try:
+            self.hooks.before_store()
+            for action in actions:
+                action()
         except Exception as error:  # noqa: BLE001 - the next tick tries again
-            return due + self._outage.failed(error)
-        self._outage.recovered()
-        return due
+            return self.outage.failed(error)
+        self.outage.recovered()
+        return 0.0
 
     def _save(self) -> None:
         with self._saving:

@@ -7,6 +7,7 @@ import threading
 import time
 from contextvars import copy_context
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from vtrr_django.domain.context.current_job import CURRENT_JOB
@@ -15,6 +16,7 @@ from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Outcome, Outcom
 from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.domain.job.progress import LISTENERS
 from vtrr_django.domain.payloads.payload import dump_result
+from vtrr_django.domain.steps.calls import RESUMABLE
 from vtrr_django.domain.values import check_delay
 from vtrr_django.exceptions import (
     Discard,
@@ -24,6 +26,7 @@ from vtrr_django.exceptions import (
     Snooze,
     SoftTimeLimitExceeded,
     ValidationError,
+    is_yield,
 )
 from vtrr_django.execution import error_text
 from vtrr_django.execution.celery_exceptions import is_celery
@@ -32,6 +35,7 @@ from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.job_options import RestoredContext, check_expiry
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
+from vtrr_django.execution.resuming import open_steps
 from vtrr_django.execution.time_limits import Watchdog
 
 UNKNOWN_TASK_DELAY = 5.0
@@ -78,10 +82,12 @@ class Runner:
         set_job_tenant(job.partition_key)
         CURRENT_JOB.set(job)
         LISTENERS[job.token] = monitor = tracker.monitor
+        RESUMABLE[job.token] = partial(open_steps, lease, runnable)
         restored = RestoredContext(lease) if tracker.propagators else None
         try:
             return self._decide(lease, runnable, context, restored)
         finally:
+            RESUMABLE.pop(job.token, None)
             if restored is not None:
                 restored.leave()
             call_hook(tracker.hooks.after_job, tracker.worker_id, job)
@@ -145,6 +151,8 @@ class Runner:
                 value = None  # Ignore completes the job, so its writes must be committed.
             if lease.tracker.monitor.has_noticed(lease.job):
                 raise JobStopped
+            if lease.steps is not None:
+                lease.steps.keeper.check()
             if context.pending_retry is not None:
                 raise context.pending_retry
             if lease.overdue:
@@ -162,7 +170,13 @@ class Runner:
                 job=job,
             )
 
-        return lease.tracker.source.call_in_scope(lease, complete, atomic=runnable.atomic)
+        outcome = None
+        try:
+            outcome = lease.tracker.source.call_in_scope(lease, complete, atomic=runnable.atomic)
+        finally:
+            if lease.steps is not None:
+                lease.steps.keeper.close(has_returned=outcome is not None)
+        return outcome
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         """Call the task under its time limits, and return its return value."""
@@ -322,6 +336,9 @@ def _requested_outcome(lease: Lease, exc: Any, runnable: Runnable) -> Outcome | 
         case JobExpired():
             logger.warning("Job %s did not run. %s", label(lease.job), exc, extra=lease.log_extra)
             return make_outcome(OutcomeKind.FAIL, lease, exc=exc.with_traceback(None))
+        case _ if is_yield(exc):
+            logger.info("Job %s yielded. %s", label(lease.job), exc, extra=lease.log_extra)
+            return replace(make_outcome(OutcomeKind.RELEASE, lease, reason=str(exc)), yielded=True)
     return _celery_outcome(lease, exc, runnable)
 
 

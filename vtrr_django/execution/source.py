@@ -14,6 +14,7 @@ from vtrr_django.domain.leasing.contact import Contact
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable
+from vtrr_django.execution.slices import StepStore
 
 T = TypeVar("T")
 
@@ -115,6 +116,10 @@ class JobSource(ABC):
     def with_grace(self, operation: Callable[[], T]) -> T:
         """Lease or reclaim, after giving other workers time to recover from a possible outage."""
         return operation() if self.contact is None else self.contact.call(self.config, operation)
+
+    def step_store(self) -> StepStore | None:
+        """Return where resumable jobs save their steps, or None if they cannot."""
+        return None
 
     def report_slots(self, worker_id: str, slots: int) -> None:  # noqa: B027 - it is optional
         """Record how many jobs a worker can run at once, for ``RESERVE``."""

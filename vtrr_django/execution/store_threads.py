@@ -45,6 +45,8 @@ class StoreThreads:
         self.trackers = trackers
         self.renewer = LeaseRenewer(trackers)
         self.renewer.is_shutting_down = is_shutting_down
+        for tracker in trackers:
+            tracker.is_stopping = is_shutting_down or tracker.is_stopping
         self.maintenance = maintenance or MaintenanceThread(trackers)
         self.background: list[BackgroundThread] = [self.renewer, self.maintenance]
         sources = [one.source for one in trackers if one.source.maintained is not None]

@@ -25,7 +25,7 @@ class WorkerSummary:
         lost: Jobs that finished after losing their lease.
         died: Jobs that raised ``SystemExit`` or similar. Their leases will expire.
         stuck: Jobs that exceeded their hard time limit. Their leases will expire.
-        released: Jobs that were put back unfinished, usually before they started.
+        released: Jobs that were put back unfinished, usually before they started, or that yielded.
         aborted: Whether the worker stopped without waiting for its jobs.
     """
 

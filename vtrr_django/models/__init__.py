@@ -4,7 +4,7 @@ from vtrr_django.models.batches import Batch, BatchMember
 from vtrr_django.models.interfaces import BulkAction, ImportedJob, Nonce
 from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobResult
 from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
-from vtrr_django.models.running import JobProgress, MergedJob, StopRequest
+from vtrr_django.models.running import JobProgress, JobStep, MergedJob, StopRequest, YieldClaim
 from vtrr_django.models.schedules import ScheduleState
 from vtrr_django.models.statistics import (
     FailedAttempt,
@@ -27,6 +27,7 @@ __all__ = [
     "Job",
     "JobProgress",
     "JobResult",
+    "JobStep",
     "MergedJob",
     "Nonce",
     "Partition",
@@ -41,4 +42,5 @@ __all__ = [
     "TaskSample",
     "TaskTotals",
     "WorkerSighting",
+    "YieldClaim",
 ]

@@ -1,4 +1,4 @@
-"""The progress of running jobs, requests to stop them, and the ids of merged jobs."""
+"""The progress and steps of running jobs, requests to stop them, and the ids of merged jobs."""
 
 from __future__ import annotations
 
@@ -55,3 +55,24 @@ class MergedJob(RunningJobFields):
         default_permissions = ()
         constraints = [models.UniqueConstraint(fields=["queue", "id"], name="vtrr_merged_id")]
         indexes = [models.Index(fields=["queue", "merged_into"], name="vtrr_merged_into")]
+
+
+class JobStep(RunningJobFields):
+    """A finished step or a loop's position. ``domain.steps.state`` describes the format."""
+
+    name = KeyField(max_length=values.MAX_TASK_NAME_LENGTH)
+    state = ExactTextField()
+
+    class Meta:
+        default_permissions = ()
+        constraints = [models.UniqueConstraint(fields=["queue", "id", "name"], name="vtrr_step_id")]
+
+
+class YieldClaim(RunningJobFields):
+    """A waiting job that a running one is yielding to, so that no other does the same."""
+
+    tag = models.FloatField(help_text="The virtual time of the waiting job's tenant.")
+
+    class Meta:
+        default_permissions = ()
+        constraints = [models.UniqueConstraint(fields=["queue", "id"], name="vtrr_claim_id")]

@@ -26,6 +26,7 @@ from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.domain.job.ids import new_job_id, new_job_ids
+from vtrr_django.domain.job.progress import LISTENERS
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import check_rate
@@ -38,7 +39,7 @@ from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.limits.throttles import check_throttle
 from vtrr_django.queues.estimates import estimate_batches, forecast
 from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectableQueue, checked_ids, checked_key
-from vtrr_django.queues.requeue import copy_failed_job, requeue_failed
+from vtrr_django.queues.requeue import copy_failed_job, failed_ids, requeue_failed
 from vtrr_django.queues.source import LocalSource
 from vtrr_django.schedules.schedule import Schedule
 from vtrr_django.schedules.scheduler import Scheduler
@@ -283,8 +284,10 @@ class Queue(InspectableQueue, FinishMixin):
     # Limits
 
     def pause(self, partition_key: Key | None = None) -> None:
-        """Pause the queue, or one tenant. Running jobs will finish. No new jobs will start."""
+        """Pause the queue, or one tenant. No new jobs will start, and resumable jobs yield."""
         self.limits.pause(checked_key(partition_key))
+        for listener in set(LISTENERS.copy().values()):
+            listener.on_pause()
 
     def resume(self, partition_key: Key | None = None) -> None:
         """Resume the queue, or one tenant, after :meth:`pause` or :meth:`throttle`."""
@@ -436,6 +439,7 @@ class Queue(InspectableQueue, FinishMixin):
         """Trim history to the retention settings; return ``{"completed": n, "failed": m}``."""
         pruned = self.engine.prune()
         self.source.running_jobs().prune()
+        self.source.steps().prune()
         self._batches().prune()
         return pruned
 
@@ -537,6 +541,7 @@ class Queue(InspectableQueue, FinishMixin):
         *,
         limit: int = 1000,
         partition_key: Key | None = None,
+        restart: bool = False,
     ) -> list[str]:
         """Requeue failed jobs with their retry counts reset, and return their ids.
 
@@ -550,6 +555,7 @@ class Queue(InspectableQueue, FinishMixin):
                 jobs are requeued.
             limit: The maximum number of jobs to requeue without ``ids``, 1 to 1,000,000.
             partition_key: Requeue only this tenant's jobs. Cannot be combined with ``ids``.
+            restart: Delete the saved steps of resumable jobs, which would otherwise resume.
 
         Raises:
             ValidationError: An argument is invalid.
@@ -560,7 +566,11 @@ class Queue(InspectableQueue, FinishMixin):
         key = checked_key(partition_key)
         if ids is not None and key is not None:
             raise ValidationError("partition_key", "Specify either ids or partition_key, not both.")
-        requeued = requeue_failed(self, None if ids is None else checked_ids(ids), limit, key)
+        wanted = None if ids is None else checked_ids(ids)
+        if restart:
+            wanted, key = failed_ids(self, wanted, limit, key), None
+            self.source.steps().delete(wanted)
+        requeued = requeue_failed(self, wanted, limit, key)
         if requeued and (dispatcher := self.dispatcher) is not None:
             after_commit(self.engine.transaction_alias, partial(dispatcher.dispatch, len(requeued)))
         return requeued
@@ -577,8 +587,8 @@ class Queue(InspectableQueue, FinishMixin):
         """Enqueue copies of failed jobs and return the new ids. The failed jobs are kept.
 
         A copy has the original's task, arguments, tenant, weight and priority. Its
-        ``parent_id`` is the original's id, and it has no ``msg_id``. Transactions and unique jobs
-        work as for any enqueue.
+        ``parent_id`` is the original's id, and it has no ``msg_id`` and no saved steps.
+        Transactions and unique jobs work as for any enqueue.
 
         Args:
             ids: The failed jobs to copy. Other ids are ignored, and so are jobs that are waiting

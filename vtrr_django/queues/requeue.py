@@ -14,7 +14,8 @@ from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.keys import is_unique, request_key
 from vtrr_django.domain.job.merging import revived
-from vtrr_django.domain.payloads.payload import load_payload
+from vtrr_django.domain.payloads.payload import change_options, load_options, load_payload
+from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError, count_progress
 
@@ -42,6 +43,17 @@ def requeue_failed(
             declared = engine.shares_of({job.partition_key for job in jobs})
             requeued += engine.requeue([job.id for job in jobs], shares=declared)
     return requeued
+
+
+def failed_ids(
+    queue: BaseQueue, ids: Sequence[str] | None, limit: int, partition_key: str | None
+) -> list[str]:
+    """Return the ids of the jobs that :func:`requeue_failed` would select."""
+    engine, _ = queue.engine, queue.dispatcher  # Fail before the first write if Celery is missing.
+    Store(queue.config.database).lock_for_writing()
+    if partition_key is not None:
+        return engine.failed_job_ids(partition_key)[:limit]
+    return [job.id for job in engine.dead_letters(ids, limit=limit)]
 
 
 def _requeue_tenant(queue: BaseQueue, partition_key: str, limit: int) -> list[str]:
@@ -97,4 +109,6 @@ def copy_failed_job(failed: NewJob, fresh_id: str, once: checks.Key | None = Non
         fresh_id = str(uuid.uuid5(uuid.NAMESPACE_OID, f"vtrr_django/{once}/{failed.id}"))
     key = request_key(str(failed.msg_id)) if is_unique(failed.msg_id) else None
     job = revived(failed)
+    if STEPS_OPTION in load_options(job.payload):
+        job = job._replace(payload=change_options(job.payload, {STEPS_OPTION: None}))
     return job._replace(id=fresh_id, parent_id=failed.id, msg_id=key, given_id=once is not None)

@@ -29,7 +29,7 @@ from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.waits import wait_of, with_wait
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration
-from vtrr_django.exceptions import Snooze, StoreUnavailable
+from vtrr_django.exceptions import Snooze, StoreUnavailable, is_yield
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.source import JobSource, Maintained
 from vtrr_django.limits.reserve import Reserve, Send
@@ -39,6 +39,7 @@ from vtrr_django.tasks.task import Runnable
 
 if TYPE_CHECKING:
     from vtrr_django.core.running_jobs import RunningJobs
+    from vtrr_django.core.steps import StepRows
 
 MAX_LEASE_ATTEMPTS = 20
 """How often :meth:`LocalSource.lease` tries again if it only gets unique jobs that must wait."""
@@ -210,7 +211,8 @@ class LocalSource(JobSource):
             return scope.call_in_scope(self.queue, lease, call, atomic=atomic)
         finally:
             apply_deferred_throttles(lease.job)
-            if is_fan_out(lease.job, has_snoozed=isinstance(sys.exception(), Snooze)):
+            runs_again = isinstance(raised := sys.exception(), Snooze) or is_yield(raised)
+            if is_fan_out(lease.job, has_snoozed=runs_again):
                 with self._report_errors():
                     set_options(self.queue.engine, lease.job.id, {FAN_OUT_OPTION: True})
 
@@ -225,6 +227,15 @@ class LocalSource(JobSource):
 
     def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]:
         return self.running_jobs().requests()
+
+    def step_store(self) -> StepRows | None:
+        return self.steps() if self.queue.engine.resumes_jobs else None
+
+    def steps(self) -> StepRows:
+        """Return the rows of resumable jobs."""
+        from vtrr_django.core.steps import StepRows  # noqa: PLC0415 - it imports models
+
+        return StepRows(self.queue)
 
     def running_jobs(self) -> RunningJobs:
         """Return the rows of progress and stop requests."""

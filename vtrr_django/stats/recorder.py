@@ -21,10 +21,14 @@ from vtrr_django.domain.job import (
     Renewal,
 )
 from vtrr_django.domain.statistics.histogram import bucket_of
+from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.stats.counts import Attempt, Counts, Tenant
 
 EndedLeases = dict[str, tuple[str | None, str, int | None, float | None]]
 """Maps a lease token to its job's task name, partition key, weight and run time, where known."""
+
+_Held = tuple[str, str, float, float, float, str | None, int | None]
+"""A partition key, worker id, monotonic start and expiry, seconds charged, task name and weight."""
 
 _MAX_TRACKED_LEASES = 20_000
 _EXPIRED_LEASE_SECONDS = 3600.0
@@ -57,9 +61,7 @@ class Recorder:
     def _reset(self) -> None:
         self._lock = threading.Lock()
         self._counted = Counts()
-        # Maps tokens to (partition key, worker id, start, expiry, seconds charged, task name,
-        # weight). Times are monotonic. An outcome itself only has the token.
-        self._held: dict[str, tuple[str, str, float, float, float, str | None, int | None]] = {}
+        self._held: dict[str, _Held] = {}  # By token, which is all that an outcome has.
 
     def leased(self, jobs: Sequence[LeasedJob], worker_id: str, lease_seconds: float) -> None:
         """Count leases and their waiting times, measured by the store's clock."""
@@ -80,6 +82,8 @@ class Recorder:
                 wait = left - lease_seconds
                 tenant = tenants.get(key) or counted.tenant(key)
                 tenant.leases += 1
+                if job.options is not None and STEPS_OPTION in job.options:
+                    continue  # It keeps the time at which it first became ready.
                 waits = tenant.waits
                 waits.counts[bucket_of(wait)] += 1
                 if wait > 0.0:  # Clock differences can make it negative.
@@ -170,9 +174,7 @@ class Recorder:
                     continue
                 runtime, tenant, task_name = outcome.runtime, None, None
                 if kind is _RELEASE:
-                    if held is not None:  # The job may never have started.
-                        ended[outcome.token] = held[5], held[0], held[6], runtime
-                    counted.released += 1
+                    _count_release(outcome, held, counted, ended)
                     continue
                 if held is not None:
                     key, _, since, _, charged, task_name, weight = held
@@ -229,6 +231,17 @@ class Recorder:
         now = time.monotonic()
         with self._lock:
             return Counter(held[1] for held in self._held.values() if held[3] >= now)
+
+
+def _count_release(
+    outcome: Outcome, held: _Held | None, counted: Counts, ended: EndedLeases
+) -> None:
+    counted.released += 1
+    if held is not None:  # The job may never have started.
+        key, _, _, _, charged, task_name, weight = held
+        ended[outcome.token] = task_name, key, weight, outcome.runtime
+        if outcome.yielded and outcome.runtime and outcome.runtime > charged:
+            counted.tenant(key).worker_seconds += outcome.runtime - charged
 
 
 def _record_reason(outcome: Outcome, counted: Counts, now: float, worker_id: str) -> None:

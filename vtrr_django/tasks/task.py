@@ -6,7 +6,6 @@ import functools
 import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import is_dataclass, replace
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Unpack, cast, get_type_hints
 
 from vtrr_django.connections.async_jobs import closing_connections
@@ -14,9 +13,9 @@ from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS, UsingOptions
 from vtrr_django.domain.calls.messages import check_message, decode
 from vtrr_django.domain.calls.parameters import Parameters, task_signature
 from vtrr_django.domain.calls.unique import check_unique_on
+from vtrr_django.domain.context.current_job import placeholder_job
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.job import LeasedJob, Outcome
-from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import Duration, Key, Timestamp
@@ -366,22 +365,7 @@ def reject_awaitable(result: object, name: str) -> object:
 
 def unqueued_job(task: Runnable, args: Sequence[Any], kwargs: Mapping[str, Any]) -> LeasedJob:
     """Return a placeholder job for a task that is called directly."""
-    now = datetime.now(UTC)
-    return LeasedJob(
-        id=new_job_id(),
-        queue=task.owner.name,
-        task_name=task.name,
-        args=list(args),
-        kwargs=dict(kwargs),
-        partition_key="",
-        weight=1,
-        priority=0,
-        token="",
-        delivery_count=0,
-        timeouts=0,
-        enqueued_at=now,
-        lease_expires_at=now,
-    )
+    return placeholder_job(task.owner.name, task.name, args, kwargs)
 
 
 def message_type_of(function: Callable[..., Any]) -> type:

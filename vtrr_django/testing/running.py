@@ -31,6 +31,7 @@ def run_jobs(
     *,
     max_jobs: int = 1000,
     skip_delays: bool = False,
+    interrupt: bool = False,
 ) -> WorkerSummary:
     """Run ready jobs in fair order until none are left, and return a summary.
 
@@ -42,6 +43,8 @@ def run_jobs(
         max_jobs: The maximum number of runs, in case jobs keep snoozing or enqueuing more jobs.
         skip_delays: Also run delayed, retried and snoozed jobs, in due order, without waiting.
             Rate limits and throttles are skipped too.
+        interrupt: Make resumable jobs yield after every step and item. The summary counts that as
+            ``released``, and ``max_jobs`` doesn't count it.
 
     Raises:
         ConfigurationError: ``skip_delays`` was given, but the jobs are not in a database.
@@ -61,6 +64,7 @@ def run_jobs(
         with _autocommit_for_receivers(source):
             engine.reclaim()  # New tenants get their turn on commit, which a test never does.
     tracker = LeaseTracker(source.source, new_worker_id(), NoHooks())
+    tracker.interrupts = interrupt
     runner = _runner(source)
 
     def finish_and_lease(finished: list[Lease], count: int = 1) -> list[Lease]:
@@ -68,7 +72,8 @@ def run_jobs(
             return tracker.finish_and_lease(finished, count)
 
     finished: list[Lease] = []
-    for _ in range(max_jobs):
+    runs = 0
+    while runs < max_jobs:
         # Signals are sent after the lease, so a receiver may have enqueued a job since.
         leases = finish_and_lease(finished) or finish_and_lease([])
         finished = []
@@ -81,6 +86,7 @@ def run_jobs(
         [lease] = leases
         with simulate_autocommit():
             runner.run(lease)
+        runs += not (interrupt and lease.outcome and lease.outcome.yielded)
         _warn_if_overdue(source, lease)
         if lease.outcome is not None:
             finished = [lease]

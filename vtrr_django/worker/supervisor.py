@@ -74,7 +74,7 @@ class Supervisor:
         self._extra = {"worker_id": self._worker_id}
         hooks = trackers[0].hooks
         for tracker in trackers:
-            tracker.slots = concurrency
+            tracker.slots, tracker.is_stopping = concurrency, lambda: fetcher.stopping
         watchdog = Watchdog(self._on_overdue, hooks, self._worker_id)
         runner = Runner(watchdog) if parent is None else parent.start(trackers, watchdog)
         self._stores = group_by_store(trackers)

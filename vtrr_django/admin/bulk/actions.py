@@ -47,7 +47,7 @@ REQUEUE: Final = Action(
     result=lambda n: ngettext("Requeued %s failed job.", "Requeued %s failed jobs.", n) % number(n),
     help_text=gettext_lazy(
         "Each job will run again with its retry count reset. It goes to the end of its "
-        "tenant's backlog."
+        "tenant's backlog, and resumes after its saved steps."
     ),
     apply=lambda queue, ids, key: queue.requeue(ids),
 )
@@ -57,7 +57,8 @@ COPY: Final = Action(
     confirm=lambda n: ngettext("Copy %s failed job", "Copy %s failed jobs", n) % number(n),
     result=lambda n: ngettext("Copied %s failed job.", "Copied %s failed jobs.", n) % number(n),
     help_text=gettext_lazy(
-        "A copy of each job will be enqueued. The original stays in the list of failed jobs."
+        "A copy of each job will be enqueued, and start from the beginning. The original stays in "
+        "the list of failed jobs."
     ),
     apply=lambda queue, ids, key: queue.copy(ids, once=key),
     keeps_jobs=True,

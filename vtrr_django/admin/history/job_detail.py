@@ -26,13 +26,21 @@ from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
+from vtrr_django.core.steps import read_steps
+from vtrr_django.db.store import Store
 from vtrr_django.domain.job import CELERY_MESSAGE, LEASE_TIMEOUT, JobInfo, expiry_time
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
 from vtrr_django.queues.queue import get_queue
-from vtrr_django.redact import arguments_for_people, context_for_people, result_for_people
+from vtrr_django.redact import (
+    arguments_for_people,
+    context_for_people,
+    result_for_people,
+    steps_for_people,
+)
+from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 MAX_TEXT_LENGTH: Final = 200_000
 
@@ -64,6 +72,16 @@ def result_text(job: object) -> str:
     return result_for_people(job.task_name, job.result) if isinstance(job, JobResult) else ""
 
 
+def steps_text(job: JobInfo | FinishedJob) -> str:
+    """Return the redacted steps of a resumable job, or "" if it has none."""
+    store = Store(history_database(job.queue))
+    try:
+        steps = read_steps(store, job.queue, job.id, load_options(job.payload))
+    except OUTAGE_ERRORS:
+        return gettext("Unavailable")
+    return steps_for_people(job.task_name, steps)
+
+
 def job_context(request: HttpRequest, links: Links, job: FinishedJob) -> dict[str, Any]:
     """Return the template context."""
     see_payloads, texts = has_perm(request, SEE_PAYLOADS), []
@@ -71,6 +89,7 @@ def job_context(request: HttpRequest, links: Links, job: FinishedJob) -> dict[st
         if isinstance(job, FailedJob):
             texts = [(gettext("Reason"), job.reason), (gettext("Traceback"), job.traceback)]
         texts.append((gettext("Result"), result_text(job)))
+        texts.append((gettext("Steps"), steps_text(job)))
         texts.append((gettext("Arguments"), arguments_for_people(job.task_name, job.payload)))
         texts.append((gettext("Context"), context_for_people(job.task_name, job.payload)))
     failed, configured = isinstance(job, FailedJob), job.queue in get_settings().queues

@@ -17,6 +17,7 @@ from vtrr_django.admin.history.job_detail import (
     option_fields,
     outcome_fields,
     result_text,
+    steps_text,
 )
 from vtrr_django.admin.history.lineage import Lineage
 from vtrr_django.admin.history_queries import FinishedJob, HistoryModel
@@ -84,6 +85,7 @@ class JobDetailView(QueueView):
             carried = context_for_people(job.task_name, job.payload)
             context["job_context"] = markup.truncate(carried, MAX_TEXT_LENGTH)
             context["result"] = markup.truncate(result_text(job), MAX_TEXT_LENGTH)
+            context["steps"] = markup.truncate(steps_text(job), MAX_TEXT_LENGTH)
             context["reason"] = markup.truncate(getattr(job, "reason", ""), MAX_TEXT_LENGTH)
         if isinstance(job, JobInfo):
             state, fields = job.state.name.lower(), _unfinished_fields(job, now)

@@ -17,7 +17,15 @@ from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.keys import draft_key, is_draft, is_unique, next_key, request_key
+from vtrr_django.domain.job.keys import (
+    RUNNING,
+    WAITING,
+    draft_key,
+    is_draft,
+    is_unique,
+    next_key,
+    request_key,
+)
 from vtrr_django.domain.job.merging import Change, Request, StoredJob
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.engines.base import Engine
@@ -103,7 +111,9 @@ def _settlements(
     groups = defaultdict(list)
     for job in sorted(engine.read_jobs(ids), key=lambda job: (job.id != starting, job.enqueued_at)):
         if is_draft(job.msg_id) and not job.is_closed and (job.id == starting or not job.is_leased):
-            groups[request_key(str(job.msg_id))].append(job)
+            key = request_key(str(job.msg_id))
+            # A requeued job that resumes would not do all the work of a new request.
+            groups[key.replace(WAITING, RUNNING) if job.has_steps else key].append(job)
     holders = {
         job.msg_id: job for job in engine.read_jobs(msg_ids=[*groups, *map(next_key, groups)])
     }

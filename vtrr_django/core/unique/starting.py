@@ -75,8 +75,10 @@ class _Start:
 
     @property
     def is_busy(self) -> bool:
-        keys = self.others.keys() & {self.running, self.live}
-        return any(self.others[key].is_leased for key in keys)
+        """Whether an identical job is running, or will resume and began before this one."""
+        others = [self.others[key] for key in self.others.keys() & {self.running, self.live}]
+        is_new = self.own is None or not self.own.has_steps
+        return any(job.is_leased or (is_new and job.has_steps) for job in others)
 
     def decide(self) -> LeasedJob | Outcome:
         if (own := self.read()) is None or (is_draft(own.msg_id) and not own.is_closed):
@@ -104,7 +106,9 @@ class _Start:
         def absorb() -> list[Change]:
             own = self.read(*previous)
             waiting = [job for job in self.others.values() if job.id in previous]
-            waiting = [job for job in waiting if not (job.is_leased or job.is_closed)]
+            waiting = [
+                job for job in waiting if not (job.is_leased or job.is_closed or job.has_steps)
+            ]
             if own is None or own.is_closed or not waiting:
                 return []
             changes = [own.change(own.serving([waiting[0].request]), absorbs=waiting)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from typing import Any, Protocol
 
@@ -18,6 +18,7 @@ class OpenBatch(Protocol):
     id: str
     is_open: bool
     left_out: set[str]
+    on_saved: list[Callable[[], None]]
 
     def add(self, queue: Any, jobs: Sequence[NewJob]) -> list[str]: ...
 

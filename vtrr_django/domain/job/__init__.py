@@ -16,6 +16,7 @@ from vtrr_django.domain.job.batch_status import BATCH_OPTION
 from vtrr_django.domain.job.progress import LISTENERS, check_progress
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import restore_arguments, same_arguments
+from vtrr_django.domain.steps.calls import StepMethods
 from vtrr_django.exceptions import DuplicateJobError, JobStopped
 
 
@@ -73,7 +74,7 @@ def check_same_job(job: NewJob, partition_key: str, task_name: str, payload: str
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class LeasedJob:
+class LeasedJob(StepMethods):
     """A job and the right to run it until ``lease_expires_at``.
 
     ``token`` is unique to this lease and is required to finish or renew it. ``ready_at`` is when
@@ -128,6 +129,9 @@ class LeasedJob:
         values, listener = check_progress(done, total, text), LISTENERS.get(self.token)
         if listener is not None and listener.report(self, values):
             raise JobStopped
+
+    def _vtrr_token(self) -> str:
+        return self.token
 
     def decoded(self) -> LeasedJob:
         """Return the job with arguments such as UUIDs as they were passed, instead of as strings.
@@ -192,6 +196,7 @@ class Outcome:
         delivery_count: Replaces the job's count before the outcome is applied. This undoes a
             ``Renewal`` that used the count to record the start of an attempt.
         retried: For ACK, whether a new job retries the task. Statistics then count a retry.
+        yielded: For RELEASE, whether the job has run for a while and will resume.
         job: The leased job, by which the queue recognizes an outcome that was already saved.
     """
 
@@ -207,6 +212,7 @@ class Outcome:
     log_attempt: bool = False
     delivery_count: int | None = None
     retried: bool = False
+    yielded: bool = False
     job: LeasedJob | None = field(default=None, compare=False, repr=False)
 
     @property
@@ -215,6 +221,11 @@ class Outcome:
         if self.kind is OutcomeKind.FAIL:
             return self.runtime == 0 and self.error_class.endswith(_FAILURES_BEFORE_START)
         return self.kind in (OutcomeKind.RELEASE, OutcomeKind.SNOOZE) and self.runtime == 0
+
+    @property
+    def returns_token(self) -> bool:
+        """Whether the tenant's rate gets the lease's token back. A job that resumes needs it."""
+        return self.yielded or self.is_unstarted
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

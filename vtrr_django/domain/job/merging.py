@@ -13,6 +13,7 @@ from vtrr_django.domain.job.batch_status import owner_options, owners
 from vtrr_django.domain.job.keys import draft_key, is_unique
 from vtrr_django.domain.job.progress import has_stop_option
 from vtrr_django.domain.payloads.payload import change_options, load_options
+from vtrr_django.domain.steps.state import STEPS_OPTION
 
 EXPIRED_OPTION: Final = "expired"
 """The payload option of a unique job that a worker is about to fail because it has expired.
@@ -53,6 +54,11 @@ class StoredJob:
     def is_closed(self) -> bool:
         """Whether it will not start again, so that no request may join it."""
         return EXPIRED_OPTION in self.options or has_stop_option(self.options, self.enqueued_at)
+
+    @property
+    def has_steps(self) -> bool:
+        """Whether it will resume, instead of doing all of its work."""
+        return STEPS_OPTION in self.options and not self.is_closed
 
     @property
     def has_expired(self) -> bool:

@@ -61,6 +61,7 @@ class QueueConfig:
     max_result_bytes: int = DEFAULT_MAX_PAYLOAD_BYTES
     time_limit: float | None = None
     soft_time_limit: float | None = None
+    time_slice: float | None = 30.0
     prefetch: int = 10
     notify: bool = True
     health_max_ready: int | None = None

@@ -216,7 +216,7 @@ def encode_outcome(outcome: Outcome) -> tuple[str, ...]:
         outcome.traceback,
         outcome.result or error,
         "" if outcome.delivery_count is None else str(outcome.delivery_count),
-        "1" if outcome.is_unstarted else "",
+        "1" if outcome.returns_token else "",
     )
 
 

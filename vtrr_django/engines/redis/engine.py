@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -36,6 +36,7 @@ from vtrr_django.domain.leasing.contact import RECLAIM_DEADLINE
 from vtrr_django.domain.leasing.demand import DEMAND
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.tokens import new_token
+from vtrr_django.domain.leasing.turns import Standings
 from vtrr_django.domain.leasing.waits import Wait, wait_of, with_wait
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
@@ -74,6 +75,7 @@ class RedisEngine(Engine):
     has_unique_jobs = True
     merges_jobs = True
     has_batches = True
+    resumes_jobs = True
 
     def __init__(self, name: str, config: QueueConfig, client: Client | None = None) -> None:
         super().__init__(name, config)
@@ -240,6 +242,15 @@ class RedisEngine(Engine):
     def replace_payload(self, job: JobInfo, payload: str) -> bool:
         task = codec.task_json(job.task_name, payload)
         return bool(int(self.commands.run("replace_task", job.id, task)))
+
+    def standings(self, partition_keys: Collection[str], job: LeasedJob | None = None) -> Standings:
+        return inspect.standings(self.commands, partition_keys, job)
+
+    def advance(self, partition_key: str, amount: float) -> None:
+        self.commands.run("advance", partition_key, repr(amount))
+
+    def reset_timeouts(self, job_id: str, token: str) -> None:
+        self.commands.run("reset_timeouts", job_id, token)
 
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         reclaimed: list[Reclaimed] = []

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import datetime
 
 from vtrr_django.db.fields import from_microseconds, to_microseconds
 from vtrr_django.domain.chunks import batched
-from vtrr_django.domain.job import Due, PartitionStats, QueueStats, tenant_may_run
+from vtrr_django.domain.job import Due, LeasedJob, PartitionStats, QueueStats, tenant_may_run
 from vtrr_django.domain.leasing.limits import SLACK, availability
+from vtrr_django.domain.leasing.turns import MAX_WAITING, Standing, Standings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
@@ -73,6 +74,22 @@ def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
         for key, record in zip(batch, records, strict=True):
             counts[key] = sum(map(int, text(record or b"").split(" ")[1:3]))
     return counts
+
+
+def standings(commands: Commands, keys: Collection[str], job: LeasedJob | None) -> Standings:
+    """See :meth:`Engine.standings`."""
+    lease = ("", "") if job is None else (job.id, job.token)
+    paused, waiting, *details = commands.run("standings", MAX_WAITING, *lease, *keys)
+    found = Standings(set(map(text, paused)), list(map(_standing, batched(waiting, 6))))
+    if not details:
+        return found
+    own, charged, current = details
+    return found._replace(own=_standing(own), charged=float(charged), virtual_time=float(current))
+
+
+def _standing(fields: Sequence[bytes]) -> Standing:
+    key, tag, share, held, quick, head_id = map(text, fields)
+    return Standing(key, float(tag), float(share), int(held), quick == "1", head_id)
 
 
 def read_hash(commands: Commands, name: str, field: str | None = None) -> dict[str, str]:

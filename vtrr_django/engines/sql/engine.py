@@ -31,6 +31,7 @@ from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.leasing.listener import Listener
+from vtrr_django.domain.leasing.turns import Standings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
@@ -46,10 +47,12 @@ from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher
 from vtrr_django.engines.sql.history import EndedJob, History, requeue_in_batches
 from vtrr_django.engines.sql.lease import Leaser, Request
+from vtrr_django.engines.sql.lookups import update_by_id
 from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
 from vtrr_django.engines.sql.slots import QueueLock
+from vtrr_django.engines.sql.standings import advance, read_standings
 from vtrr_django.engines.sql.stuck import StuckPartitions, find_stuck
 from vtrr_django.exceptions import VTRRError, count_progress
 from vtrr_django.models.tables import JOB, SCHEDULED
@@ -68,6 +71,7 @@ class SQLEngine(Engine):
     has_unique_jobs = True
     merges_jobs = True
     has_batches = True
+    resumes_jobs = True
 
     def __init__(self, name: str, config: QueueConfig) -> None:
         super().__init__(name, config)
@@ -213,6 +217,17 @@ class SQLEngine(Engine):
     def replace_payload(self, job: JobInfo, payload: str) -> bool:
         replace = partial(self._finisher.replace_payload, job_id=job.id, payload=payload)
         return self.store.transact(replace)
+
+    def standings(self, partition_keys: Collection[str], job: LeasedJob | None = None) -> Standings:
+        return read_standings(self._partitions, self._reclaimer, partition_keys, job)
+
+    def advance(self, partition_key: str, amount: float) -> None:
+        add = partial(advance, stuck=self._stuck, key=partition_key, amount=amount)
+        self.store.transact(add, durable=False)
+
+    def reset_timeouts(self, job_id: str, token: str) -> None:
+        update, params = update_by_id(self.store.dialect, self.name, job_id, "timeouts = 0")
+        self.store.write(f"{update} AND token = %s", [*params, token])
 
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         if not expiries:

@@ -42,7 +42,7 @@ class FinishResult:
     """Which outcomes were accepted, which partitions had a lease end, and which can start more.
 
     ``refunds`` has the weight of each partition's jobs that were released without starting.
-    ``ended`` has the jobs of the accepted outcomes, and ``unstarted`` those that never started.
+    ``ended`` has the jobs of the accepted outcomes, and ``unstarted`` those that return a token.
     """
 
     done: list[bool] = field(default_factory=list)
@@ -75,9 +75,10 @@ class Finisher:
             result.done[index] = True
             result.freed.add(job.partition_key)
             result.ended.append(job)
-            if outcomes[index].is_unstarted:
+            if (outcome := outcomes[index]).returns_token:
                 result.unstarted.append(job)
-                if outcomes[index].kind is OutcomeKind.RELEASE and self.config.cost == "weight":
+                is_released = outcome.kind is OutcomeKind.RELEASE and outcome.is_unstarted
+                if is_released and self.config.cost == "weight":
                     result.refunds[job.partition_key] += job.weight
         return result
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
@@ -15,9 +17,11 @@ from vtrr_django.management.commands._base import (
     quoted,
     select_queue,
 )
-from vtrr_django.queues.queue import MAX_PER_REQUEUE, Queue
+from vtrr_django.queues.queue import MAX_PER_REQUEUE
 
 BATCH = 1000
+
+Requeue = Callable[..., list[str]]
 
 
 class Command(QueueCommand):
@@ -45,6 +49,11 @@ class Command(QueueCommand):
             metavar="N",
             help="Requeue at most N jobs, oldest first. Requires --all or --partition.",
         )
+        parser.add_argument(
+            "--restart",
+            action="store_true",
+            help="Run resumable jobs from the beginning, instead of resuming them.",
+        )
 
     def handle(self, *args: Any, **options: Any) -> None:
         ids, limit, key = options["ids"], options["limit"], options["partition"]
@@ -55,11 +64,12 @@ class Command(QueueCommand):
         if limit is not None and limit < 1:
             raise CommandError(f"--limit must be at least 1, not {limit}.")
         queue = select_queue(options["queue"])
+        requeue = partial(queue.requeue, restart=options["restart"])
         if key is None:
-            done = queue.requeue(ids) if ids else _requeue_all(queue, limit)
+            done = requeue(ids) if ids else _requeue_all(requeue, limit or queue.stats()["failed"])
             scope = f"in queue {queue.name}"
         else:
-            done = _requeue_tenant(queue, key, limit)
+            done = _requeue_tenant(requeue, key, limit)
             scope = f"for tenant {quoted(key)} in queue {queue.name}"
         if done or key is None:
             self.info(f"Requeued {pluralize(len(done), 'job')} {scope}.", options)
@@ -74,23 +84,22 @@ class Command(QueueCommand):
             )
 
 
-def _requeue_tenant(queue: Queue, key: str, limit: int | None) -> list[str]:
+def _requeue_tenant(requeue: Requeue, key: str, limit: int | None) -> list[str]:
     # Use as few calls as possible, because a later call also sees jobs that have failed again.
     done: list[str] = []
     with count_progress(lambda: len(done)):
         while size := min(MAX_PER_REQUEUE, (limit or sys.maxsize) - len(done)):
-            batch = queue.requeue(partition_key=key, limit=size)
+            batch = requeue(partition_key=key, limit=size)
             done += batch
             if len(batch) < size:
                 break
     return done
 
 
-def _requeue_all(queue: Queue, limit: int | None) -> list[str]:
-    # Stop at the current count, so that jobs that fail again are not requeued forever.
-    left = queue.stats()["failed"] if limit is None else limit
+def _requeue_all(requeue: Requeue, left: int) -> list[str]:
+    # Stop at a count, so that jobs that fail again are not requeued forever.
     done: list[str] = []
     with count_progress(lambda: len(done)):
-        while left > len(done) and (more := queue.requeue(limit=min(BATCH, left - len(done)))):
+        while left > len(done) and (more := requeue(limit=min(BATCH, left - len(done)))):
             done += more
     return done

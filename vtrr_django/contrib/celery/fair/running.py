@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import Any, Final, cast
+from typing import Any, Final, NoReturn, cast
 
 from billiard.einfo import ExceptionInfo
 from django.db import connections
@@ -25,6 +25,8 @@ from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.domain.job.progress import LISTENERS, Listener
+from vtrr_django.domain.steps.calls import RESUMABLE
+from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.queue import get_queue
@@ -65,6 +67,13 @@ class _NoProgress:
             _warn_of_progress(job.task_name)
         return False
 
+    def on_pause(self) -> None:
+        """Do nothing, because a Celery task cannot yield."""
+
+
+def _refuse_steps() -> NoReturn:
+    raise ValidationError("step", "A task of make_fair() cannot resume. Use @queue.task instead.")
+
 
 @cache
 def _warn_of_progress(task_name: str) -> None:
@@ -94,6 +103,7 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
         with tenant(run.key):
             if run.job is not None:
                 LISTENERS[run.job.token] = cast("Listener", _NoProgress())
+                RESUMABLE[run.job.token] = _refuse_steps
                 queue = get_queue(run.job.queue)
                 watch_jobs(connections[queue.config.database])
                 queue.source.job_started(run.job, run.worker_id)
@@ -107,6 +117,7 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
         _UNSCOPED.reset(tokens[1])
         if run.job is not None:
             LISTENERS.pop(run.job.token, None)
+            RESUMABLE.pop(run.job.token, None)
             apply_deferred_throttles(run.job)
 
 

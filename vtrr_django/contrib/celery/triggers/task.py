@@ -17,6 +17,7 @@ from vtrr_django.contrib.celery.triggers.retry import RetryMixin
 from vtrr_django.contrib.celery.triggers.runner import RUNNING
 from vtrr_django.contrib.celery.triggers.trigger import run_trigger
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.steps.calls import StepMethods
 from vtrr_django.execution.context import report_state
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.task import Runnable
@@ -34,7 +35,7 @@ class _Stopping:
         return (job := _running_job(task)) is not None and job.stopping
 
 
-class ProgressMixin:
+class ProgressMixin(StepMethods):
     """The last base class of a queue's Celery task, so a project's own names take precedence."""
 
     stopping = _Stopping()
@@ -43,6 +44,9 @@ class ProgressMixin:
         """Report how far the job is, and raise ``JobStopped`` if it has been asked to stop."""
         if (job := _running_job(self)) is not None:
             job.progress(done, total, text)
+
+    def _vtrr_token(self) -> str:
+        return "" if (job := _running_job(self)) is None else job.token
 
 
 class TriggerTask(RetryMixin):

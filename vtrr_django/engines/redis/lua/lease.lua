@@ -32,10 +32,7 @@ if ARGV[3] ~= '0' then
     again_at = tonumber(throttled_until)
   elseif not paused then
     again_at = next_unblock()
-    for _, name in ipairs(again_at and again_at <= now and due_partitions() or {}) do
-      call('ZREM', key.blocked, name)
-      refresh(partition_of(name))
-    end
+    if again_at and again_at <= now then unblock() end
     leased, busy = lease(tonumber(ARGV[3]), ARGV[6], tonumber(ARGV[4]), ARGV[5], ARGV[9])
     if again_at or newly_blocked then again_at = next_unblock() end
     for _, name in ipairs(has_plans and again_at and due_partitions() or {}) do

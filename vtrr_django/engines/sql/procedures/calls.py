@@ -96,7 +96,7 @@ def _encode_outcome(index: int, outcome: Outcome) -> dict[str, Any]:
         if outcome.result:
             data["result"] = outcome.result
         return data
-    if outcome.is_unstarted:
+    if outcome.returns_token:
         data["unstarted"] = True
     if kind is OutcomeKind.FAIL:
         names = ("reason", "error_class", "traceback")

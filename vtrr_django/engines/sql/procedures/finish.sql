@@ -194,7 +194,7 @@ BEGIN
         IF job.outcome ? 'unstarted' THEN
             unstarted := unstarted || job.key;
             claims := claims || job.claimed_at;
-            IF job.outcome ->> 'kind' = 'release' AND NOT measured THEN
+            IF job.outcome ->> 'kind' = 'release' AND runtime = 0 AND NOT measured THEN
                 released := released || job.key;
                 weights := weights || job.weight;
             END IF;

@@ -36,6 +36,14 @@ local function due_partitions()
   return call('ZRANGEBYSCORE', key.blocked, '-inf', text(now), 'LIMIT', 0, UNBLOCKED)
 end
 
+-- Make those partitions eligible, if they may run.
+local function unblock()
+  for _, name in ipairs(due_partitions()) do
+    call('ZREM', key.blocked, name)
+    refresh(partition_of(name))
+  end
+end
+
 -- Store the leases and return the jobs' tasks.
 local function save_leases(jobs, expires, worker, token)
   local ids, taken, ends, tokens, infos = {}, {}, {}, {}, {}

@@ -122,4 +122,5 @@ local function choose(slot, reserved)
   end
 end
 
-return { record = record, count_busy = count_busy, fill = fill, choose = choose }
+return { record = record, count_slots = count_slots, count_busy = count_busy, fill = fill,
+         choose = choose }

@@ -1,0 +1,37 @@
+from contextlib import contextmanager
+
+from tests.worker.fakes import Running
+from vtrr_django.testing import run_jobs
+
+
+def enqueue(queue, function, tenant="a", **options):
+    task = queue.task(name=function.__name__, store_result=True, **options)(function)
+    return task.enqueue(partition_key=tenant)
+
+
+def run(queue, function, *, interrupt=True, **options):
+    """Run a job to its end, and return it."""
+    job_id = enqueue(queue, function, **options)
+    run_jobs(queue, interrupt=interrupt)
+    return queue.find(job_id)
+
+
+def fails(times=1, error=OSError):
+    """Return a function that raises an exception on its first calls."""
+    errors = [error] * times
+
+    def call():
+        if errors:
+            raise errors.pop()
+
+    return call
+
+
+@contextmanager
+def working(queue, **options):
+    running = Running(queue.worker(poll_interval=0.01, backoff_interval=0.01, **options))
+    try:
+        yield running.worker
+    finally:
+        running.worker.stop()
+        running.end()

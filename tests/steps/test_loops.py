@@ -1,0 +1,301 @@
+"""``iterate()``. Most jobs are interrupted after every item."""
+
+import asyncio
+import tracemalloc
+import uuid
+from datetime import date
+
+import pytest
+from django.contrib.auth.models import Group, Permission, User
+from django.db import connection, models
+from django.db.models import Count
+from django.test.utils import CaptureQueriesContext, isolate_apps
+
+from tests.steps.helpers import fails, run
+from vtrr_django import Snooze
+
+pytestmark = pytest.mark.stores("sqlite")
+
+
+@pytest.fixture
+def users(store):
+    User.objects.bulk_create(User(username=name) for name in "cabd")
+    return User.objects.all()
+
+
+def collect(queue, items, *, is_async=False):
+    """Return the items of a job. Its function gets called on every run."""
+    seen = []
+
+    def task(self):
+        for item in self.iterate("items", items()):
+            seen.append(item)
+
+    async def async_task(self):
+        async for item in self.aiterate("items", items()):
+            seen.append(item)
+
+    job = run(queue, async_task if is_async else task)
+    assert job.status == "completed", job.traceback
+    assert (job.progress.done, job.progress.total) == (len(seen), len(seen))
+    return seen
+
+
+def page_of(cursor):
+    """The cursor is a date, which must keep its type."""
+    day = cursor.day if cursor else 1
+    return [day], "" if day == 3 else date(2030, 1, day + 1)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_each_kind_of_items_resumes(queue, users, is_async):
+    pks = list(users.order_by("pk").values_list("pk", flat=True))
+    for items, expected in [
+        (range(10, 0, -4), [10, 6, 2]),
+        (["x", None, "x"], ["x", None, "x"]),
+        ([], []),
+        (page_of, [[1], [2], [3]]),
+        (User.objects, [User(pk=pk) for pk in pks]),
+        (users.none(), []),
+        (users.order_by("-id", "username").values_list("pk", flat=True), pks[::-1]),
+        (users.order_by("pk").reverse().values_list("pk", flat=True), pks[::-1]),
+        (users.filter(username="a").values("username", "id"), [{"username": "a", "id": pks[1]}]),
+        (users.values_list("username", "pk", named=True), list(zip("cabd", pks, strict=True))),
+        (users.annotate(n=Count("groups")).values_list("n", "pk"), [(0, pk) for pk in pks]),
+    ]:
+        assert collect(queue, lambda items=items: items, is_async=is_async) == expected
+
+
+def test_an_async_function_can_supply_the_cursor(queue):
+    async def fetch(cursor):
+        await asyncio.sleep(0)
+        return page_of(cursor)
+
+    assert collect(queue, lambda: fetch, is_async=True) == [[1], [2], [3]]
+
+
+@pytest.mark.parametrize("is_composite", [False, True])
+@isolate_apps("tests.app")
+def test_other_keys_and_a_default_ordering(queue, is_composite, monkeypatch):
+    class Row(models.Model):  # noqa: DJ008
+        if is_composite:
+            pk = models.CompositePrimaryKey("key", "number")
+        key = models.UUIDField(primary_key=not is_composite, default=uuid.uuid4)
+        number = models.IntegerField()
+
+        class Meta:
+            app_label, ordering = "app", ("-number",)
+
+    monkeypatch.setattr("vtrr_django.domain.steps.items.FIRST_CHUNK", 2)
+    with connection.schema_editor() as editor:
+        editor.create_model(Row)
+    try:
+        rows = sorted(Row.objects.bulk_create(Row(number=n) for n in range(5)), key=lambda r: r.pk)
+        assert collect(queue, Row.objects.all) == rows
+        assert collect(queue, lambda: Row.objects.values_list("pk", flat=True)) == [
+            row.pk for row in rows
+        ]
+    finally:
+        with connection.schema_editor() as editor:
+            editor.delete_model(Row)
+
+
+@pytest.mark.parametrize("interrupt", [False, True])
+def test_changing_the_rows_skips_none_that_remain(queue, users, interrupt, monkeypatch):
+    monkeypatch.setattr("vtrr_django.domain.steps.items.FIRST_CHUNK", 1)
+    seen = []
+
+    def task(self):
+        for user in self.iterate("users", User.objects.filter(is_active=True)):
+            own = User.objects.filter(pk=user.pk)
+            self.step("claim", own.update, is_active=False)  # The row no longer matches.
+            seen.append(user.username)
+            if user.username == "c":
+                own.delete()
+                User.objects.filter(username="b").delete()
+                User.objects.create(username="e")
+
+    job = run(queue, task, interrupt=interrupt)
+    assert (job.status, seen) == ("completed", list("cade"))
+
+
+def test_each_item_has_its_own_steps_and_loops(queue):
+    done, fail = [], fails()
+
+    def task(self):
+        for outer in self.iterate("outer", "ab"):
+            text = self.step("upper", lambda outer=outer: done.append(outer) or outer.upper())
+            for inner in self.iterate("inner", range(2)):
+                if (outer, inner) == ("b", 1):
+                    fail()
+                done.append(f"{text}{inner}")
+        self.step("upper", done.append, "end")
+
+    job = run(queue, task)
+    assert done == ["a", "A0", "A1", "b", "B0", "B1", "end"]
+    assert (job.progress.done, job.progress.text) == (2, "outer")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_loop_that_was_left_with_break_stays_finished(queue, is_async):
+    seen, fail = [], fails()
+
+    def task(self):
+        for number in self.iterate("numbers", range(5)):
+            seen.append(number)
+            if number == 1:
+                break
+        self.step("next", fail)
+
+    async def async_task(self):
+        async for number in self.aiterate("numbers", range(5)):
+            seen.append(number)
+            if number == 1:
+                break
+        await self.astep("next", fail)
+
+    assert (run(queue, async_task if is_async else task).status, seen) == ("completed", [0, 1])
+
+
+def test_a_loop_resumes_if_its_break_is_followed_by_a_snooze(queue):
+    seen, throttled = [], [1]
+
+    def task(self):
+        for number in self.iterate("numbers", range(3)):
+            if number in throttled:
+                throttled.clear()
+                break
+            seen.append(number)
+        else:
+            return
+        raise Snooze
+
+    assert (run(queue, task).status, seen) == ("completed", [0, 1, 2])
+
+
+def test_a_loop_that_was_left_with_a_caught_exception_resumes(queue):
+    seen, fail = [], fails(2)
+
+    def task(self):
+        error = None
+        try:
+            for number in self.iterate("numbers", range(3)):
+                if number == 1:
+                    fail()
+                seen.append(number)
+        except OSError as caught:
+            error = caught
+        self.step("notify", seen.append, "notified")
+        if error:
+            raise error
+
+    job = run(queue, task, interrupt=False)  # The second attempt fails before any progress.
+    assert (job.delivery_count, seen) == (2, [0, "notified", 1, 2])
+
+
+def stop_iteration(cursor):
+    raise StopIteration
+
+
+def members():
+    group = Group.objects.create(name="group")
+    group.permissions.set(Permission.objects.all()[:2])
+    return Group.objects.filter(permissions__isnull=False)
+
+
+@pytest.mark.parametrize(
+    ("items", "problem"),
+    [
+        (lambda: {1}, "not a set"),
+        (lambda: iter([1]), "must be a queryset"),
+        (lambda: User.objects.all()[:2], "cannot be sliced"),
+        (lambda: User.objects.order_by("username"), "in the order of its primary key"),
+        (lambda: User.objects.union(User.objects.all()), "combined"),
+        (lambda: User.objects.values("username"), "must include the primary key"),
+        (members, "Add distinct()"),
+        (lambda: lambda cursor: [1, 2], "must return a tuple"),
+        (lambda: lambda cursor: (1, {2}), "Cannot store a set"),
+        (lambda: asyncio.sleep, "Use aiterate()"),
+        (lambda: stop_iteration, "raised StopIteration"),
+    ],
+)
+def test_items_that_cannot_resume_are_refused(make_queue, items, problem):
+    def task(self):
+        for _ in self.iterate("items", items()):
+            pytest.fail("An item ran.")
+
+    assert problem in run(make_queue(RETRY=None), task).reason
+
+
+@pytest.mark.parametrize(
+    ("task", "problem"),
+    [
+        (lambda self: list(self.iterate("x", "ab")), "instead of collecting its items"),
+        (lambda self: dict(zip(*map(self.iterate, "xy", ["ab"] * 2), strict=True)), "as in zip()"),
+        (
+            lambda self: {*self.iterate("x", "ab" if self.job.options else "abc")},
+            "had 3 items and now has 2",
+        ),
+    ],
+)
+def test_uses_that_would_skip_items_are_refused(queue, task, problem):
+    assert problem in run(queue, task).reason
+
+
+def test_a_jobs_own_progress_replaces_that_of_its_loop(queue):
+    def task(self):
+        for number in self.iterate("numbers", range(3)):
+            self.progress(10 * number, 99, "own")
+
+    progress = run(queue, task, interrupt=False).progress
+    assert (progress.done, progress.total, progress.text) == (20, 99, "own")
+
+
+def test_a_stop_request_ends_the_loop_and_a_requeue_resumes_it(queue):
+    seen = []
+
+    def task(self):
+        for number in self.iterate("numbers", range(3)):
+            seen.append(number)
+            if number == 1:
+                queue.stop(self.job.id)
+
+    job = run(queue, task, interrupt=False)
+    assert (job.stopped, seen) == (True, [0, 1])
+    queue.requeue(job.id)
+    queue.worker().run_burst()
+    assert (queue.find(job.id).status, seen) == ("completed", [0, 1, 2])
+
+
+@pytest.mark.parametrize(
+    "count",
+    [pytest.param(30_000, marks=pytest.mark.extended), pytest.param(10**6, marks=pytest.mark.slow)],
+)
+def test_memory_is_constant_and_no_item_makes_a_query(queue, count, monkeypatch):
+    monkeypatch.setattr("vtrr_django.execution.slices.MAX_INTERVAL", 3600)
+    monkeypatch.setattr("vtrr_django.domain.steps.items.CHUNK_SECONDS", 3600)
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < %s) "
+            "INSERT INTO auth_group (id, name) SELECT i, i FROM n",
+            [count],
+        )
+
+    def task(self):
+        total, peaks = 0, []
+        with CaptureQueriesContext(connection) as queries:
+            for group in self.iterate("groups", Group.objects.all()):
+                total += 1
+                if group.pk in (5000, count - 1):
+                    peaks.append(tracemalloc.get_traced_memory()[1])
+        logged = len(queries) * 2000  # The log of queries itself grows.
+        return total, len(queries), peaks[1] - peaks[0] - logged
+
+    tracemalloc.start()
+    try:
+        total, queries, growth = run(queue, task, interrupt=False).result
+    finally:
+        tracemalloc.stop()
+    assert total == count
+    assert queries <= count / 1000 + 100
+    assert growth < 200_000

@@ -1,0 +1,175 @@
+"""The rows of resumable jobs on both engines: their steps, and the claims to yield."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import Any, Final
+
+from django.db.models import Exists, OuterRef, Q, QuerySet
+
+from vtrr_django.conf import get_settings
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.core.unique.merging import apply
+from vtrr_django.db.bulk_insert import Table, insert_rows
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.deleting import BATCH_SIZE
+from vtrr_django.db.fields import to_microseconds
+from vtrr_django.db.store import Conflict, Store
+from vtrr_django.db.worker_session import default_session
+from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.job import LeasedJob, QueueStats
+from vtrr_django.domain.job.merging import Change
+from vtrr_django.domain.leasing.turns import Standing, Standings, next_turn
+from vtrr_django.domain.steps.state import STEPS_OPTION, Saved, dump_saved, load_saved
+from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.models import CompletedJob, FailedJob, JobStep, YieldClaim
+
+_COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at")
+_STEPS = Table(JobStep._meta.db_table, (*_COLUMNS, "name", "state"), True, key="queue, id, name")
+_CLAIMS = Table(YieldClaim._meta.db_table, (*_COLUMNS, "tag"))
+
+CLAIM_MICROSECONDS: Final = 1_000_000
+"""The time that a job gets to yield, and its worker to lease the waiting tenant's job."""
+
+KEPT_WHEN_COMPLETED: Final = timedelta(days=1)
+
+
+@dataclass
+class StepRows:
+    """One queue's saved steps."""
+
+    queue: BaseQueue
+
+    @property
+    def _store(self) -> Store:
+        return Store(self.queue.config.database)
+
+    def outside_scope(self) -> AbstractContextManager[object]:
+        """Let a job's own connection reach these rows, whichever role its scope has selected."""
+        return default_session(self._store) if get_settings().tenant_scope else nullcontext()
+
+    def load(self, job: LeasedJob) -> dict[str, Saved]:
+        """Return a job's steps and loops by name."""
+        return read_steps(self._store, job.queue, job.id, job.options or {})
+
+    def save(self, changes: Sequence[tuple[LeasedJob, Mapping[str, Saved]]]) -> set[str]:
+        """Save the steps of the jobs that still have their lease, and return their tokens."""
+        now, rows = to_microseconds(datetime.now(UTC)), {}
+        for job, steps in sorted(changes, key=lambda change: change[0].id):
+            columns = [job.queue, job.id, job.partition_key, to_microseconds(_began(job)), now]
+            rows[job.id, job.token] = [[*columns, name, dump_saved(steps[name])] for name in steps]
+
+        def write(cursor: Cursor) -> None:
+            # The rows stay locked during the check, so the next holder of a lease writes later.
+            newest = {job_id: own for (job_id, _), own in rows.items()}
+            insert_rows(cursor, [_STEPS], [row for own in newest.values() for row in own])
+            if lost := rows.keys() - self.queue.engine.lease_tokens(list(newest)).items():
+                for lease in lost:
+                    del rows[lease]
+                raise Conflict("A lease was lost.")
+
+        if rows:
+            self._store.transact(write)
+        return {token for _, token in rows}
+
+    def record_progress(self, job: LeasedJob) -> None:
+        """Link a job to its steps, and remove its expiry and the count of its expired leases."""
+        engine, options = (
+            self.queue.engine,
+            {STEPS_OPTION: _began(job).isoformat(), "expires": None},
+        )
+
+        def plan() -> list[Change]:
+            found = [one for one in engine.read_jobs([job.id]) if STEPS_OPTION not in one.options]
+            return [one.change(options) for one in found]
+
+        if STEPS_OPTION not in (job.options or {}) and not apply(engine, plan):
+            raise StoreUnavailable(f"Job {job.id} is locked, so its steps could not be saved.")
+        if job.timeouts:
+            engine.reset_timeouts(job.id, job.token)
+
+    def standings(self, keys: Collection[str]) -> Standings:
+        """Return which of these tenants are paused, and which tenants are waiting."""
+        return self.queue.engine.standings(keys)
+
+    def take_turn(self, job: LeasedJob, runtime: float) -> bool | None:
+        """Return True if a job must yield, False if it gets another slice, or else None."""
+        engine, limiter = self.queue.engine, self.queue.limits.limiter
+        if limiter is not None and limiter.add_status(QueueStats()).rate_limited:
+            return None  # The other tenant is not waiting for a slot.
+        turn = next_turn(
+            engine.standings([job.partition_key], job), engine.config, job.weight, runtime
+        )
+        if turn is None or (turn.rival is not None and not self._claim(turn.rival)):
+            return None
+        if turn.advance:
+            engine.advance(job.partition_key, turn.advance)
+        return turn.rival is not None
+
+    def _claim(self, rival: Standing) -> bool:
+        """Return False if another job is about to yield for the same turn of this tenant."""
+
+        def write(cursor: Cursor) -> bool:
+            now = cursor.now()
+            row = [self.queue.name, rival.head_id, rival.key, now, now, rival.tag]
+            renewed = cursor.run(
+                f"UPDATE {_CLAIMS.name} SET updated_at = %s, tag = %s "  # noqa: S608
+                "WHERE queue = %s AND id = %s AND (updated_at < %s OR tag <> %s)",
+                [now, rival.tag, *row[:2], now - CLAIM_MICROSECONDS, rival.tag],
+            )
+            return bool(renewed or insert_rows(cursor, [_CLAIMS], [row]))
+
+        return self._store.transact(write, durable=False)
+
+    def _rows(self) -> QuerySet[JobStep]:
+        return JobStep.objects.using(self._store.alias).filter(queue=self.queue.name)
+
+    def delete(self, ids: Sequence[str]) -> None:
+        """Delete the steps of those jobs that are not waiting or running."""
+        for page in batched(ids, BATCH_SIZE):
+            if ended := set(page) - self.queue.engine.live_ids(page):
+                self._store.with_retries(self._rows().filter(id__in=ended).delete)
+
+    def prune(self) -> None:
+        """Delete the steps of jobs that are gone, or that completed a day ago."""
+        engine, same = self.queue.engine, {"queue": OuterRef("queue"), "id": OuterRef("id")}
+        is_recent = Q(updated_at__gt=datetime.now(UTC) - KEPT_WHEN_COMPLETED)
+        unused = (
+            self._rows()
+            .exclude(Exists(FailedJob.objects.filter(**same)))
+            .exclude(is_recent & Exists(CompletedJob.objects.filter(**same)))
+            .values_list("id", flat=True)
+            .distinct()
+        )
+        ids: list[str] = self._store.with_retries(partial(list, unused.all()))
+        for page in batched(ids, BATCH_SIZE):
+            if ended := set(page) - engine.live_ids(page):
+                # One of them may have failed since the query, or still be in Redis's outbox.
+                waiting = engine.depth().outbox
+                if waiting and engine.archive(waiting) == 0:
+                    return
+                self.delete(self._store.with_retries(partial(list, unused.filter(id__in=ended))))
+
+
+def _began(job: LeasedJob) -> datetime:
+    return _began_at(job.options or {}) or job.enqueued_at
+
+
+def _began_at(options: Mapping[str, Any]) -> datetime | None:
+    return datetime.fromisoformat(options[STEPS_OPTION]) if STEPS_OPTION in options else None
+
+
+def read_steps(
+    store: Store, queue: str, job_id: str, options: Mapping[str, Any]
+) -> dict[str, Saved]:
+    """Return the steps and loops of the job with these payload options, oldest first."""
+    if (began_at := _began_at(options)) is None:
+        return {}
+    rows = JobStep.objects.using(store.alias).filter(queue=queue, id=job_id)
+    rows = rows.filter(enqueued_at=to_microseconds(began_at))
+    found = store.with_retries(lambda: list(rows.values_list("updated_at", "seq", "name", "state")))
+    return {name: load_saved(state) for _, _, name, state in sorted(found)}

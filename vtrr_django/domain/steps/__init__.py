@@ -1,0 +1,1 @@
+"""Steps and loops, which let a job resume where it stopped."""

@@ -1,0 +1,183 @@
+"""One run of a resumable job, which is called a slice: when it saves, and when it yields."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+from typing import Any, Final, NoReturn, TypeVar
+
+from vtrr_django.db.transactions import after_commit, open_transactions
+from vtrr_django.domain.context.current_batch import OPEN_BATCH
+from vtrr_django.domain.job.progress import Values
+from vtrr_django.domain.steps.calls import Steps
+from vtrr_django.domain.steps.keeper import Keeper
+from vtrr_django.domain.steps.state import STEPS_OPTION, State
+from vtrr_django.exceptions import JobStopped, JobYielded, StoreUnavailable, ValidationError
+from vtrr_django.execution.context import Runnable
+from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.slices import Run, Slices
+
+T = TypeVar("T")
+
+_LOST: Final = "It has lost its lease."
+_RETRY_SECONDS: Final = 0.2
+
+
+def open_steps(lease: Lease, runnable: Runnable) -> Steps:
+    """Return the steps of a running job, or raise ValidationError if it cannot have any."""
+    if lease.steps is None:
+        if (slices := lease.tracker.monitor.slices) is None:
+            raise ValidationError(
+                "step", "A remote worker or this queue's ENGINE cannot save a job's steps."
+            )
+        if runnable.atomic or lease.in_transaction:
+            raise ValidationError(
+                "step",
+                "The whole job runs in one transaction, because of atomic=True or TENANT_SCOPE, so "
+                "none of its steps could be saved. Use transaction.atomic() inside each step.",
+            )
+        lease.steps = Slice(lease, runnable, slices).open()
+    return lease.steps
+
+
+def _open_blocks() -> list[Callable[[Callable[[], None]], None]]:
+    """Return the ``on_commit()`` of each open transaction or batch, which a yield would undo."""
+    blocks: list[Any] = [partial(after_commit, alias) for alias in open_transactions()]
+    if (batch := OPEN_BATCH.get()) is not None and batch.is_open:
+        blocks.append(batch.on_saved.append)
+    return blocks
+
+
+class Slice(Keeper):
+    """Runs in the job's threads. It takes no lock, because a time limit can interrupt it."""
+
+    def __init__(self, lease: Lease, runnable: Runnable, slices: Slices) -> None:
+        self._lease, self._job, self._slices = lease, lease.job, slices
+        self._tracker, self._monitor = lease.tracker, lease.tracker.monitor
+        self._started_at = lease.started_at or 0.0
+        self._length = self._tracker.config.time_slice
+        limit = runnable.soft_time_limit or runnable.time_limit
+        self._limit = limit if self._length is not None else None
+        self._turn_began = self._started_at
+        self._not_before = 0.0
+        self._reason = ""
+        self._reported: Values | None = None
+
+    def open(self) -> Steps:
+        """Read the job's state, and begin to save it."""
+        job, store = self._job, self._slices.store
+        has_state = STEPS_OPTION in (job.options or {})
+        saved = self._call_patiently(partial(store.load, job)) if has_state else {}
+        self._run = Run(job, Steps(self, State(saved, self._tracker.config.max_result_bytes)))
+        return self._slices.add(self._run).steps
+
+    def _call(self, function: Callable[[], T]) -> T:
+        """Use the monitor's connections, which the job's transactions and scope don't affect."""
+        if self._monitor.enabled:
+            return self._monitor.call(function)
+        with self._slices.store.outside_scope():
+            return function()
+
+    def _call_patiently(self, function: Callable[[], T]) -> T:
+        """Wait for an outage to end, because failing would repeat a step."""
+        deadline = time.monotonic() + self._tracker.config.lease_seconds
+        while True:
+            try:
+                return self._call(function)
+            except StoreUnavailable as error:
+                if time.monotonic() > deadline or not self._monitor.is_alive():
+                    raise
+                self._monitor.outage.failed(error)
+            time.sleep(_RETRY_SECONDS)
+
+    def _save(self) -> None:
+        self._slices.save([self._run])
+
+    def save(self) -> None:
+        self._call_patiently(self._save)
+
+    def after_commit(self, callback: Callable[[], None]) -> None:
+        blocks = _open_blocks()
+        remaining = count(len(blocks) - 1, -1)
+        for when_committed in blocks:
+            when_committed(lambda: None if next(remaining) else callback())
+        if not blocks:
+            callback()
+
+    def report(self, done: int, total: int | None, name: str) -> None:
+        """Report a loop's progress, unless the job has reported its own since the loop began."""
+        if not done or self._reported in (None, self._monitor.values(self._job)):
+            self._reported = done, total, name
+            self._monitor.remember(self._job, self._reported)
+
+    def check(self) -> None:
+        if self._monitor.has_noticed(self._job):
+            raise JobStopped
+        if self._reason:
+            raise JobYielded(self._reason)
+
+    def before_work(self, *, may_yield: bool) -> None:
+        if self._monitor.report(self._job, None):
+            raise JobStopped
+        if self._run.is_lost or self._lease.lost or self._lease.overdue:
+            self._yield(_LOST)
+        now = time.monotonic()
+        if not self._monitor.enabled and now >= self._slices.due and not open_transactions():
+            self._call(self._slices.tick)
+        if now >= self._not_before and self._can_yield(may_yield):
+            try:
+                if reason := self._why_yield(now):
+                    self._call(self._save)
+                    self._yield(reason)
+            except StoreUnavailable as error:  # It keeps its slot, so that no item repeats.
+                self._not_before = now + self._monitor.outage.failed(error)
+
+    def after_work(self, *, may_yield: bool) -> None:
+        if self._run.is_lost:
+            self._yield(_LOST)
+        if self._tracker.interrupts and self._can_yield(may_yield):
+            self._yield("A test interrupted it.")
+
+    def _can_yield(self, may_yield: bool) -> bool:
+        return may_yield and self._run.steps.state.has_progressed and not _open_blocks()
+
+    def _why_yield(self, now: float) -> str:
+        if self._tracker.interrupts:
+            return "A test interrupted it."
+        if self._tracker.is_stopping():
+            return "Its worker is shutting down."
+        if self._job.partition_key in self._slices.latest.paused:
+            return "Its tenant or queue is paused."
+        if self._limit and now > self._started_at + self._limit / 2:
+            return "It has used half of its time limit."
+        return "It is another tenant's turn." if self._ends_turn(now) else ""
+
+    def _ends_turn(self, now: float) -> bool:
+        """Return whether another tenant gets this slot. One that a free slot serves is not seen."""
+        if self._length is None or now < self._turn_began + self._length:
+            return False
+        slices = self._slices
+        polls = [slices.latest, slices.previous] if self._monitor.enabled else [slices.latest]
+        if not all(one.rivals(self._job.partition_key) for one in polls):
+            return False
+        self._not_before = now + slices.interval
+        ends = self._call(partial(slices.store.take_turn, self._job, now - self._started_at))
+        if ends is False:
+            self._turn_began = now
+        return bool(ends)
+
+    def _yield(self, reason: str) -> NoReturn:
+        self._reason = self._reason or reason
+        raise JobYielded(self._reason)
+
+    def close(self, *, has_returned: bool) -> None:
+        """Save the last cursors. A short job that has completed needs none."""
+        run = self._run
+        self._slices.running.pop(self._job.token, None)
+        try:
+            if run.has_saved or STEPS_OPTION in (self._job.options or {}) or not has_returned:
+                self._call(self._save)
+        except Exception as error:  # noqa: BLE001 - it must not change the job's outcome
+            self._monitor.outage.failed(error)

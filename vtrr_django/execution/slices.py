@@ -1,0 +1,89 @@
+"""Save the state of one queue's resumable jobs, and poll for what makes them yield."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.leasing.turns import Standings
+from vtrr_django.domain.steps.calls import Steps
+from vtrr_django.domain.steps.state import Saved
+from vtrr_django.exceptions import DataRejected
+
+MIN_INTERVAL: Final = 0.05
+MAX_INTERVAL: Final = 0.5
+
+
+class StepStore(Protocol):
+    """Where a queue keeps steps. ``core.steps.StepRows`` describes the methods."""
+
+    def load(self, job: LeasedJob) -> dict[str, Saved]: ...
+    def save(self, changes: Sequence[tuple[LeasedJob, Mapping[str, Saved]]]) -> set[str]: ...
+    def record_progress(self, job: LeasedJob) -> None: ...
+    def standings(self, keys: Collection[str]) -> Standings: ...
+    def take_turn(self, job: LeasedJob, runtime: float) -> bool | None: ...
+    def outside_scope(self) -> AbstractContextManager[object]: ...
+
+
+@dataclass(eq=False)
+class Run:
+    """A resumable job in this process."""
+
+    job: LeasedJob
+    steps: Steps
+    has_saved: bool = False
+    is_lost: bool = False
+
+
+class Slices:
+    """The resumable jobs that one worker is running. Only its monitor calls the store.
+
+    Attributes:
+        running: By lease token.
+        latest, previous: The results of the last two polls.
+        due: The ``time.monotonic()`` of the next :meth:`tick`.
+    """
+
+    def __init__(self, store: StepStore, time_slice: float | None) -> None:
+        self.store = store
+        self.running: dict[str, Run] = {}
+        self.latest = self.previous = Standings()
+        half = MAX_INTERVAL if time_slice is None else time_slice / 2
+        self.interval = min(max(half, MIN_INTERVAL), MAX_INTERVAL)
+        self.due = 0.0
+
+    def add(self, run: Run) -> Run:
+        """Watch a job. Return the run that counts, because its threads may each create one."""
+        if not self.running:
+            self.latest = self.latest._replace(paused=())
+            self.due = time.monotonic() + self.interval  # A short job causes no query.
+        return self.running.setdefault(run.job.token, run)
+
+    def tick(self) -> None:
+        """Poll, and save the cursors."""
+        self.due = time.monotonic() + self.interval
+        if runs := list(self.running.values()):
+            self.save(runs)
+            standings = self.store.standings({run.job.partition_key for run in runs})
+            self.previous, self.latest = self.latest, standings
+
+    def save(self, runs: Sequence[Run]) -> None:
+        """Save what has changed, and note which jobs have lost their lease."""
+        changes = {run: new for run in runs if (new := run.steps.state.take_changes())}
+        try:
+            held = self.store.save([(run.job, new) for run, new in changes.items()])
+            for run in changes:
+                run.is_lost = run.job.token not in held
+                if not (run.is_lost or run.has_saved):
+                    self.store.record_progress(run.job)
+                    run.has_saved = True
+        except BaseException as error:
+            # Rejected data would also keep other jobs' cursors from being saved.
+            if len(changes) > 1 or not isinstance(error, DataRejected):
+                for run, new in changes.items():
+                    run.steps.state.restore_changes(new)
+            raise
