@@ -38,14 +38,39 @@ def periodic(self: Any) -> None:
     jobs.report(time.time(), "periodic")
 
 
-def work(schedule: dict[str, int] | None = None) -> None:
+@queue.task
+def plain_job(self: Any, items: int, seconds: float) -> None:
+    began = time.time()
+    for _ in range(items):
+        time.sleep(seconds)
+    jobs.report(time.time() - began, "plain")
+
+
+@queue.task
+def long_job(self: Any, items: int, seconds: float) -> None:
+    jobs.report(time.time(), "starts")
+    for _ in self.iterate("items", range(items)):
+        time.sleep(seconds)
+    jobs.report(time.time(), "ends")
+
+
+def send_long(tenants: int, items: int, seconds: float, plain: bool = False) -> None:
+    for tenant in range(tenants):
+        (plain_job if plain else long_job).enqueue(items, seconds, partition_key=f"long {tenant}")
+
+
+def send_newcomer(tenant: str) -> None:
+    vtrr.timed.enqueue("small", time.time(), 0.001, partition_key=tenant)
+
+
+def work(schedule: dict[str, int] | None = None, **options: Any) -> None:
     if schedule:
         _declare_schedule(**schedule)
     # Format the warnings about retries, but don't print them.
     logger = logging.getLogger("vtrr_django")
     logger.propagate = False
     logger.addHandler(logging.FileHandler("/dev/null"))
-    vtrr.work()
+    vtrr.work(**options)
 
 
 def analyze() -> None:

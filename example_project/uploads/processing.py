@@ -18,11 +18,12 @@ import zlib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 from PIL import Image, ImageOps
 
 CHUNK_BYTES = 64 * 1024
+PART_BYTES = 16 * CHUNK_BYTES
 MAX_PIXELS = 40_000_000
 THUMBNAIL_SIZES = (96, 192, 480)
 LIST_THUMBNAIL, LIST_THUMBNAIL_2X, LARGE_THUMBNAIL = THUMBNAIL_SIZES
@@ -113,13 +114,28 @@ class TextCounter:
     def __init__(self, head: bytes) -> None:
         utf16 = head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
         encoding = "utf-16" if utf16 else "utf-8-sig"
-        self._decoder: codecs.IncrementalDecoder = codecs.getincrementaldecoder(encoding)()
+        self._use(encoding)
         self._may_be_windows = not (utf16 or head.startswith(codecs.BOM_UTF8))
         self._line_ends = io.IncrementalNewlineDecoder(None, translate=True)
         self._newlines = 0
         self._words = 0
         self._last = ""
         self.is_text = True
+
+    def _use(self, encoding: str) -> None:
+        self._encoding, self._decoder = encoding, codecs.getincrementaldecoder(encoding)()
+
+    def get_state(self) -> list[Any]:
+        """Return what :meth:`set_state` needs to continue, as values that a job can save."""
+        pending, flags = self._decoder.getstate()
+        decoder = [self._encoding, pending.hex(), flags, self._line_ends.getstate()[1]]
+        return [decoder, self._newlines, self._words, self._last]
+
+    def set_state(self, state: list[Any]) -> None:
+        (encoding, pending, flags, after_cr), self._newlines, self._words, self._last = state
+        self._use(encoding)
+        self._decoder.setstate((bytes.fromhex(pending), flags))
+        self._line_ends.setstate((b"", after_cr))
 
     def feed(self, chunk: bytes, *, final: bool = False) -> None:
         if not self.is_text:
@@ -141,7 +157,7 @@ class TextCounter:
         except UnicodeDecodeError:
             if not self._may_be_windows:
                 raise
-        self._decoder = codecs.getincrementaldecoder("cp1252")()
+        self._use("cp1252")
         return self._decoder.decode(pending + chunk, final)
 
     def _count(self, text: str) -> None:
@@ -174,7 +190,7 @@ def examine(
     thumbnails: Mapping[int, str],
     on_read: Callable[[int], object] = lambda done: None,
 ) -> Findings:
-    """Read the file at ``path`` once and tell what is in it.
+    """Read the file at ``path`` and tell what is in it. Only :func:`count_text` recognizes text.
 
     An image also gets the ``thumbnails``, ``{largest side in pixels: path to write}``.
     ``on_read`` is called after each chunk with the number of bytes read so far.
@@ -183,15 +199,12 @@ def examine(
     digest = hashlib.sha256()
     with open(path, "rb") as file:
         chunk = head = file.read(CHUNK_BYTES)
-        text = TextCounter(head)
         done = 0
         while chunk:
             digest.update(chunk)
-            text.feed(chunk)
             done += len(chunk)
             on_read(done)
             chunk = file.read(CHUNK_BYTES)
-    text.feed(b"", final=True)
     sha256 = digest.hexdigest()
 
     if not head:
@@ -199,9 +212,33 @@ def examine(
     content_type = content_type_of(head)
     if content_type in IMAGE_FORMATS:
         return _examine_image(path, thumbnails, Findings(sha256=sha256, content_type=content_type))
-    if content_type is None and text.is_text:
-        return Findings(sha256=sha256, content_type=TEXT, lines=text.lines, words=text.words)
     return Findings(sha256=sha256, content_type=content_type or UNKNOWN)
+
+
+class TextPart(NamedTuple):
+    """The bytes read so far. The last part of a text also has the fields of its findings."""
+
+    done: int
+    results: dict[str, Any]
+
+
+def count_text(path: str | os.PathLike[str], cursor: Any) -> tuple[TextPart, Any]:
+    """Count the next part of a file. The cursor has its offset and the counts so far."""
+    with open(path, "rb") as file:
+        text = TextCounter(file.read(4))
+        offset, state = cursor or (0, text.get_state())
+        file.seek(offset)
+        part = file.read(PART_BYTES)
+    is_last, done = len(part) < PART_BYTES, offset + len(part)
+    text.set_state(state)
+    text.feed(part, final=is_last)
+    if not text.is_text:
+        return TextPart(done, {}), None
+    if is_last:
+        return TextPart(
+            done, {"content_type": TEXT, "lines": text.lines, "words": text.words}
+        ), None
+    return TextPart(done, {}), (done, text.get_state())
 
 
 def _examine_image(

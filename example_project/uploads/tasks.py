@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 from django.contrib.auth.models import User
@@ -24,8 +26,9 @@ GIVEN_UP = "This file could not be processed. Please ask an administrator to ret
 def process_upload(self: Any, upload_id: int) -> None:
     """Examine a file and save the results in its row.
 
-    A job may run twice, and then saves the same values again. A damaged file is recorded as a
-    result instead of raising an exception, because a retry wouldn't help.
+    A large text is counted in parts. Between them, the job can give its slot to another tenant or
+    end for a deployment, and then resumes. A part that runs twice saves the same values again. A
+    damaged file is recorded as a result, because a retry wouldn't help.
     """
     upload = Upload.objects.filter(pk=upload_id).first()
     if upload is None:
@@ -34,26 +37,37 @@ def process_upload(self: Any, upload_id: int) -> None:
     upload.set_state(
         Upload.State.PROCESSING,
         job_id=self.request.vtrr_job.id,
-        started_at=timezone.now(),
+        started_at=upload.started_at or timezone.now(),
         reason="",
     )
     try:
-        findings = processing.examine(
-            upload.file.path,
-            upload.thumbnail_paths(),
-            on_read=lambda done: self.progress(done, upload.size, "Reading"),
-        )
-    except JobStopped:  # progress() raises this after the batch was cancelled.
+        found = self.step("examine", _examine, upload, self.progress)
+        if found["content_type"] == processing.UNKNOWN:
+            for part in self.iterate("text", partial(processing.count_text, upload.file.path)):
+                self.progress(part.done, upload.size, "Counting words")
+                upload.set_state(Upload.State.PROCESSING, **part.results)
+    except JobStopped:  # This is raised after the batch was cancelled.
         upload.set_state(Upload.State.CANCELLED)
         raise
     except Exception:  # Restore the row. The queue retries the job.
         upload.set_state(Upload.State(upload.state), reason=upload.reason)
         raise
+    state = Upload.State.FAILED if found["problem"] else Upload.State.DONE
+    if not upload.set_state(state, finished_at=timezone.now(), reason=found["problem"]):
+        upload.delete_files()
+
+
+def _examine(upload: Upload, progress: Callable[..., None]) -> dict[str, str]:
+    """Save a file's checksum, type and thumbnails. Return what the rest of the job needs."""
+    findings = processing.examine(
+        upload.file.path,
+        upload.thumbnail_paths(),
+        on_read=lambda done: progress(done, upload.size, "Reading"),
+    )
     results = asdict(findings)
     problem = results.pop("problem")
-    state = Upload.State.FAILED if problem else Upload.State.DONE
-    if not upload.set_state(state, finished_at=timezone.now(), reason=problem, **results):
-        upload.delete_files()
+    upload.set_state(Upload.State.PROCESSING, **results)
+    return {"content_type": findings.content_type, "problem": problem}
 
 
 @queue.task

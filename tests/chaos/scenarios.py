@@ -36,7 +36,7 @@ class Scenario:
     ``keeps_leases`` is false if the fault can undo leases and acks. Stale acks and exceeded limits
     are then reported, but they don't fail the run. With ``celery``, Celery's workers run the jobs,
     and the faults affect the broker instead of the store. With ``network``, they affect the
-    workers' connections, and each kill is a deployment.
+    workers' connections, and each kill is a deployment. With ``resumes``, there is one long job.
     """
 
     title: str
@@ -49,6 +49,7 @@ class Scenario:
     keeps_leases: bool = True
     celery: bool = False
     network: bool = False
+    resumes: bool = False
 
     def missing_programs(self):
         return [name for name in self.programs if find_program(name) is None]
@@ -134,4 +135,8 @@ SCENARIOS = {
 SCENARIOS |= {
     f"network-{name}": replace(SCENARIOS[name], network=True, kills=6, jobs=5000)
     for name in ("postgres", "mariadb", "redis")
+}
+SCENARIOS |= {
+    f"resume-{name}": replace(SCENARIOS[name], resumes=True, kills=20)
+    for name in ("sqlite", "postgres", "mariadb", "redis")
 }

@@ -5,10 +5,12 @@ import pytest
 from tests import launcher, services
 from tests.chaos.scenarios import SCENARIOS
 
+QUICK = ("redis", "resume-sqlite")
+
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    "name", [pytest.param(n, marks=() if n == "redis" else pytest.mark.slow) for n in SCENARIOS]
+    "name", [pytest.param(n, marks=() if n in QUICK else pytest.mark.slow) for n in SCENARIOS]
 )
 def test_no_accepted_job_is_lost(name):
     for program in SCENARIOS[name].missing_programs():

@@ -2,19 +2,36 @@ from __future__ import annotations
 
 import hashlib
 import io
+import json
 import struct
 import threading
 import zlib
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from PIL import Image
 
 from example_project.uploads import processing
-from example_project.uploads.processing import Findings, examine
+from example_project.uploads.processing import Findings
 
 Write = Callable[[bytes], Path]
+
+
+@pytest.fixture(autouse=True)
+def _small_parts(monkeypatch):
+    monkeypatch.setattr(processing, "PART_BYTES", processing.CHUNK_BYTES)
+
+
+def examine(path, thumbnails):
+    """Do what the job does."""
+    findings, cursor = processing.examine(path, thumbnails), None
+    while findings.content_type == processing.UNKNOWN:
+        part, cursor = processing.count_text(path, json.loads(json.dumps(cursor)))
+        if cursor is None:
+            return replace(findings, **part.results)
+    return findings
 
 
 @pytest.fixture

@@ -9,6 +9,7 @@ from example_project.demo.accounts import ACCOUNTS, create_accounts
 from example_project.uploads import processing
 from example_project.uploads.models import Upload
 from example_project.uploads.tasks import process_upload
+from vtrr_django.testing import run_jobs
 
 
 def results(upload: Upload) -> dict[str, Any]:
@@ -26,6 +27,18 @@ def test_running_twice_gives_the_same(add_upload, png, content, media):
     second = results(upload), {p: p.read_bytes() for p in media.rglob("*") if p.is_file()}
 
     assert first == second
+
+
+def test_a_large_text_resumes_after_each_part(add_upload, monkeypatch):
+    monkeypatch.setattr(processing, "PART_BYTES", 5)
+    upload = add_upload("één twee\r\ndrie".encode("utf-16"))
+    process_upload.enqueue(upload.pk, partition_key=upload.owner_id)
+
+    assert run_jobs("uploads", interrupt=True).released == 8
+
+    upload.refresh_from_db()
+    assert (upload.state, upload.content_type) == ("done", "text/plain")
+    assert (upload.lines, upload.words) == (2, 3)
 
 
 def test_an_upload_deleted_meanwhile_is_no_error(add_upload, media):
