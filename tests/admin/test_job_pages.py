@@ -25,7 +25,7 @@ from tests.admin.helpers import (
 )
 from tests.admin.html import numbers
 from tests.contract.jobs import put
-from vtrr_django import get_queue
+from vtrr_django import Discard, get_queue
 from vtrr_django.models import (
     CompletedJob,
     FailedJob,
@@ -236,6 +236,28 @@ def test_live_parent_is_linked_and_the_same_queue_is_preferred(queue, other, roo
             assert "invoice-1" in page.text
             links = [link["href"] for link in page.select(".vtrr-id a")]
             assert links == ([job_url(owner, "invoice-1")] if owner else [])
+
+
+def test_steps_are_shown_like_the_arguments(queue, root, staff, settings):
+    def redact(task_name, args, kwargs):
+        return args, {key: "***" if key == "token" else value for key, value in kwargs.items()}
+
+    def task(self):
+        self.step("token", str, "t0p")
+        for number in self.iterate("<i>pages", range(5)):
+            self.step("read", dict, token="t0p", html="<b>bold")
+            if number == 2:
+                raise Discard
+
+    settings.VTRR = settings.VTRR | {"REDACT": redact}
+    url = job_url(queue, queue.task(task).enqueue(partition_key="acme"))
+    run_jobs(queue)
+    viewer = staff("view_queuestate", "view_failedjob")
+    for page_url in (url, history_url(FailedJob.objects.get())):
+        text = get_page(root, page_url).text
+        assert ("<b>bold" in text, "t0p" in text) == (True, False)
+        assert "<i>pages: 2 items of 5 finished" in text
+        assert "bold" not in get_page(viewer, page_url).text
 
 
 def test_a_result_is_shown_like_the_arguments(queue, root, staff, settings):

@@ -8,6 +8,7 @@ import sys
 from collections import Counter
 from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 
 import pytest
 from django.db import transaction
@@ -24,7 +25,7 @@ from hypothesis.stateful import (
 
 from tests.combined.attempts import Attempt, obey
 from tests.combined.clock import Clock
-from vtrr_django import Discard, QuotaExceeded, Snooze
+from vtrr_django import Discard, JobStopped, JobYielded, QuotaExceeded, Snooze, current_job
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -54,6 +55,7 @@ ENDS = {
     "retry now": lambda: Retry(0),
     "snooze": lambda: Snooze(2000),
     "crash": SystemExit,
+    "yield": JobYielded,
 }
 
 
@@ -66,6 +68,7 @@ class Request:
     deadline: float
     owners: set
     is_open: bool = True
+    needs_whole_run: bool = False
 
 
 def work_of(partition_key, kwargs):
@@ -86,7 +89,7 @@ class Machine(RuleBasedStateMachine):
         self.requests, self.prefetched, self.running, self.crashed = [], [], [], {}
         self.batches, self.cancelled, self.finished, self.callbacks = [], set(), set(), Counter()
         self.paused, self.fan_outs, self.leased_at, self.calls = set(), set(), {}, []
-        self.cancelled_before = {}
+        self.cancelled_before, self.steps = {}, Counter()
         self.empty_at, self.serial = -INTERVAL * BURST, 0
 
     @initialize(queue_rate=st.booleans(), first=st.lists(calls, min_size=2, max_size=4))
@@ -124,10 +127,13 @@ class Machine(RuleBasedStateMachine):
         job_id = self.task.using(**options).enqueue(**kwargs)
         return job_id, work_of(call["partition_key"], kwargs), call["expires"], call["unique"]
 
-    def _accept(self, job_id, work, expires, kind, owners=(None,)):
+    def _accept(self, job_id, work, expires, kind, owners=(None,), *, resumes=False):
         deadline = self.clock.offset + (expires or float("inf"))
         self.requests.append(request := Request(job_id, work, deadline, set(owners)))
+        request.needs_whole_run = kind == "until_started" and not resumes
         is_running = any(one.job.id == self._resolve(job_id) for one in self.running)
+        if resumes and is_running:  # An identical job has started since this one failed.
+            request.is_open = False
         if kind == "until_finished" and (is_running or self._resolve(job_id) in self.crashed):
             stopping = self.queue.find(job_id).stop_requested
             assert not stopping, "Rule 1: A request has joined a job that is being stopped."
@@ -204,10 +210,10 @@ class Machine(RuleBasedStateMachine):
         self._refund(lease := self.prefetched.pop())
         self.tracker.finish_and_lease([lease], 0)
 
-    @rule(how=st.sampled_from((None, None, *ENDS)))
-    def run(self, how):
+    @rule(how=st.sampled_from((None, None, *ENDS)), saves=st.booleans())
+    def run(self, how, saves):
         """Start a job, and leave it running unless ``how`` ends it."""
-        self._run(how)
+        self._run(how, saves)
 
     @precondition(lambda self: self.requests)
     @rule(pick=picks, how=st.sampled_from(list(ENDS)), times=st.integers(1, 4))
@@ -217,7 +223,7 @@ class Machine(RuleBasedStateMachine):
             self.enqueue([one_of(self.calls, pick)], atomic=False)
             self._run(how)
 
-    def _run(self, how):
+    def _run(self, how, saves=False):
         if not (leases := self.prefetched or self._lease()):
             return False
         attempt = Attempt(leases.pop(0))
@@ -225,15 +231,27 @@ class Machine(RuleBasedStateMachine):
             self._check_start(attempt.job)
             attempt.successors = 0
             self.running.append(attempt)
+            attempt.call(partial(self._take_steps, attempt.job.id, saves or how == "yield"))
             if how is not None:
                 self.end(-1, how)
         else:
+            has_expired = attempt.lease.outcome.error_class.endswith("JobExpired")
+            assert not (has_expired and self.steps[attempt.job.id]), "Rule 8: A job has expired."
             if attempt.job.task_name == "work":
                 self._refund(attempt.lease)
             self.tracker.finish_and_lease([attempt.lease], 0)
             if self._status(attempt.job.id) == "failed":
                 self._check_none_lost(self._requests_of(attempt.job.id))
         return True
+
+    def _take_steps(self, job_id, saves):
+        """Pass the job's saved steps, and perhaps save one more."""
+        for number in range(self.steps[job_id]):
+            assert current_job().step(f"{number}", str) == job_id, "Rule 8: A step has run again."
+        if saves:
+            with suppress(JobStopped):
+                current_job().step(f"{self.steps[job_id]}", str, job_id)
+                self.steps[job_id] += 1
 
     def _check_start(self, job):
         work = work_of(job.partition_key, job.kwargs)
@@ -246,14 +264,17 @@ class Machine(RuleBasedStateMachine):
         is_wanted = not own or any(one.owners - cancelled for one in own)
         assert is_wanted, "Rule 4: A member of a cancelled batch has started."
         for request in self.requests:
-            request.is_open &= request.work != work
+            if not (self.steps[job.id] and request.needs_whole_run):
+                request.is_open &= request.work != work
 
     @precondition(lambda self: self.running)
     @rule(pick=picks, how=st.sampled_from(list(ENDS)))
     def end(self, pick, how):
         attempt = self.running.pop(pick % len(self.running))
         attempt.end(ENDS[how]())
-        if how == "snooze" and attempt.successors:
+        if attempt.lease.outcome and attempt.lease.outcome.yielded:
+            self._refund(attempt.lease)
+        if how in ("snooze", "yield") and attempt.successors:
             self.fan_outs.add(attempt.job.id)
         if how == "crash":
             self.crashed[attempt.job.id] = attempt
@@ -307,15 +328,18 @@ class Machine(RuleBasedStateMachine):
     def _failed(self):
         return [job.id for job in self.queue.engine.dead_letters() if job.task_name == "work"]
 
-    def _accept_again(self, old, job_id, owners):
+    def _accept_again(self, old, job_id, owners, resumes=False):
         work, expires = work_of(old.partition_key, old.kwargs), '"expires"' in old.payload
-        self._accept(job_id, work, expires and 0.1, old.kwargs["kind"], owners)
+        self._accept(job_id, work, expires and 0.1, old.kwargs["kind"], owners, resumes=resumes)
 
     @precondition(_failed)
-    @rule()
-    def requeue(self):
-        for old in list(map(self.queue.find, self.queue.requeue(self._failed()))):
-            self._accept_again(old, old.id, {None})
+    @rule(restart=st.booleans())
+    def requeue(self, restart):
+        ids = self.queue.requeue(self._failed(), restart=restart)
+        for job_id, old in zip(ids, list(map(self.queue.find, ids)), strict=True):
+            if restart:
+                del self.steps[job_id]
+            self._accept_again(old, old.id, {None}, resumes=bool(self.steps[job_id]))
 
     @precondition(_failed)
     @rule()

@@ -106,6 +106,12 @@ def flooded(store, statistics):
     forget_statistics(store)
 
 
+def take_turns(engine, leased):
+    assert engine.standings([leased.partition_key, "large"], leased).own
+    engine.advance(leased.partition_key, 0.001)
+    engine.reset_timeouts(leased.id, leased.token)
+
+
 def use(store, engine):
     """Call everything that a busy producer or worker calls."""
     member = change_options('{"args":[],"kwargs":{}}', {BATCH_OPTION: BATCH})
@@ -122,6 +128,7 @@ def use(store, engine):
             renewal = Renewal(job_id=first.id, token=first.token, runtime=runtime)
             engine.renew([renewal], lease_seconds=LEASE_SECONDS)
         engine.mark_stopping({one.token: one.id for one in (first, *others)})
+        take_turns(engine, first)
         engine.grant_grace(1.0, 300.0)
         acks = [outcome(OutcomeKind.ACK, one, result="1") for one in (first, *others)]
         leased = engine.finish_and_lease(acks, 4, worker_id="w", lease_seconds=LEASE_SECONDS)[1]

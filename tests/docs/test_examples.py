@@ -28,6 +28,13 @@ EXPECTED = {
         ),
     ),
     "batches": (WORK, "2 of 3 files were read."),
+    "resumable-jobs": (
+        "from uploads.tasks import sync_contacts\nsync_contacts()",
+        (
+            "Paying for the OCR of a.pdf\nIndexing first page\nIndexing second page\n1 3\n"
+            "Saving ['a', 'b']\nSaving ['c']"
+        ),
+    ),
     "tenants": ("", "acme 1 3.0"),
     "limits": (
         (

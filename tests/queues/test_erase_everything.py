@@ -14,6 +14,8 @@ from tests.admin.helpers import log_in, run
 from tests.contract.jobs import ack_all, end, job, put, take_batches
 from tests.races.roles import Note
 from vtrr_django.domain.job.progress import Report
+from vtrr_django.domain.leasing.turns import Standing
+from vtrr_django.domain.steps.state import Saved
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.models import RuntimeAverage
@@ -118,6 +120,8 @@ def use_everything(store, queue, key, admin):
     queue.source.save_progress(
         [Report(running.id, running.token, running.enqueued_at, key, (1, 2, key))]
     )
+    assert queue.source.steps().save([(running, {key: Saved(json.dumps(key))})])
+    assert queue.source.steps()._claim(Standing(key, 1.0, 1.0, head_id=key))
     queue.stop(running.id)
     with queue.batch(then=queue.task(name="then")(lambda self, batch: None), partition_key=key):
         queue.publish(Note(), id=f"{key}-member")

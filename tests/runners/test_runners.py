@@ -297,6 +297,22 @@ def test_a_request_to_stop_is_rejected(runner, key):
         runner.queue.stop(job_id)
 
 
+@supported("Resumable jobs")
+def test_a_job_resumes_after_a_pause_and_a_retry(runner, key):
+    job_id = runner.enqueue(key, *[["resume", key]] * 3)
+    runner.attempts(key, 1)
+    runner.until(lambda: runner.queue.find(job_id).status == "waiting")
+    runner.queue.resume(key)
+    assert runner.finished(job_id).status == "completed"
+    items = [item for label, item in runner.journal.said("resumed") if label == key]
+    assert (items, seen(runner, key, "retries")) == (["step", *range(100), 99], [0, 0, 1])
+
+
+@unsupported("Resumable jobs")
+def test_a_step_fails_its_job(runner, key):
+    assert runner.run(key, ["step"]).error_class.endswith("ValidationError")
+
+
 @supported("atomic")
 @pytest.mark.parametrize("fails", [False, True])
 def test_an_atomic_job_keeps_its_writes_only_if_it_completes(runner, key, fails):

@@ -11,6 +11,7 @@ from tests.races.waiting import until
 from tests.steps.helpers import working
 from vtrr_django import current_job
 from vtrr_django.execution.slices import Slices
+from vtrr_django.signals import job_retried
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -69,6 +70,18 @@ def test_one_job_yields_for_a_newcomer_and_none_for_its_own_tenant(store, make_l
         completes(queue, long.short.enqueue(partition_key="small", delay=0.05))
         long.wait()
         assert len(long.starts) == 4
+
+
+def test_long_jobs_are_not_prefetched_after_a_newcomer(make_long, listen):
+    queue, long = make_long()
+    released = listen(job_retried, queue)
+    for key in "abc":
+        long.task.enqueue(partition_key=key)
+    with working(queue):
+        until(lambda: len(long.starts) > 3, "a second turn")
+        completes(queue, long.short.enqueue(partition_key="small"))
+        until(lambda since=len(long.starts): len(long.starts) > since + 1, "more turns")  # noqa: B008
+    assert all(call.kwargs["runtime"] for call in released.call_args_list[:-1])
 
 
 @pytest.mark.parametrize("reason", ["off", "slice", "paused", "limit", "rate", "throttle"])

@@ -22,6 +22,12 @@ from vtrr_django.worker.shared_store import SharedStore
 
 BATCH_SECONDS = 0.05
 
+SINGLES_AFTER_YIELD = 20
+"""How many jobs are leased one at a time after a yield, when the next ones are probably long too.
+
+A long job that is prefetched and released keeps its turn, so a new tenant would wait for it.
+"""
+
 
 class ParentLink(Protocol):
     """The link to a process that watches this one. ``prefix`` starts this one's lease tokens."""
@@ -75,6 +81,7 @@ class Executor(threading.Thread):
         self._worker_id = worker_id
         self._state = ExecutorState()
         self._stale = True
+        self._singles = 0
         self.tracker: LeaseTracker | None = None
         self.waiting: deque[Lease] = deque()
         self.running: Lease | None = None
@@ -145,6 +152,8 @@ class Executor(threading.Thread):
         self.deadline = math.inf
         self._release_waiting()
         self._stale = now - started_at > BATCH_SECONDS
+        if any(lease.outcome and lease.outcome.yielded for lease in leases):
+            self._singles = SINGLES_AFTER_YIELD
         self._resize(len(leases), now - started_at, turn)
 
     def _run_job(self, lease: Lease) -> None:
@@ -177,8 +186,9 @@ class Executor(threading.Thread):
 
     def _resize(self, size: int, seconds: float, turn: Turn) -> None:
         tracker = turn.queue.tracker
-        if seconds > BATCH_SECONDS:
+        if seconds > BATCH_SECONDS or self._singles:
             self._state.batch_sizes[tracker] = 1
+            self._singles = max(0, self._singles - 1)
         elif size == turn.count and seconds * 2 <= BATCH_SECONDS:
             self._state.batch_sizes[tracker] = min(tracker.config.prefetch, size * 2)
 

@@ -172,7 +172,23 @@ def _stop(self):
     until(lambda: self.stopping, "the request to stop")
 
 
+def _resume(self, label):
+    """Pause this tenant in the first item, and fail once in the last."""
+    job = current_job()
+    self.step("first", lambda: len(record("resumed", label, "step")))
+    for number in self.iterate("numbers", range(100)):
+        items = [item for own, item in record("resumed", label, number) if own == label]
+        if number == 0:
+            get_queue(job.queue).pause(job.partition_key)
+        if number == 99 and items.count(number) == 1:
+            self.retry(countdown=0)
+        if "steps" not in (job.options or {}):  # The first run must last until it notices.
+            time.sleep(0.2)
+
+
 STEPS = {
+    "resume": _resume,
+    "step": lambda self: current_job().step("one", int),
     "raise": _raise,
     "retry": lambda self: self.retry(countdown=0),
     "retry later": lambda self: self.retry(countdown=600),
