@@ -380,6 +380,9 @@ class Machine(RuleBasedStateMachine):
             self.paused.discard(key)
         if action == "purge" and key == "a":
             self.callbacks.update(i for i in self.batches if self._is_purged(i))
+        if action == "erase":  # That includes the steps of jobs that are still leased.
+            for job in self.queue.jobs("leased", partition_key=key).jobs:
+                del self.steps[job.id]
         if action == "erase" and key == "a":
             self.finished.update(self.batches)
             self.batches.clear()

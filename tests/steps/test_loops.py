@@ -74,30 +74,35 @@ def test_an_async_function_can_supply_the_cursor(queue):
     assert collect(queue, lambda: fetch, is_async=True) == [[1], [2], [3]]
 
 
-@pytest.mark.parametrize("is_composite", [False, True])
+@pytest.mark.parametrize("kind", ["uuid", "composite", "inherited"])
 @isolate_apps("tests.app")
-def test_other_keys_and_a_default_ordering(queue, is_composite, monkeypatch):
+def test_other_keys_and_a_default_ordering(queue, kind, monkeypatch):
     class Row(models.Model):  # noqa: DJ008
-        if is_composite:
+        if kind == "composite":
             pk = models.CompositePrimaryKey("key", "number")
-        key = models.UUIDField(primary_key=not is_composite, default=uuid.uuid4)
+        key = models.UUIDField(primary_key=kind != "composite", default=uuid.uuid4)
         number = models.IntegerField()
 
         class Meta:
             app_label, ordering = "app", ("-number",)
 
+    tables, name = [Row], "pk"
+    if kind == "inherited":
+        tables, name = [Row, type("Child", (Row,), {"__module__": "tests.app.models"})], "key"
     monkeypatch.setattr("vtrr_django.domain.steps.items.FIRST_CHUNK", 2)
     with connection.schema_editor() as editor:
-        editor.create_model(Row)
+        for table in tables:
+            editor.create_model(table)
     try:
-        rows = sorted(Row.objects.bulk_create(Row(number=n) for n in range(5)), key=lambda r: r.pk)
-        assert collect(queue, Row.objects.all) == rows
-        assert collect(queue, lambda: Row.objects.values_list("pk", flat=True)) == [
-            row.pk for row in rows
-        ]
+        manager = tables[-1].objects
+        rows = sorted((manager.create(number=n) for n in range(5)), key=lambda row: row.pk)
+        assert collect(queue, manager.all) == rows
+        keys = manager.order_by(name).values_list(name, flat=True)
+        assert collect(queue, keys.all) == [row.pk for row in rows]
     finally:
         with connection.schema_editor() as editor:
-            editor.delete_model(Row)
+            for table in reversed(tables):
+                editor.delete_model(table)
 
 
 @pytest.mark.parametrize("interrupt", [False, True])
@@ -113,17 +118,56 @@ def test_changing_the_rows_skips_none_that_remain(queue, users, interrupt, monke
             if user.username == "c":
                 own.delete()
                 User.objects.filter(username="b").delete()
-                User.objects.create(username="e")
+                User.objects.create(username="e")  # It came after the loop began.
 
     job = run(queue, task, interrupt=interrupt)
-    assert (job.status, seen) == ("completed", list("cade"))
+    assert (job.status, seen) == ("completed", list("cad"))
+
+
+@pytest.mark.parametrize("is_kept", [False, True])
+def test_a_retry_gets_the_row_that_failed_although_it_has_changed(queue, users, is_kept):
+    seen, fail = [], fails()
+
+    def task(self):
+        kept = [self.iterate("users", User.objects.filter(is_active=True))]
+        for user in kept[0] if is_kept else kept.pop():
+            User.objects.filter(pk=user.pk).update(is_active=False)
+            if user.username == "a":
+                fail()
+            seen.append(user.username)
+
+    assert (run(queue, task, interrupt=False).delivery_count, seen) == (1, list("cabd"))
+
+
+@pytest.mark.parametrize("change", [None, "delete", "update"])
+def test_a_yield_inside_an_item_neither_drops_nor_changes_it(queue, change):
+    group, seen = Group.objects.create(name="group"), []
+    group.user_set.set(User.objects.create(username=name, is_staff=name < "c") for name in "abc")
+    groups = Group.objects.filter(name="group", user__is_staff=True).annotate(n=Count("user"))
+
+    def apply():
+        if change:
+            Group.objects.all().delete() if change == "delete" else Group.objects.update(name="x")
+
+    def task(self):
+        for row in self.iterate("groups", groups):
+            self.step("change", apply)
+            self.step("mail", seen.append, row.n)
+
+    assert (run(queue, task).status, seen) == ("completed", [2])
 
 
 def test_each_item_has_its_own_steps_and_loops(queue):
     done, fail = [], fails()
 
+    @queue.task
+    def other(self):
+        for _ in self.iterate("upper", "x"):
+            self.step("upper", int)
+
     def task(self):
         for outer in self.iterate("outer", "ab"):
+            other()
             text = self.step("upper", lambda outer=outer: done.append(outer) or outer.upper())
             for inner in self.iterate("inner", range(2)):
                 if (outer, inner) == ("b", 1):
@@ -208,6 +252,7 @@ def members():
     [
         (lambda: {1}, "not a set"),
         (lambda: iter([1]), "must be a queryset"),
+        (lambda: User.objects.raw("SELECT 1"), "not a RawQuerySet"),
         (lambda: User.objects.all()[:2], "cannot be sliced"),
         (lambda: User.objects.order_by("username"), "in the order of its primary key"),
         (lambda: User.objects.union(User.objects.all()), "combined"),

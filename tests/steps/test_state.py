@@ -63,6 +63,16 @@ def test_a_failed_job_resumes_unless_it_is_restarted(store, queue, again, runs):
     assert (run_jobs(queue).failed, done) == (1, ["1"] * runs)
 
 
+def test_a_job_that_is_stopped_between_slices_can_be_requeued(store, queue):
+    done = []
+    job_id = queue.task(recording(done)).enqueue(partition_key="a")
+    run_slice(queue)
+    assert queue.stop(job_id) == "requested"
+    assert (run_jobs(queue).failed, queue.find(job_id).stopped, done) == (1, True, ["1"])
+    queue.requeue(job_id)
+    assert (run_jobs(queue).succeeded, done) == (1, ["1", "2"])
+
+
 def test_a_restart_leaves_other_jobs_alone(store, queue):
     done = []
     job_id = queue.task(recording(done)).enqueue(partition_key="a")

@@ -82,6 +82,10 @@ def test_a_step_that_raised_can_be_tried_again(queue):
     assert run(queue, task).result == "5"
 
 
+async def blocking(self):
+    self.step("x", int)
+
+
 async def fetch():
     return 1
 
@@ -90,9 +94,13 @@ async def fetch():
     ("task", "problem"),
     [
         (lambda self: [self.step("x", int) for _ in "ab"], "step 'x': This name has already been"),
-        (lambda self: self.step("x", lambda: [{1}]), "step 'x'[0]: Cannot store a set"),
+        (
+            lambda self: self.step("x", lambda: [{1}]),
+            "step 'x'[0]: Cannot store a set as JSON. Return a list",
+        ),
         (lambda self: self.step("x", 5), "Pass a function"),
         (lambda self: self.step("x", fetch), "Use await astep()"),
+        (blocking, "must use astep()"),
         (lambda self: self.step("", int), "name: "),
         (lambda self: self.step("x", str, "é" * 600), "exceed MAX_RESULT_BYTES (1,000 bytes)"),
         (lambda self: [self.step(f"{n}", str, "x" * 99) for n in range(20)], "MAX_RESULT_BYTES"),

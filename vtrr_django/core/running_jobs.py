@@ -18,7 +18,7 @@ from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import JobInfo
-from vtrr_django.domain.job.merging import StoredJob
+from vtrr_django.domain.job.merging import StoredJob, has_yielded
 from vtrr_django.domain.job.progress import (
     LISTENERS,
     MAX_TEXT_LENGTH,
@@ -91,8 +91,22 @@ class RunningJobs:
 
     def _stop(self, job_id: str) -> None:
         while (job := self.engine.job(job_id)) is not None:
-            if self._request(job) if job.state is State.LEASED else self.engine.cancel([job_id]):
+            if job.state is State.LEASED:
+                is_done = self._request(job)
+            else:
+                is_done = (
+                    self._mark(job) if has_yielded(job) else bool(self.engine.cancel([job_id]))
+                )
+            if is_done:
                 return
+
+    def _mark(self, job: JobInfo) -> bool:
+        """Make a waiting job fail at its next lease, so that it keeps its steps."""
+        option = {STOP_OPTION: (job.enqueued_at or UNKNOWN_TIME).isoformat()}
+        waiting = [
+            one.change(option) for one in self.engine.read_jobs([job.id]) if not one.is_leased
+        ]
+        return bool(waiting) and all(self.engine.change_jobs(waiting))
 
     def _request(self, job: JobInfo) -> bool:
         """Save the row that workers poll, and the option that reaches the job's next lease."""

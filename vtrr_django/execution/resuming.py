@@ -22,6 +22,8 @@ from vtrr_django.execution.slices import Run, Slices
 T = TypeVar("T")
 
 _LOST: Final = "It has lost its lease."
+_TEST: Final = "A test interrupted it."
+_TURN: Final = "It is another tenant's turn."
 _RETRY_SECONDS: Final = 0.2
 
 
@@ -126,42 +128,49 @@ class Slice(Keeper):
         now = time.monotonic()
         if not self._monitor.enabled and now >= self._slices.due and not open_transactions():
             self._call(self._slices.tick)
-        if now >= self._not_before and self._can_yield(may_yield):
-            try:
-                if reason := self._why_yield(now):
-                    self._call(self._save)
-                    self._yield(reason)
-            except StoreUnavailable as error:  # It keeps its slot, so that no item repeats.
-                self._not_before = now + self._monitor.outage.failed(error)
+        if now < self._not_before or not (reason := self._why_yield(now)):
+            return
+        try:
+            if self._can_yield(may_yield) and (reason != _TURN or self._loses_turn(now)):
+                self._call(self._save)
+                self._yield(reason)
+        except StoreUnavailable as error:  # It keeps its slot, so that no item repeats.
+            self._not_before = now + self._monitor.outage.failed(error)
 
     def after_work(self, *, may_yield: bool) -> None:
         if self._run.is_lost:
             self._yield(_LOST)
         if self._tracker.interrupts and self._can_yield(may_yield):
-            self._yield("A test interrupted it.")
+            self._yield(_TEST)
 
     def _can_yield(self, may_yield: bool) -> bool:
-        return may_yield and self._run.steps.state.has_progressed and not _open_blocks()
+        steps = self._run.steps
+        return (
+            may_yield and steps.state.has_progressed and not _open_blocks() and steps.can_resume()
+        )
 
     def _why_yield(self, now: float) -> str:
         if self._tracker.interrupts:
-            return "A test interrupted it."
+            return _TEST
         if self._tracker.is_stopping():
             return "Its worker is shutting down."
         if self._job.partition_key in self._slices.latest.paused:
             return "Its tenant or queue is paused."
         if self._limit and now > self._started_at + self._limit / 2:
             return "It has used half of its time limit."
-        return "It is another tenant's turn." if self._ends_turn(now) else ""
+        return _TURN if self._has_rivals(now) else ""
 
-    def _ends_turn(self, now: float) -> bool:
-        """Return whether another tenant gets this slot. One that a free slot serves is not seen."""
+    def _has_rivals(self, now: float) -> bool:
+        """Return whether the slice is over, and two polls in a row found waiting tenants."""
         if self._length is None or now < self._turn_began + self._length:
             return False
         slices = self._slices
         polls = [slices.latest, slices.previous] if self._monitor.enabled else [slices.latest]
-        if not all(one.rivals(self._job.partition_key) for one in polls):
-            return False
+        return all(one.rivals(self._job.partition_key) for one in polls)
+
+    def _loses_turn(self, now: float) -> bool:
+        """Return whether one of those tenants gets this slot."""
+        slices = self._slices
         self._not_before = now + slices.interval
         ends = self._call(partial(slices.store.take_turn, self._job, now - self._started_at))
         if ends is False:

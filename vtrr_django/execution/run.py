@@ -175,7 +175,7 @@ class Runner:
             outcome = lease.tracker.source.call_in_scope(lease, complete, atomic=runnable.atomic)
         finally:
             if lease.steps is not None:
-                lease.steps.keeper.close(has_returned=outcome is not None)
+                lease.steps.close(has_returned=outcome is not None)
         return outcome
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -45,7 +46,7 @@ class Slices:
     Attributes:
         running: By lease token.
         latest, previous: The results of the last two polls.
-        due: The ``time.monotonic()`` of the next :meth:`tick`.
+        due: The ``time.monotonic()`` of the next :meth:`tick`, or 0 after a pause.
     """
 
     def __init__(self, store: StepStore, time_slice: float | None) -> None:
@@ -54,12 +55,12 @@ class Slices:
         self.latest = self.previous = Standings()
         half = MAX_INTERVAL if time_slice is None else time_slice / 2
         self.interval = min(max(half, MIN_INTERVAL), MAX_INTERVAL)
-        self.due = 0.0
+        self.due = math.inf
 
     def add(self, run: Run) -> Run:
         """Watch a job. Return the run that counts, because its threads may each create one."""
-        if not self.running:
-            self.latest = self.latest._replace(paused=())
+        self.latest = self.latest._replace(paused={*self.latest.paused} - {run.job.partition_key})
+        if self.due and not self.running:
             self.due = time.monotonic() + self.interval  # A short job causes no query.
         return self.running.setdefault(run.job.token, run)
 

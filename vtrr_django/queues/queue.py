@@ -26,6 +26,7 @@ from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.domain.job.ids import new_job_id, new_job_ids
+from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.progress import LISTENERS
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.settings.config import QueueConfig
@@ -499,13 +500,15 @@ class Queue(InspectableQueue, FinishMixin):
     def stop(self, job_id: Key) -> Literal["cancelled", "requested"] | None:
         """Cancel a waiting job, or ask a running one to stop. Return None if it is neither.
 
-        A job that stops fails with ``JobStopped``. If it completes first, it stays completed.
+        A job that stops fails with ``JobStopped``. If it completes first, it stays completed. A
+        resumable job that has yielded counts as running, and fails when it is next leased.
 
         Raises:
             ValidationError: The id is invalid, or the job is a running task of ``make_fair()``.
         """
         job_id = checks.check_lookup_id(job_id, "job_id")
-        if self.engine.cancel([job_id]):
+        self.engine.lock_for_writing()
+        if not has_yielded(self.engine.job(job_id)) and self.engine.cancel([job_id]):
             self._finish_changed_batches()
             return "cancelled"
         if not self.engine.live_ids([job_id]):

@@ -251,8 +251,8 @@ class Supervisor:
                 threads.renewer.record_shutdown()
             self._stop_leasing()
             logger.info(
-                "Worker %s is stopping. Running jobs (%d) will finish. Send a second signal to "
-                "release them and stop immediately.",
+                "Worker %s is stopping. Running jobs (%d) will finish or yield. Send a second "
+                "signal to release them and stop immediately.",
                 self._worker_id,
                 self._running(),
                 extra=self._extra,

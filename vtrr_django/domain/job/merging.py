@@ -8,10 +8,11 @@ from datetime import UTC, datetime
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
-from vtrr_django.domain.job import NewJob, expiry_time
+from vtrr_django.domain.job import JobInfo, NewJob, expiry_time
 from vtrr_django.domain.job.batch_status import owner_options, owners
 from vtrr_django.domain.job.keys import draft_key, is_unique
 from vtrr_django.domain.job.progress import has_stop_option
+from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import change_options, load_options
 from vtrr_django.domain.steps.state import STEPS_OPTION
 
@@ -109,6 +110,13 @@ class Change(NamedTuple):
     payload: str
     msg_id: str | None
     absorbs: tuple[StoredJob, ...]
+
+
+def has_yielded(job: JobInfo | None) -> bool:
+    """Return whether a job is between two slices."""
+    return (
+        job is not None and job.state is State.READY and STEPS_OPTION in load_options(job.payload)
+    )
 
 
 def revived(job: NewJob) -> NewJob:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
@@ -37,11 +38,13 @@ class Steps:
 
     Attributes:
         broken: Loops that were left with ``break``. If the job asks for a retry next, they resume.
+        open_loops: Those that have begun and not ended, outermost first.
     """
 
     def __init__(self, keeper: Keeper, state: State) -> None:
         self.keeper, self.state = keeper, state
         self.broken: list[Loop] = []
+        self.open_loops: list[Loop] = []
         self._calls: set[_Step] = set()
 
     @property
@@ -57,6 +60,16 @@ class Steps:
 
     def after_work(self) -> None:
         self.keeper.after_work(may_yield=self._is_idle)
+
+    def can_resume(self) -> bool:
+        """Return whether a later run would continue every unfinished item."""
+        return all(loop.can_resume() for loop in self.open_loops[:])
+
+    def close(self, *, has_returned: bool) -> None:
+        """End the run, before its outcome is saved."""
+        for loop in self.open_loops[::-1]:
+            loop.close()
+        self.keeper.close(has_returned=has_returned)
 
     @contextmanager
     def call(self, name: str, function: object) -> Iterator[_Step]:
@@ -87,6 +100,7 @@ class Steps:
 
         def publish() -> None:
             step.scope.put(step.name, saved)
+            self.state.has_progressed = True
             self.keeper.save()
 
         self.keeper.after_commit(publish)
@@ -96,8 +110,15 @@ class Steps:
 
 
 def _steps_of(token: str) -> Steps:
-    opener = RESUMABLE.get(token)
-    return Steps(Keeper(), State({}, sys.maxsize)) if opener is None else opener()
+    if (opener := RESUMABLE.get(token)) is None:
+        return Steps(Keeper(), State({}, sys.maxsize))
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        pass
+    else:
+        raise ValidationError("step", "Async code must use astep() and aiterate().")
+    return opener()
 
 
 class StepMethods:

@@ -7,6 +7,7 @@ import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple, NoReturn
 
@@ -35,8 +36,8 @@ class Reader(ABC):
         self._name, self._items, self._state = name, items, state
 
     @abstractmethod
-    def start(self, saved: Saved) -> int | None:
-        """Go to a saved position. Return the number of all items, if that is known."""
+    def start(self, saved: Saved) -> Saved:
+        """Go to a saved position, and return it with its ``total`` if that is known."""
 
     @abstractmethod
     def has_more(self) -> bool:
@@ -53,13 +54,17 @@ class Reader(ABC):
     def item(self, fetched: Any) -> Item:
         return Item(fetched)
 
+    def can_resume(self, item: Item) -> bool:
+        """Return whether a later run could get an unfinished item again."""
+        return True
+
     def _refuse(self, problem: str) -> NoReturn:
         raise ValidationError(f"step {self._name!r}", problem)
 
 
 def reader_of(name: str, items: Any, state: State) -> Reader:
     """Return the reader for the argument of ``iterate()``, or raise ValidationError."""
-    if hasattr(items, "get_queryset") or hasattr(items, "query"):
+    if hasattr(items, "order_by"):
         return _Rows(name, items.all(), state)
     if isinstance(items, Sequence):
         return _Elements(name, items, state)
@@ -68,19 +73,19 @@ def reader_of(name: str, items: Any, state: State) -> Reader:
     raise ValidationError(
         f"step {name!r}",
         "The items must be a queryset, a sequence, a range or a function of a cursor, not "
-        f"{describe_kind(items)}. Their order must be the same on every run, as after sorted().",
+        f"{describe_kind(items)}. If their order is the same on every run, pass them as a list.",
     )
 
 
 class _Elements(Reader):
-    def start(self, saved: Saved) -> int:
+    def start(self, saved: Saved) -> Saved:
         self._index = saved.done or 0
         if len(self._items) < (saved.total or 0):
             self._refuse(
                 f"The sequence had {saved.total:,} items and now has {len(self._items):,}, so "
                 "resuming could skip some. Create it with step(), or pass a queryset."
             )
-        return len(self._items)
+        return replace(saved, total=len(self._items))
 
     def has_more(self) -> bool:
         return self._index < len(self._items)
@@ -93,8 +98,9 @@ class _Elements(Reader):
 class _Pages(Reader):
     """A function that takes a cursor, and returns an item and the next cursor."""
 
-    def start(self, saved: Saved) -> None:
+    def start(self, saved: Saved) -> Saved:
         self._cursor, self._is_first = saved.value, not saved.done
+        return saved
 
     def has_more(self) -> bool:
         return self._is_first or self._cursor != "null"
@@ -127,7 +133,10 @@ class _Rows(Reader):
     def __init__(self, name: str, rows: Any, state: State) -> None:
         query, key = rows.query, rows.model._meta.pk
         super().__init__(name, rows, state)
-        names = ("pk", key.name, key.attname)
+        names = ["pk", key.name, key.attname]
+        while key.remote_field is not None and key.remote_field.parent_link:
+            key = key.target_field
+            names += [key.name, key.attname]
         order = [str(one) for one in query.order_by]
         is_by_key = not order or order[0].removeprefix("-") in names
         if query.is_sliced or query.combinator or query.distinct_fields or not is_by_key:
@@ -139,7 +148,9 @@ class _Rows(Reader):
         direction = "-pk" if order and order[0].startswith("-") else "pk"
         self._items = rows.order_by(direction)
         # reverse() inverts any ordering.
-        self._after = "pk__gt" if (direction == "pk") == query.standard_ordering else "pk__lt"
+        is_ascending = (direction == "pk") == query.standard_ordering
+        self._after, self._until = ("pk__gt", "pk__lte") if is_ascending else ("pk__lt", "pk__gte")
+        self._is_plain = len(query.alias_map) <= 1 or not (rows._fields or query.annotations)
         self._key_of = self._key_getter(names)
         self._chunk: deque[Any] = deque()
         self._size, self._read_at, self._is_last = FIRST_CHUNK, -CHUNK_SECONDS, False
@@ -155,13 +166,27 @@ class _Rows(Reader):
             return lambda row: row
         return itemgetter(name if kind == "ValuesIterable" else fields.index(name))
 
-    def start(self, saved: Saved) -> int:
-        self._last = _load_key(saved.item or saved.value)
-        if saved.item:  # The job may have changed the row, so that it no longer matches.
-            unfiltered = self._items.all()
-            unfiltered.query.clear_where()
-            self._chunk.extend(unfiltered.filter(pk=self._last)[:1])
-        return int(self._items.count()) if saved.total is None else saved.total
+    def start(self, saved: Saved) -> Saved:
+        if not saved.end:  # Otherwise, a loop that adds rows would never end.
+            last = next(map(self._key_of, self._items.reverse()[:1]), None)
+            end = self._state.dump_value(self._name, last)
+            saved = replace(saved, total=self._items.count(), end=end)
+        self._last, self._end = _load_key(saved.item or saved.value), _load_key(saved.end)
+        self._is_last = self._end is None
+        if saved.item:
+            self._chunk.extend(self._reload(saved.item))
+        return saved
+
+    def can_resume(self, item: Item) -> bool:
+        return bool(self._reload(item.key))
+
+    def _reload(self, key: str) -> list[Any]:
+        """Read an unfinished row, even if the job has changed it so that it no longer matches."""
+        rows = self._items.filter(pk=_load_key(key))
+        if (found := list(rows[:1])) or not self._is_plain:  # Joined values depend on the filter.
+            return found
+        rows.query.clear_where()
+        return list(rows.filter(pk=_load_key(key))[:1])
 
     def has_more(self) -> bool:
         if not (self._chunk or self._is_last):
@@ -171,7 +196,7 @@ class _Rows(Reader):
     def _read_chunk(self) -> None:
         if time.monotonic() < self._read_at + CHUNK_SECONDS:
             self._size = min(MAX_CHUNK, 2 * self._size)
-        rest = {} if self._last is None else {self._after: self._last}
+        rest = {self._until: self._end} | ({} if self._last is None else {self._after: self._last})
         rows = list(self._items.filter(**rest)[: self._size])
         keys = list(map(self._key_of, rows))
         if len(set(keys)) < len(keys):

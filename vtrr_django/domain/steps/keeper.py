@@ -28,4 +28,4 @@ class Keeper:
         """Report a loop's progress."""
 
     def close(self, *, has_returned: bool) -> None:
-        """End the run, before its outcome is saved."""
+        """Save what is left at the end of the run."""

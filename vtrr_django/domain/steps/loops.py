@@ -16,15 +16,16 @@ from vtrr_django.domain.steps.keeper import Keeper
 from vtrr_django.domain.steps.state import Saved, Scope, State
 from vtrr_django.exceptions import ValidationError
 
-_ITEM: ContextVar[Scope | None] = ContextVar("vtrr_item", default=None)
+_ITEMS: ContextVar[tuple[tuple[State, Scope], ...]] = ContextVar("vtrr_items", default=())
+"""The items that this thread or asyncio task has entered. A direct call has its own state."""
 
 
 def current_scope(state: State) -> Scope:
-    """Return the innermost item that this thread or asyncio task is in, or else the job."""
-    scope = _ITEM.get()
-    while scope is not None and not scope.is_open:
-        scope = scope.parent
-    return scope if scope is not None and scope.root is state else state
+    """Return the innermost item of a job that is still open, or else the job."""
+    for own, scope in reversed(_ITEMS.get()):
+        if own is state and scope.is_open:
+            return scope
+    return state
 
 
 class Owner(Protocol):
@@ -33,6 +34,7 @@ class Owner(Protocol):
     state: State
     keeper: Keeper
     broken: list[Loop]
+    open_loops: list[Loop]
 
     def before_work(self) -> None: ...
     def after_work(self) -> None: ...
@@ -46,10 +48,10 @@ class Loop:
         self.reader = reader_of(name, items, owner.state)
         self._scope = current_scope(owner.state)
         self._saved = self._scope.claim(name, is_loop=True) or Saved(done=0)
-        self._total: int | None = None
         self._item: Item | None = None
         self._inner: Scope | None = None
-        self._has_begun = self._awaits_commit = False
+        self._has_begun = self._awaits_commit = self._has_progressed = False
+        self._can_resume: bool | None = None
         self._is_closed = self._saved.finished
 
     def fetch(self) -> list[Any]:
@@ -68,11 +70,12 @@ class Loop:
         if self._item is not None:
             cursor, done = self._item.cursor, (self._saved.done or 0) + 1
             self._leave_item()
-            self._total = None if self._total is None else max(self._total, done)
-            self._record(Saved(cursor, done=done, total=self._total))
+            total = self._saved.total and max(self._saved.total, done)
+            self._has_progressed = True
+            self._record(Saved(cursor, done=done, total=total, end=self._saved.end))
         if not self.reader.has_more():
-            self._is_closed, self._total = True, self._saved.done
-            self.finish()
+            self.close()
+            self.finish(self._saved.done)
             self._report()
             self._owner.after_work()
             return False
@@ -86,36 +89,50 @@ class Loop:
                 f"step {self.name!r}",
                 "Two loops cannot advance together, as in zip(). Iterate over a range of indexes.",
             )
-        self._has_begun, self._total = True, self.reader.start(self._saved)
+        self._has_begun, self._saved = True, self.reader.start(self._saved)
+        self._owner.open_loops.append(self)
 
     def enter(self, fetched: object) -> Any:
         """Begin the item that the reader has fetched, and return it."""
         self._item = item = self.reader.item(fetched)
         inner = self._saved.inner if item.key == self._saved.item else {}
-        self._inner = scope = Scope(inner, self._on_inner_change, self._scope)
-        _ITEM.set(scope)
+        self._inner = scope = Scope(inner, self._on_inner_change)
+        outer = [entered for entered in _ITEMS.get() if entered[1].is_open]
+        _ITEMS.set((*outer, (self._owner.state, scope)))
         return item.value
 
     def _on_inner_change(self, name: str) -> None:
         if (item := self._item) is not None and (scope := self._inner) is not None:
             inner = dict(scope.saved)
-            self._record(replace(self._saved, total=self._total, item=item.key, inner=inner))
+            self._record(replace(self._saved, item=item.key, inner=inner))
 
     def _leave_item(self) -> None:
         if self._inner is not None:
             self._inner.is_open = False
-        self._item = self._inner = None
+        self._item = self._inner = self._can_resume = None
+
+    def can_resume(self) -> bool:
+        """Return False if yielding would abandon the current item, because its row is gone."""
+        if self._item is not None and self._can_resume is not False:
+            self._can_resume = self.reader.can_resume(self._item)
+        return self._can_resume is not False
 
     def close(self, *, is_break: bool = False) -> None:
         """End the loop in this run. After a break, it is finished once the job goes on."""
-        if is_break and self._item is not None:
-            self._owner.broken.append(self)
+        if (item := self._item) is not None:
+            if is_break:
+                self._owner.broken.append(self)
+            if item.key != self._saved.item:
+                self._record(replace(self._saved, item=item.key, inner={}))
+        if self in self._owner.open_loops:
+            self._owner.open_loops.remove(self)
         self._is_closed = True
         self._leave_item()
 
-    def finish(self) -> None:
+    def finish(self, total: int | None = None) -> None:
         """Make later runs skip the loop."""
-        self._record(Saved(finished=True, done=self._saved.done, total=self._total))
+        self._has_progressed = True
+        self._record(Saved(finished=True, done=self._saved.done, total=total))
 
     def _record(self, saved: Saved) -> None:
         self._saved = saved
@@ -126,10 +143,12 @@ class Loop:
     def _publish(self) -> None:
         self._awaits_commit = False
         self._scope.put(self.name, self._saved)
+        if self._has_progressed:
+            self._owner.state.has_progressed = True
 
     def _report(self) -> None:
         if self._scope is self._owner.state:
-            self._keeper.report(self._saved.done or 0, self._total, self.name)
+            self._keeper.report(self._saved.done or 0, self._saved.total, self.name)
 
 
 class _Iterator:

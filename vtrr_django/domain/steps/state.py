@@ -25,7 +25,8 @@ class Saved:
     Attributes:
         value: The step's result or the loop's cursor, from :func:`dump_value`.
         done: The number of finished items, or None for a step.
-        item: The key of the queryset's row that ``inner`` belongs to.
+        end: The key of a queryset's last row when the loop began.
+        item: The key of its row that has begun, but is not finished.
         inner: The steps and loops inside the first unfinished item.
         size: The bytes of the values, and of the names in ``inner``.
     """
@@ -34,6 +35,7 @@ class Saved:
     finished: bool = False
     done: int | None = None
     total: int | None = None
+    end: str = ""
     item: str = ""
     inner: Mapping[str, Saved] = field(default_factory=dict)
     size: int = field(init=False, default=0)
@@ -43,7 +45,7 @@ class Saved:
         self.size = len(self.value.encode()) + inner
 
 
-_FIELDS: Final = ("value", "finished", "done", "total", "item", "inner")
+_FIELDS: Final = ("value", "finished", "done", "total", "end", "item", "inner")
 
 
 def dump_saved(saved: Saved) -> str:
@@ -79,15 +81,8 @@ class Scope:
         is_open: False once the item has ended.
     """
 
-    def __init__(
-        self,
-        saved: Mapping[str, Saved],
-        on_change: Callable[[str], None],
-        parent: Scope | None = None,
-    ) -> None:
+    def __init__(self, saved: Mapping[str, Saved], on_change: Callable[[str], None]) -> None:
         self.saved = dict(saved)
-        self.parent = parent
-        self.root: Scope = parent.root if parent else self
         self.names: set[str] = set()
         self.is_open = True
         self._on_change = on_change
@@ -131,7 +126,6 @@ class State(Scope):
         before = self.saved.get(name)
         self._size += saved.size - before.size if before else saved.size + len(name)
         super().put(name, saved)
-        self.has_progressed = True
 
     def dump_value(self, name: str, value: object, replaces: str = "") -> str:
         """Return a step's result or a cursor as text, or raise ValidationError."""
@@ -142,7 +136,7 @@ class State(Scope):
         except ValidationError as error:
             if "MAX_RESULT_BYTES" not in error.problem:
                 path = f"step {name!r}{error.path.removeprefix('result')}"
-                raise ValidationError(path, error.problem) from None
+                raise ValidationError(path, error.problem.replace(". Pass ", ". Return ")) from None
         raise ValidationError(
             f"step {name!r}",
             f"The job's saved steps would exceed MAX_RESULT_BYTES ({self._max_bytes:,} bytes). "

@@ -68,8 +68,8 @@ class Command(QueueCommand):
 
     help = (
         "Runs jobs. Tasks are loaded from the tasks.py of each installed app. On SIGTERM or "
-        "Ctrl-C, the worker finishes its running jobs and exits. A second signal returns them to "
-        "the queue and exits immediately."
+        "Ctrl-C, the worker exits when its jobs have finished or yielded. A second signal returns "
+        "them to the queue and exits immediately."
     )
 
     _can_repeat = False
