@@ -86,6 +86,8 @@ def browser(chromium, site):
     browser = Browser(chromium, site)
     yield browser
     browser.check()
+    # The page stays open. If it refreshed itself without its session, the next test would fail.
+    browser.ask("window.fetch = () => new Promise(() => {})")
 
 
 @pytest.fixture

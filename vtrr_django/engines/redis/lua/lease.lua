@@ -5,7 +5,7 @@
 --
 -- NEEDS    scheduler
 -- USES     expiry rates
--- KEYS     scheduled inflight state blocked
+-- KEYS     scheduled inflight state
 -- ARGV     2 number of outcomes, 3 number of jobs to lease, 4 lease seconds, 5 unique token prefix,
 --          6 worker id, 7 batch size to promote and to reclaim, 8 deadline to reclaim,
 --          9 Demand.unreserved() or -1, and then the slot of each job unless each has its
