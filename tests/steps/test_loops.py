@@ -1,6 +1,7 @@
 """``iterate()``. Most jobs are interrupted after every item."""
 
 import asyncio
+import itertools
 import tracemalloc
 import uuid
 from datetime import date
@@ -9,7 +10,7 @@ import pytest
 from django.contrib.auth.models import Group, Permission, User
 from django.db import connection, models
 from django.db.models import Count
-from django.test.utils import CaptureQueriesContext, isolate_apps
+from django.test.utils import isolate_apps
 
 from tests.steps.helpers import fails, run
 from vtrr_django import Snooze
@@ -316,7 +317,8 @@ def test_a_stop_request_ends_the_loop_and_a_requeue_resumes_it(queue):
     "count",
     [pytest.param(30_000, marks=pytest.mark.extended), pytest.param(10**6, marks=pytest.mark.slow)],
 )
-def test_memory_is_constant_and_no_item_makes_a_query(queue, count, monkeypatch):
+def test_memory_is_constant_and_no_item_makes_a_query(make_queue, count, monkeypatch):
+    queue, queries = make_queue(LEASE_SECONDS=3600), itertools.count()
     monkeypatch.setattr("vtrr_django.execution.slices.MAX_INTERVAL", 3600)
     monkeypatch.setattr("vtrr_django.domain.steps.items.CHUNK_SECONDS", 3600)
     with connection.cursor() as cursor:
@@ -326,21 +328,24 @@ def test_memory_is_constant_and_no_item_makes_a_query(queue, count, monkeypatch)
             [count],
         )
 
+    def counting(execute, *args):
+        next(queries)
+        return execute(*args)
+
     def task(self):
         total, peaks = 0, []
-        with CaptureQueriesContext(connection) as queries:
+        with connection.execute_wrapper(counting):
             for group in self.iterate("groups", Group.objects.all()):
                 total += 1
                 if group.pk in (5000, count - 1):
                     peaks.append(tracemalloc.get_traced_memory()[1])
-        logged = len(queries) * 2000  # The log of queries itself grows.
-        return total, len(queries), peaks[1] - peaks[0] - logged
+        return total, peaks[1] - peaks[0]
 
     tracemalloc.start()
     try:
-        total, queries, growth = run(queue, task, interrupt=False).result
+        total, growth = run(queue, task, interrupt=False).result
     finally:
         tracemalloc.stop()
     assert total == count
-    assert queries <= count / 1000 + 100
+    assert next(queries) <= count / 1000 + 100
     assert growth < 200_000
