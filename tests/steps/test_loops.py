@@ -318,7 +318,7 @@ def test_a_stop_request_ends_the_loop_and_a_requeue_resumes_it(queue):
     [pytest.param(30_000, marks=pytest.mark.extended), pytest.param(10**6, marks=pytest.mark.slow)],
 )
 def test_memory_is_constant_and_no_item_makes_a_query(make_queue, count, monkeypatch):
-    queue, queries = make_queue(LEASE_SECONDS=3600), itertools.count()
+    queue, queries = make_queue(LEASE_SECONDS=3600, TIME_SLICE=None), itertools.count()
     monkeypatch.setattr("vtrr_django.execution.slices.MAX_INTERVAL", 3600)
     monkeypatch.setattr("vtrr_django.domain.steps.items.CHUNK_SECONDS", 3600)
     with connection.cursor() as cursor:

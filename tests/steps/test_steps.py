@@ -49,8 +49,10 @@ def test_a_yield_is_no_attempt_and_passes_except_exception(queue):
     def task(self):
         starts.append((self.request.retries, self.job.timeouts))
         for name in "ab":
-            with suppress(Exception):
+            try:
                 self.step(name, int)
+            except Exception as error:  # noqa: BLE001
+                starts.append(error)
 
     job_id = enqueue(queue, task, max_retries=0)
     summary = run_jobs(queue, interrupt=True, max_jobs=1)

@@ -2,7 +2,6 @@
 
 import threading
 import time
-from collections import Counter
 
 import pytest
 
@@ -10,7 +9,7 @@ from tests.contract.stores import every_store
 from tests.races.waiting import until
 from tests.steps.helpers import working
 from vtrr_django import current_job
-from vtrr_django.execution.slices import Slices
+from vtrr_django.execution.slices import MIN_INTERVAL, Slices
 from vtrr_django.signals import job_retried
 from vtrr_django.testing import run_jobs
 
@@ -144,18 +143,29 @@ def test_a_time_limit_applies_to_each_run(make_long):
     assert queue.find(job_id).status != "failed"
 
 
-def test_run_jobs_takes_turns_and_notices_a_pause(make_queue):
+def test_run_jobs_takes_turns(make_queue):
     queue, seen = make_queue(TIME_SLICE=0), []
 
     @queue.task
     def task(self):
-        for number in self.iterate("numbers", range(4)):
+        for _ in self.iterate("numbers", range(2)):
             seen.append(self.job.partition_key)
-            if number == 1:
-                queue.pause("b") if seen[-1] == "b" else None
-            time.sleep(0.06)
+            time.sleep(MIN_INTERVAL)
 
     for key in "ab":
         task.enqueue(partition_key=key)
     run_jobs(queue)
-    assert (seen[:4], Counter(seen)) == (list("abab"), {"a": 4, "b": 2})
+    assert seen == list("abab")
+
+
+def test_run_jobs_notices_a_pause_at_once(make_queue):
+    queue, seen = make_queue(), []
+
+    @queue.task
+    def task(self):
+        for number in self.iterate("numbers", range(3)):
+            seen.append(number)
+            queue.pause("a")
+
+    task.enqueue(partition_key="a")
+    assert (run_jobs(queue).released, seen) == (1, [0])
