@@ -15,7 +15,7 @@ from django.test.utils import isolate_apps
 from tests.steps.helpers import fails, run
 from vtrr_django import Snooze
 
-pytestmark = pytest.mark.stores("sqlite")
+pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 
 
 @pytest.fixture

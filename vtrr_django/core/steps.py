@@ -78,10 +78,8 @@ class StepRows:
 
     def record_progress(self, job: LeasedJob) -> None:
         """Link a job to its steps, and remove its expiry and the count of its expired leases."""
-        engine, options = (
-            self.queue.engine,
-            {STEPS_OPTION: _began(job).isoformat(), "expires": None},
-        )
+        engine = self.queue.engine
+        options = {STEPS_OPTION: _began(job).isoformat(), "expires": None}
 
         def plan() -> list[Change]:
             found = [one for one in engine.read_jobs([job.id]) if STEPS_OPTION not in one.options]
@@ -101,9 +99,8 @@ class StepRows:
         engine, limiter = self.queue.engine, self.queue.limits.limiter
         if limiter is not None and limiter.add_status(QueueStats()).rate_limited:
             return None  # The other tenant is not waiting for a slot.
-        turn = next_turn(
-            engine.standings([job.partition_key], job), engine.config, job.weight, runtime
-        )
+        standings = engine.standings([job.partition_key], job)
+        turn = next_turn(standings, engine.config, job.weight, runtime)
         if turn is None or (turn.rival is not None and not self._claim(turn.rival)):
             return None
         if turn.advance:
@@ -149,7 +146,7 @@ class StepRows:
         for page in batched(ids, BATCH_SIZE):
             if ended := set(page) - engine.live_ids(page):
                 # One of them may have failed since the query, or still be in Redis's outbox.
-                waiting = engine.depth().outbox
+                waiting = engine.transaction_alias is None and engine.depth().outbox
                 if waiting and engine.archive(waiting) == 0:
                     return
                 self.delete(self._store.with_retries(partial(list, unused.filter(id__in=ended))))
