@@ -21,7 +21,10 @@ CONFIGS = {
 
 @pytest.mark.parametrize("config", CONFIGS)
 @pytest.mark.parametrize("tenants", [["acme"], ["acme", "globex", "initech"]], ids=len)
-def test_a_job_in_a_backlog_takes_one(site, config, tenants):
+def test_a_job_in_a_backlog_takes_one(site, config, tenants, monkeypatch):
+    # On a busy machine, this periodic work would be counted as that of the jobs.
+    for name in ("FIRST_MEASURE", "FIRST_PRUNE"):
+        monkeypatch.setattr(f"vtrr_django.execution.maintenance.{name}", 3600)
     site.configure(PREFETCH=1, **CONFIGS[config])
     counts = []
 
