@@ -34,6 +34,7 @@ if TYPE_CHECKING:
         VTRRError,
     )
     from vtrr_django.queues.queue import Queue, get_queue
+    from vtrr_django.queues.tenant import TenantQueue
 
 __version__ = "0.1.0"
 
@@ -52,6 +53,7 @@ __all__ = [
     "Snooze",
     "SoftTimeLimitExceeded",
     "StoreUnavailable",
+    "TenantQueue",
     "UnknownQueueError",
     "VTRRError",
     "ValidationError",
@@ -68,6 +70,7 @@ if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every 
         "Propagator": "domain.context.propagation",
         "Queue": "queues.queue",
         "RetryPolicy": "domain.settings.retry",
+        "TenantQueue": "queues.tenant",
         "current_job": "domain.context.current_job",
         "current_tenant": "domain.context.current_tenant",
         "get_queue": "queues.queue",

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any, Final, cast
 
 from vtrr_django.conf import get_settings
-from vtrr_django.domain.payloads.payload import load_options, load_result
+from vtrr_django.domain.payloads.payload import load_options, load_payload, load_result
 from vtrr_django.domain.steps.state import Saved
 from vtrr_django.domain.values import pluralize
 
@@ -28,22 +28,35 @@ def arguments_for_people(task_name: str, payload: str) -> str:
     kwargs)``. If it fails, all arguments are hidden. Values such as UUIDs stay strings, so that a
     function that masks strings also masks them.
     """
-    redact = get_settings().redact
-    if redact is None:
-        try:
-            body = json.loads(payload)
-        except ValueError:
-            return payload
-        if isinstance(body, dict):
-            body.pop("metadata", None)
-            body.pop("options", None)
-        return _indented(body)
+    if get_settings().redact is not None:
+        if (arguments := visible_arguments(task_name, payload)) is None:
+            return HIDDEN
+        return _indented({"args": arguments[0], "kwargs": arguments[1]})
     try:
         body = json.loads(payload)
-        args, kwargs = redact(task_name, body["args"], body["kwargs"])
-        return _indented({"args": list(args), "kwargs": dict(kwargs)})
+    except ValueError:
+        return payload
+    if isinstance(body, dict):
+        body.pop("metadata", None)
+        body.pop("options", None)
+    return _indented(body)
+
+
+def visible_arguments(
+    task_name: str, payload: str, *, log: bool = True
+) -> tuple[list[Any], dict[str, Any]] | None:
+    """Return a job's redacted args and kwargs as JSON values, or None if they must be hidden."""
+    redact = get_settings().redact
+    try:
+        args, kwargs = load_payload(payload)
+        if redact is not None:
+            args, kwargs = redact(task_name, args, kwargs)
+            args, kwargs = json.loads(json.dumps([list(args), dict(kwargs)]))
     except Exception as error:  # noqa: BLE001 - any failure must hide the arguments
-        return _hidden(error, task_name, "arguments are")
+        if log and redact is not None:
+            _hidden(error, task_name, "arguments are")
+        return None
+    return args, kwargs
 
 
 def redact_result(task_name: str, result: Any) -> Any:

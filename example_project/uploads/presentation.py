@@ -62,7 +62,7 @@ class BatchRow(TypedDict):
 
 def batches_of(owner_id: int) -> list[BatchRow]:
     """Return a user's batches that are in progress, and the last few that have a summary."""
-    batches = queue.batches(partition_key=owner_id, limit=MAX_BATCHES)
+    batches = queue.for_tenant(owner_id).batches(limit=MAX_BATCHES)
     summaries = Summary.objects.in_bulk([batch.id for batch in batches])
     summarized = [batch for batch in batches if batch.id in summaries]
     summarized.sort(key=lambda batch: batch.finished_at or batch.created_at, reverse=True)
@@ -137,7 +137,8 @@ def thumbnail_url(upload: Upload, size: int) -> str:
 def facts_of(upload: Upload, ahead: int = 0) -> list[str]:
     """Return what is known about an upload as short phrases."""
     facts = []
-    job = upload.state == Upload.State.PROCESSING and upload.job_id and queue.find(upload.job_id)
+    mine = queue.for_tenant(upload.owner_id)
+    job = upload.state == Upload.State.PROCESSING and upload.job_id and mine.find(upload.job_id)
     if job and job.progress:
         facts.append(f"{job.progress.text}: {job.progress.percent}%")
     if upload.reason:

@@ -25,7 +25,11 @@ def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile[Any]]) -> list[
         # Before the transaction, so that it stays short: SQLite has one writer at a time.
         for file in files:
             uploads.append(_store(owner, file))
-        with transaction.atomic(), queue.batch(then=send_summary, partition_key=owner.pk) as batch:
+        name = ", ".join(upload.original_name for upload in uploads)
+        with (
+            transaction.atomic(),
+            queue.batch(then=send_summary, partition_key=owner.pk, name=name) as batch,
+        ):
             for upload in uploads:
                 upload.batch_id = batch.id
             Upload.objects.bulk_create(uploads)

@@ -79,12 +79,13 @@ def send_summary(self: Any, batch: dict[str, Any]) -> None:
     """
     uploads = Upload.objects.filter(batch_id=batch["id"]).order_by("pk")
     unfinished = uploads.filter(state__in=[Upload.State.WAITING, Upload.State.PROCESSING])
-    failures = queue.batch_failures(batch["id"])
+    owner_id = self.request.vtrr_job.partition_key
+    failures = queue.for_tenant(owner_id).batch_failures(batch["id"])
     given_up = unfinished.filter(pk__in=[job.args[0] for job in failures if not job.stopped])
     given_up.update(state=Upload.State.FAILED, reason=GIVEN_UP)
     unfinished.update(state=Upload.State.CANCELLED)
 
-    owner = User.objects.filter(pk=self.request.vtrr_job.partition_key).first()
+    owner = User.objects.filter(pk=owner_id).first()
     if owner is None:
         return  # The account was deleted.
     counts = {state: uploads.filter(state=state).count() for state in Upload.State.values}

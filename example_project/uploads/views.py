@@ -93,10 +93,8 @@ def state(request: HttpRequest) -> JsonResponse:
 @require_POST
 def cancel(request: HttpRequest, batch_id: UUID) -> HttpResponse:
     """Cancel the waiting files of one of the user's batches, and stop the running ones."""
-    batch = queue.find_batch(str(batch_id))
-    if batch is None or batch.partition_key != str(request.user.pk):
+    if queue.for_tenant(request.user.pk).cancel_batch(batch_id) is None:  # type: ignore[arg-type]
         raise Http404
-    queue.cancel_batch(batch.id)
     return redirect("uploads:index")
 
 

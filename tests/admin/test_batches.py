@@ -67,3 +67,15 @@ def test_batches_are_listed_and_cancelled(queue, root, staff, monkeypatch):
     assert (badges(get_page(root, url)), len(logged())) == (["Cancelled"], 1)
     assert staff("see_payloads").get(url).status_code == 403
     assert root.get(queue_url(queue, "batch", "unknown")).status_code == 404
+
+
+def test_a_batch_has_a_name(queue, staff):
+    tasks, viewer = Tasks(queue), staff("view_queuestate")
+    with queue.batch(partition_key="a", name=TEXT) as batch:
+        job_id = tasks.work.enqueue()
+    urls = [
+        queue_url(queue, "batches"),
+        queue_url(queue, "batch", batch.id),
+        job_url(queue, job_id),
+    ]
+    assert [TEXT in get_page(viewer, url).text for url in urls] == [True] * 3

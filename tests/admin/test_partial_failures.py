@@ -149,7 +149,7 @@ def test_saved_setting_is_logged_despite_an_error(queue, root, monkeypatch, acti
 
 def test_requeue_succeeds_even_if_counting_the_rest_fails(queue, root, monkeypatch):
     fail_jobs(queue, 3)
-    fail_at(monkeypatch, actions, "_count_failed", 2)
+    fail_at(monkeypatch, actions, "count_failed", 2)
 
     assert messages(root.post(action_url(queue, "requeue"))) == [("success", 3)]
     assert numbers(*logged()) == [3]

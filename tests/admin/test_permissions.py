@@ -152,6 +152,7 @@ def test_each_permission_shows_its_own_buttons(queue, staff, permission):
     }.items():
         page = get_page(client, url)
         targets = " ".join([*page.urls, *(form["action"] for form in post_forms(page))])
+        targets = targets.replace(queue_url(queue, "requeue"), action_url(queue, "requeue"))
         shown = {one for one in QUEUE_ACTIONS if action_url(queue, one) in targets}
         assert shown == {one for one in actions if QUEUE_ACTIONS[one] == permission}, url
 

@@ -6,6 +6,7 @@ import pytest
 from django.contrib.admin.models import LogEntry
 
 from tests.admin.helpers import (
+    PERMISSIONS,
     QUEUES,
     action_url,
     error_message,
@@ -84,7 +85,7 @@ def test_reclaim(store, queue, root):
     assert (queue.depth().ready, numbers(*logged())) == (2, [2])
 
 
-def test_requeue_one_job_and_then_all(queue, root):
+def test_requeue_one_job_and_then_all(queue, root, staff):
     job_id, *others = fail_jobs(queue, 3)
 
     response = submit(root, get_page(root, job_url(queue, job_id)), "requeue")
@@ -92,9 +93,14 @@ def test_requeue_one_job_and_then_all(queue, root):
     assert failed_ids() == set(others)
     assert job_id in logged()[0]
 
-    assert messages(submit(root, get_page(root, QUEUES), "requeue")) == [("success", 2)]
+    assert queue_url(queue, "requeue") in get_page(root, QUEUES).urls
+    page = get_page(root, queue_url(queue, "requeue"))
+    assert (numbers(page.one("#content button").text), failed_ids()) == ([2], set(others))
+    assert messages(submit(root, page, "requeue")) == [("success", 2)]
     assert (queue.depth().ready, numbers(logged()[1])) == (3, [2])
-    assert action_url(queue, "requeue") not in root.get(queue_url(queue)).text
+    assert queue_url(queue, "requeue") not in root.get(queue_url(queue)).text
+    assert get_page(root, queue_url(queue, "requeue")).select("#content form") == []
+    assert staff(*PERMISSIONS - {"requeue_jobs"}).get(page.url).status_code == 403
 
 
 def test_requeue_all_stops_at_its_time_limit(queue, root, limits):

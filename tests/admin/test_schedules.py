@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.admin.helpers import PERMISSIONS, get_page, log_in, logged, post_forms, queue_url
+from tests.admin.helpers import PERMISSIONS, get_page, log_in, logged, post_forms, queue_url, submit
 from tests.races.roles import Note
 from tests.schedules.helpers import tick
 from vtrr_django.admin import markup
@@ -49,3 +49,34 @@ def test_permissions_protect_the_buttons_and_the_error_message(queue, staff, roo
     for wrong in ({"action": "read"}, {"schedule": "other"}):
         assert root.post(url, data | wrong).status_code == 404
     assert schedule.rows.get().active_since is not None
+
+
+def test_a_run_for_every_tenant_is_confirmed(queue, root, staff):
+    queue.schedule(NAME, Note(), cron="@yearly", tenants=lambda: ["a", "b"])
+    row = get_page(root, queue_url(queue)).one("#schedules tbody tr")
+    assert row.select("button", value="run_now") == []
+    [url] = row.urls
+    page = get_page(root, url)
+    tick(queue)
+    assert queue.depth().ready == 0
+    submit(root, page, "schedule")
+    tick(queue)
+    assert queue.depth().ready == 2
+    assert staff(*PERMISSIONS - {"steer_queues"}).get(url).status_code == 403
+    assert root.get(queue_url(queue, "run_schedule", schedule="other")).status_code == 404
+
+
+@pytest.mark.parametrize(
+    ("zones", "expected"),
+    [
+        ([None], "0 3 * * * (UTC) for each tenant"),
+        (["Asia/Tokyo"], "0 3 * * * for each tenant, in its time zone"),
+        (["Asia/Tokyo", None], "0 3 * * * for each tenant, in its time zone or else in UTC"),
+    ],
+)
+def test_the_time_zone_of_tenants(queue, root, zones, expected):
+    tenants = dict(zip("ab", zones, strict=False))
+    queue.schedule(NAME, Note(), cron="0 3 * * *", timezone="UTC", tenants=lambda: tenants)
+    tick(queue)
+    tick(queue)
+    assert get_page(root, queue_url(queue)).texts("#schedules tbody td")[0] == expected

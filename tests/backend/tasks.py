@@ -12,6 +12,7 @@ from django.test import override_settings
 
 from tests.oversized import cycle
 from vtrr_django import Discard, Snooze, current_job, current_tenant, get_queue
+from vtrr_django.backend import fair_task
 from vtrr_django.backend.compat import DEFAULT
 from vtrr_django.models import QueueTotals
 
@@ -30,6 +31,13 @@ def plain_function(*args):
 
 def undecorated():
     calls.append("undecorated")
+
+
+def wait(seconds):
+    """Sleep in a way that a soft time limit can interrupt."""
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        time.sleep(0.001)
 
 
 def increment_counter(alias):
@@ -121,3 +129,27 @@ with override_settings(TASKS={"default": FAIR | {"QUEUES": []}, "immediate": IMM
     @task
     def resize(id, priority="low", size=10):
         pass
+
+    @fair_task(takes_context=True, max_retries=3)
+    def stubborn(context, fail_until):
+        if context.attempt <= fail_until:
+            raise ValueError(f"attempt {context.attempt}")
+
+    @fair_task(soft_time_limit=0.3, max_retries=0)
+    def limited(seconds):
+        wait(seconds)
+
+    @fair_task(takes_context=True, time_limit=0.3)
+    def stuck_once(context, seconds):
+        wait(seconds if context.attempt == 1 else 0)
+
+    @task
+    def record(value):
+        calls.append((current_tenant(), value))
+
+    @task
+    def fan_out(queue_name):
+        child = echo.using(backend="immediate")
+        child.enqueue("child")
+        with get_queue(queue_name).extend_batch():
+            child.enqueue("member")

@@ -40,6 +40,10 @@ def test_tasks_run_on_celery(open_site, monkeypatch, store_name, pool):  # noqa:
             "exit": on(queue, tasks.misbehave).enqueue("exit"),
             "slow": on(site.queue("django-limited"), tasks.misbehave).enqueue("loop"),
         }
+        # Celery must not apply the queue's limit to a task that has its own.
+        limited = site.queue("django-limited")
+        results["longer"] = on(limited, tasks.limited, soft_time_limit=60).enqueue(1)
+        results["shorter"] = on(queue, tasks.limited).enqueue(60)
         if pool == "prefork":
             results["terminated"] = on(queue, tasks.terminate_once).enqueue()
         if store_name != "redis":
@@ -54,6 +58,7 @@ def test_tasks_run_on_celery(open_site, monkeypatch, store_name, pool):  # noqa:
         assert results["async"].return_value == [[1], {}]
         assert [error.exception_class for error in results["exit"].errors] == [SystemExit]
         assert issubclass(results["slow"].errors[0].exception_class, SoftTimeLimitExceeded)
+        assert [results[name].status for name in ("longer", "shorter")] == ["SUCCESSFUL", "FAILED"]
         if pool == "prefork":
             assert (results["terminated"].status, results["terminated"].attempts) == (
                 "SUCCESSFUL",

@@ -11,6 +11,7 @@ from asgiref.sync import async_to_sync
 from django.core.management import call_command
 from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
+from django.utils.translation import gettext_lazy
 
 from tests.batches.helpers import Tasks, counts, summary
 from tests.contract.stores import every_store, one_sql_store
@@ -336,3 +337,12 @@ def test_a_worker_calls_back_if_another_process_archived_the_last_member(tasks):
         tasks.queue.stats()
     assert tasks.queue.finish_batches(changed_only=True) == 1
     assert tasks.queue.find(batch).status == "waiting"
+
+
+@pytest.mark.stores("sqlite", "postgres", "mariadb")
+def test_any_name_is_stored(tasks):
+    names = {None: None, gettext_lazy("Import"): "Import", "a\0\ud800": "a\ufffd\ufffd"}
+    for name, stored in (names | {"📄" * 300: "📄" * 200}).items():
+        with tasks.queue.batch(partition_key="a", name=name) as batch:
+            tasks.work.enqueue()
+        assert tasks.queue.find_batch(batch.id).name == stored

@@ -64,6 +64,22 @@ def test_search_and_settings_forms(boss, queue):
     assert boss.texts(".vtrr-name a") == ["acme"]
 
 
+def test_a_documents_jobs_are_two_clicks_from_the_tenants_page(boss, queue):
+    items = [
+        {"task": "convert", "partition_key": key, "kwargs": {"document_id": number}}
+        for key, number in (("a&b +c", 42), ("a&b +c", 142), ("globex", 42))
+    ]
+    wanted, *_ = queue.put_all(items)
+    boss.open(queue_url(queue, "partition", key="a&b +c"))
+
+    boss.fill("#vtrr-value", "42")
+    boss.follow(".vtrr-search button")
+    assert boss.texts(".vtrr-reason") == ["document_id=42"]
+    boss.follow(".vtrr-id a")
+
+    assert boss.path == queue_url(queue, "job", wanted)
+
+
 def test_erasing_a_tenant(boss, queue):
     fail(queue, "a&b +c")
     _, kept = put(queue, "a&b +c", "a")

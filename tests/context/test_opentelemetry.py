@@ -98,7 +98,9 @@ def test_without_an_sdk_nothing_is_stored(carrying):
 def test_a_failed_enqueue_is_an_error(traced, spans):
     with pytest.raises(ValidationError):
         traced().task(lambda self: None).enqueue(partition_key="a", weight=0)
-    assert not spans(SpanKind.PRODUCER)[0].status.is_ok
+    [span] = spans(SpanKind.PRODUCER)
+    assert not span.status.is_ok
+    assert span.attributes["error.type"] == "vtrr_django.exceptions.ValidationError"
 
 
 def end(self, how):
@@ -135,3 +137,7 @@ def test_span_status(traced, spans, config):
         run_jobs(queue)
     errors = [span.status.description for span in spans(SpanKind.CONSUMER)]
     assert dict(zip(expected, [e and e.split(":")[0] for e in errors], strict=True)) == expected
+    types = [span.attributes.get("error.type") for span in spans(SpanKind.CONSUMER)]
+    assert [name and name.removeprefix("vtrr_django.exceptions.") for name in types] == [
+        *expected.values()
+    ]

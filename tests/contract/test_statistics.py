@@ -5,6 +5,8 @@ from datetime import UTC, datetime
 
 import pytest
 from django.db import connections, transaction
+from django.db.models import Value
+from django.db.models.functions import Concat
 
 from tests.contract.jobs import (
     LEASE_SECONDS,
@@ -26,6 +28,7 @@ from vtrr_django.domain.job.batch_status import BATCH_OPTION
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import check_rate
+from vtrr_django.engines.sql.history_pages import HistoryPages
 from vtrr_django.models import BatchMember, CompletedJob, Partition, RuntimeAverage
 from vtrr_django.models.batches import MEMBER
 from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
@@ -228,3 +231,17 @@ def test_the_callers_planner_settings_are_kept(store):
             [job_id] = put(engine, "a", msg_id="m")
             assert engine.find(job_id)
             assert cursor.execute(show).fetchone() == ("on", "off", "on")
+
+
+@pytest.mark.parametrize("statistics", ["empty table", "full table"])
+def test_a_page_of_the_history_reads_only_its_rows(store, flooded):
+    """The tenant "" has half of the rows, and they are the older half."""
+    times = dict.fromkeys(["created_at", "ready_at", "completed_at"], datetime.now(UTC))
+    CompletedJob.objects.using(store.alias).update(id=Concat(Value("old "), "id"))
+    insert_copies(store, CompletedJob(queue=flooded.name, partition_key="new", **times), "id")
+    for key in ("", "new", "unknown"):
+        history, after = HistoryPages(Store(store.alias), flooded.name, key), None
+        for limit in (10, 1000, 10):
+            with rows_read(store.alias) as statements:
+                after = history.page("completed", after, limit).next
+            assert sum(rows for rows, _ in statements) <= 10 * limit + 20, (key, statements)

@@ -35,7 +35,7 @@ EXPECTED = {
             "Saving ['a', 'b']\nSaving ['c']"
         ),
     ),
-    "tenants": ("", "acme 1 3.0"),
+    "tenants": ("", "['report.pdf'] waiting\nNone cancelled\nacme 1 3.0"),
     "limits": (
         (
             "import types, uploads.billing, uploads.ocr\n"

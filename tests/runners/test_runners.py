@@ -394,6 +394,48 @@ def test_a_django_task_is_retried_and_has_a_result(runner, key):
     assert (result.return_value["tenant"], result.attempts, len(result.errors)) == (key, 2, 1)
 
 
+def finish_django_task(runner, task, *args, kind="async", **options):
+    result = on(runner.queues[kind], task, **options).enqueue(*args)
+    runner.until(lambda: result.refresh() or result.is_finished)
+    return result
+
+
+@supported("Django's tasks")
+def test_a_django_task_has_its_own_retries(runner):
+    declared = finish_django_task(runner, django_tasks.stubborn, 3)
+    own = finish_django_task(runner, django_tasks.stubborn, 3, max_retries=0)
+    assert (declared.status, declared.attempts, own.attempts) == ("SUCCESSFUL", 4, 1)
+
+
+@supported("Time limits of Django's tasks")
+def test_a_django_task_has_its_own_soft_time_limit(runner):
+    [error] = finish_django_task(runner, django_tasks.limited, 60).errors
+    assert error.exception_class_path.endswith(".SoftTimeLimitExceeded")
+
+
+@supported("Time limits of Django's tasks")
+@pytest.mark.extended
+def test_a_django_task_has_its_own_hard_time_limit(runner):
+    result = finish_django_task(runner, django_tasks.stuck_once, 60, kind="hard")
+    assert (result.status, result.attempts) == ("SUCCESSFUL", 2)
+
+
+@unsupported("Time limits of Django's tasks")
+def test_a_django_tasks_time_limit_that_was_not_enforced_is_logged(runner, caplog):
+    assert finish_django_task(runner, django_tasks.limited, 0.35).status == "SUCCESSFUL"
+    assert [one.levelname for one in caplog.records if "time limit" in one.message] == ["WARNING"]
+
+
+@supported("Django's tasks")
+def test_a_batch_of_django_tasks_calls_back(runner):
+    queue = runner.queues["async"]
+    with queue.batch(then=on(queue, django_tasks.echo)) as batch:
+        for failures in (0, 1):
+            on(queue, django_tasks.stubborn, max_retries=0).enqueue(failures)
+    job = runner.finished(batch.id, "async")
+    assert job.args == [summary(batch.id, completed=1, failed=1)]
+
+
 @unsupported("Django's tasks")
 def test_a_django_task_is_postponed(runner):
     queue = runner.queues["async"]

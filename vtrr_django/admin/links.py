@@ -42,9 +42,10 @@ class Links:
         return self.url(QueueState, "partition", queue, key=key)
 
     def jobs(self, queue: str, state: str, key: str | None = None, **query: str) -> str:
-        if key is not None:  # The filter form sends an empty "partition" for all tenants.
-            query = ({"partition": key} if key else {"none": "1"}) | query
-        return self.url(QueueState, "jobs", queue, state, **query)
+        return self.url(QueueState, "jobs", queue, state, **_tenant_filter(key) | query)
+
+    def search(self, queue: str, key: str | None, **query: str) -> str:
+        return self.url(QueueState, "search", queue, **_tenant_filter(key) | query)
 
     def job(self, queue: str, job_id: str) -> str:
         return self.url(QueueState, "job", queue, quote_job_id(job_id))
@@ -54,6 +55,12 @@ class Links:
 
     def finished_job(self, model: type[Model], queue: str, job_id: str) -> str:
         return self.url(model, "change", quote(job_key(queue, job_id)))
+
+
+def _tenant_filter(key: str | None) -> dict[str, str]:
+    if key is None:
+        return {}
+    return {"partition": key} if key else {"none": "1"}  # Forms send "" for all tenants.
 
 
 def job_key(queue: str, job_id: str) -> str:

@@ -8,6 +8,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.core.enqueue import Exempt, enqueue
+from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.payloads.payload import restore_arguments
 from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import child_path, describe
@@ -68,17 +69,17 @@ def requeue(call: ApiCall) -> dict[str, Any]:
 
 def pause(call: ApiCall) -> dict[str, Any]:
     """Pause the queue or one tenant."""
-    call.queue.pause(call.data.get("partition_key"))
+    call.queue.pause(or_all(call.data.get("partition_key")))
     return {"done": True}
 
 
 def throttle(call: ApiCall) -> dict[str, Any]:
     """Throttle the queue or one tenant."""
-    call.queue.throttle(call.data["seconds"], call.data.get("partition_key"))
+    call.queue.throttle(call.data["seconds"], or_all(call.data.get("partition_key")))
     return {"done": True}
 
 
 def resume(call: ApiCall) -> dict[str, Any]:
     """Resume the queue or one tenant."""
-    call.queue.resume(call.data.get("partition_key"))
+    call.queue.resume(or_all(call.data.get("partition_key")))
     return {"done": True}

@@ -183,6 +183,7 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         id=doc(_TEXT, "The batch's id, which is also the id of its callback's job."),
         queue=QUEUE_NAME,
         partition_key=PARTITION_KEY,
+        name=doc(nullable(_TEXT), "Its name, if it has one."),
         callback=doc(nullable(_TEXT), "The task of its callback, if any."),
         total=doc(_COUNT, "The number of members."),
         completed=doc(_COUNT, "Members that completed."),

@@ -2,6 +2,6 @@
 
 from vtrr_django.backend.backend import FairBackend
 from vtrr_django.backend.task import FairTask
-from vtrr_django.backend.typed import using
+from vtrr_django.backend.typed import fair_task, using
 
-__all__ = ["FairBackend", "FairTask", "using"]
+__all__ = ["FairBackend", "FairTask", "fair_task", "using"]

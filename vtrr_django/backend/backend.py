@@ -20,7 +20,7 @@ from vtrr_django.backend.lookup import find_job, new_result_id
 from vtrr_django.backend.metadata import import_task, load_task
 from vtrr_django.backend.results import new_result, normalized_contents, stored_result, update
 from vtrr_django.backend.target import DjangoTarget
-from vtrr_django.backend.task import FairTask, fair_class, with_options
+from vtrr_django.backend.task import FairTask, fair_class, own_limits, with_options
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
 from vtrr_django.core.enqueue import Exempt, enqueue
 from vtrr_django.domain.context.current_tenant import new_job_tenant
@@ -95,6 +95,8 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
         task = with_options(task, backend=self.alias, partition_key=key or None)
         result = new_result(task, fresh_id, args, kwargs, now)
         target, queue.has_django_tasks = DjangoTarget(queue, result), True
+        if own_limits(task):
+            queue.has_django_limits = True
         [job_id] = enqueue(
             queue,
             [target.item | {"partition_key": key}],

@@ -10,7 +10,7 @@ from django.core.exceptions import SuspiciousOperation
 from django.utils.module_loading import import_string
 
 from vtrr_django.backend.compat import task_package
-from vtrr_django.backend.task import FairMixin, with_options
+from vtrr_django.backend.task import FairMixin, run_options, with_options
 from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.domain.job.status import JobStatus
@@ -38,8 +38,11 @@ def dump_metadata(task: Any, backend: str, enqueued_at: datetime) -> dict[str, A
     metadata: dict[str, Any] = {"backend": backend, "enqueued_at": enqueued_at.isoformat()}
     if task.run_after is not None:
         metadata["run_after"] = task.run_after.isoformat()
-    if not isinstance(import_task(task.module_path), FairMixin) and isinstance(task, FairMixin):
+    declared = import_task(task.module_path)
+    if not isinstance(declared, FairMixin) and isinstance(task, FairMixin):
         metadata["fair"] = True  # using() added the options to another backend's task.
+    if (own := run_options(task)) and (changed := own.items() - run_options(declared).items()):
+        metadata["run_options"] = dict(sorted(changed))
     return metadata | ({"atomic": True} if getattr(task, "atomic", False) else {})
 
 
@@ -59,4 +62,5 @@ def load_task(
         weight=job.weight,
         msg_id=None if is_unique(job.msg_id) else job.msg_id,
         atomic=metadata.get("atomic", False),
+        **metadata.get("run_options", {}),
     )

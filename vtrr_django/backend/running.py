@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any, cast
 
@@ -13,8 +14,10 @@ from vtrr_django.backend import results
 from vtrr_django.backend.backend import FairBackend
 from vtrr_django.backend.compat import framework_of
 from vtrr_django.backend.metadata import load_task
+from vtrr_django.backend.task import own_limits, run_options
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.payloads.payload import check_result
+from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.execution import context as execution
 from vtrr_django.execution.error_text import shortened
 from vtrr_django.execution.leases import Lease
@@ -34,21 +37,33 @@ class TaskRun(Runnable):
     """One attempt of a Django task. Creating it imports the task."""
 
     def __init__(self, queue: Owner, job: LeasedJob) -> None:
-        super().__init__(queue, job.task_name, _OPTIONS)
         metadata = cast("dict[str, Any]", job.metadata)
-        self.atomic = metadata.get("atomic", False)
         self._refusal: SuspiciousOperation | None = None
         alias = metadata["backend"]
         try:
             task = load_task(job.queue, job, metadata, alias)
         except SuspiciousOperation as error:
-            self._refusal = error
+            task, self._refusal = None, error
+        super().__init__(queue, job.task_name, _OPTIONS)
+        self.atomic = metadata.get("atomic", False)
+        self._own = run_options(task)
+        if limits := own_limits(task):
+            self.time_limit, self.soft_time_limit = limits
+        self.has_own_limits = limits is not None
+        if task is None:
             return
         self._framework = framework_of(task)
         self._sender = sender_of(task)
         enqueued_at = datetime.fromisoformat(metadata["enqueued_at"])
         self._result = results.new_result(task, job.id, job.args, job.kwargs, enqueued_at)
         self._value = None
+
+    def policy(self, exc: BaseException) -> RetryPolicy | None:
+        """The task's ``max_retries`` also applies if the queue has no ``RETRY``."""
+        policy = self.owner.config.retry
+        if "max_retries" not in self._own:
+            return policy
+        return replace(policy or RetryPolicy(), max_retries=self._own["max_retries"])
 
     def started(self, lease: Lease, context: execution.TaskContext) -> None:
         if self._refusal is not None:

@@ -11,12 +11,14 @@ from typing import Any
 
 from vtrr_django.backend.metadata import dump_metadata
 from vtrr_django.backend.results import new_result, project_time
-from vtrr_django.backend.task import Options, call_signature
+from vtrr_django.backend.task import Options, call_signature, own_limits
+from vtrr_django.conf import get_config
 from vtrr_django.core.targets import Target
 from vtrr_django.domain.calls.job_options import JOB_OPTIONS
 from vtrr_django.domain.calls.parameters import Parameters
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payloads.payload import add_metadata
+from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Owner, Runnable
 
@@ -53,5 +55,18 @@ class DjangoTarget(Target):
         return cls(queue, new_result(task, "", args, kwargs, datetime.min))  # noqa: DTZ901 - unused
 
     def prepare(self, job: NewJob, now: datetime) -> NewJob:
+        if limits := own_limits(self._task):
+            _check_lease(self._task, *limits)
         metadata = dump_metadata(self._task, self._task.backend, project_time(now))
         return job._replace(payload=add_metadata(job.payload, metadata))
+
+
+def _check_lease(task: Any, hard: float | None, soft: float | None) -> None:
+    """Apply the system check ``vtrr.E009``, which cannot list Django's tasks."""
+    config = get_config(task.queue_name)
+    if not config.heartbeat and not (soft and hard and hard < config.lease_seconds):
+        raise ConfigurationError(
+            f"Task {task.module_path} may outlive its lease and run twice, because HEARTBEAT is "
+            f"False for queue {task.queue_name!r}. It needs soft_time_limit < time_limit < "
+            f"LEASE_SECONDS, but the values are {soft}, {hard}, {config.lease_seconds:g}."
+        )

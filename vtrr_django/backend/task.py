@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, fields, make_dataclass, replace
 from datetime import datetime, timedelta
 from functools import cache
@@ -13,12 +13,14 @@ from typing import Any, Self, cast
 from django.utils import timezone
 
 from vtrr_django.backend.compat import DEFAULT, framework_of
+from vtrr_django.batches.other_backends import has_other_backend
 from vtrr_django.domain import values
 from vtrr_django.domain.calls.parameters import task_signature
 from vtrr_django.domain.calls.unique import Unique, check_unique, check_unique_on
-from vtrr_django.domain.context.current_tenant import tenant
+from vtrr_django.domain.context.current_tenant import new_job_tenant, tenant
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.tasks.options import TaskOptions
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,6 +36,10 @@ class Options:
         unique: "until_started" or "until_finished", to merge a tenant's identical jobs.
         unique_on: The parameters that decide whether jobs are identical. Defaults to all.
         debounce: A delay during which identical calls are merged into the job.
+        max_retries: How often the task is retried after an exception. Defaults to ``RETRY``.
+        time_limit: When the job is treated as crashed.
+        soft_time_limit: When ``SoftTimeLimitExceeded`` is raised in the job. Either limit replaces
+            both of the queue's.
     """
 
     partition_key: Key | None = None
@@ -44,9 +50,28 @@ class Options:
     unique: Unique | None = None
     unique_on: Sequence[str] | None = None
     debounce: Duration | None = None
+    max_retries: int | None = None
+    time_limit: Duration | None = None
+    soft_time_limit: Duration | None = None
 
 
 _NAMES = tuple(option.name for option in fields(Options))
+
+RUN_OPTIONS = ("max_retries", "time_limit", "soft_time_limit")
+"""The options that workers read from the task, so that a deployment changes them for all jobs."""
+
+
+def run_options(task: Any) -> dict[str, Any]:
+    """Return those of the ``RUN_OPTIONS`` that a task sets. Another backend may use the names."""
+    names = RUN_OPTIONS if isinstance(task, FairMixin) else ()
+    return {name: value for name in names if (value := getattr(task, name)) is not None}
+
+
+def own_limits(task: Any) -> tuple[float | None, float | None] | None:
+    """Return a task's hard and soft time limits, or None if it uses those of its queue."""
+    own = run_options(task)
+    limits = own.get("time_limit"), own.get("soft_time_limit")
+    return limits if any(limits) else None
 
 
 class FairMixin(Options):
@@ -58,6 +83,10 @@ class FairMixin(Options):
             values.check_weight(self.weight, "weight")
             object.__setattr__(self, "msg_id", values.check_msg_id(self.msg_id, "msg_id"))
             check_unique(self.unique, "unique")
+            if own := run_options(self):
+                checked = TaskOptions(**own)
+                for name in own:
+                    object.__setattr__(self, name, getattr(checked, name))
             if self.unique_on is not None:
                 names = check_unique_on(self.unique_on, "unique_on", call_signature(self))
                 object.__setattr__(self, "unique_on", names)  # A task must be hashable.
@@ -82,19 +111,23 @@ class FairMixin(Options):
         return replace(task, **ours) if ours else task
 
     def enqueue(self, /, *args: Any, **kwargs: Any) -> Any:
-        with self._tenant_for_other_backends():
-            return cast("Any", super()).enqueue(*args, **kwargs)
+        with self._for_backend() as task:
+            return cast("Any", super(FairMixin, task)).enqueue(*args, **kwargs)
 
     async def aenqueue(self, /, *args: Any, **kwargs: Any) -> Any:
-        with self._tenant_for_other_backends():
-            return await cast("Any", super()).aenqueue(*args, **kwargs)
+        with self._for_backend() as task:
+            return await cast("Any", super(FairMixin, task)).aenqueue(*args, **kwargs)
 
-    def _tenant_for_other_backends(self) -> AbstractContextManager[None]:
-        """Let a task that ``ImmediateBackend`` runs see its tenant, as it would in a worker."""
-        key = self.partition_key
-        if key is None or hasattr(cast("Any", self).get_backend(), "supports_tenants"):
-            return nullcontext()
-        return tenant(key)
+    @contextmanager
+    def _for_backend(self) -> Iterator[Self]:
+        """With other backends too, let the task and its result know the tenant."""
+        if not has_other_backend(self):
+            yield self
+        elif self.partition_key is None:
+            yield with_options(self, partition_key=new_job_tenant())
+        else:
+            with tenant(self.partition_key):
+                yield self
 
 
 @dataclass(frozen=True, kw_only=True)

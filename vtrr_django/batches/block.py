@@ -13,6 +13,12 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.batches.callback import check_supported
+from vtrr_django.batches.other_backends import (
+    OtherResults,
+    call_back,
+    has_other_backend,
+    watch_other_backends,
+)
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.enqueue import Exempt, Insertion, must_wait
 from vtrr_django.db.transactions import pending_callbacks
@@ -51,10 +57,15 @@ class BatchBlock:
         batch_id: str,
         fields: dict[str, Any] | None,
         parent: LeasedJob | None = None,
+        *,
+        then: object = None,
     ) -> None:
         self.id = batch_id
         self.is_open = False
         self.left_out: set[str] = set()
+        self.others = OtherResults()
+        self._outcomes: dict[str, bool] = {}
+        self._then = then
         self.on_saved: list[Callable[[], None]] = []
         self._queue = queue
         self._fields, self._parent = fields, parent  # Without fields, it extends the parent's.
@@ -71,6 +82,7 @@ class BatchBlock:
         self._depths = {connection.alias: len(connection.atomic_blocks) for connection in opened}
         if self._fields is not None:
             self._stack.enter_context(tenant(self._fields["partition_key"]))
+        watch_other_backends()
         self._stack.callback(OPEN_BATCH.reset, OPEN_BATCH.set(self))
         self.is_open = True
         return self
@@ -89,6 +101,8 @@ class BatchBlock:
             await sync_to_async(self._save)()
 
     def _close(self) -> None:
+        if self._fields is not None:
+            self._outcomes = self.others.outcomes()
         self.is_open = False  # An asyncio task may have copied the context.
         self._stack.close()
 
@@ -139,9 +153,18 @@ class BatchBlock:
             insertions.append(Insertion(queue, jobs, exempt=Exempt.TASK_ENQUEUED))
         self._calls.clear()
         if self._fields is None:
+            if self._parent is None and (outer := OPEN_BATCH.get()):  # It is in an immediate task.
+                outer.others.results += self.others.results
             work = partial(saving.extend, self._queue, self._parent, insertions)
+        elif not insertions and has_other_backend(self._then):
+            # Such a backend doesn't wait for a commit, and no worker may be running.
+            batch = saving.create_finished(self._queue, self.id, self._fields, self._outcomes)
+            self._store(partial(call_back, self._then, batch))
+            return
         else:
-            work = partial(saving.create, self._queue, self.id, self._fields, insertions)
+            work = partial(
+                saving.create, self._queue, self.id, self._fields, insertions, self._outcomes
+            )
         if any(
             must_wait(engine, True)
             for engine in {self._queue.engine, *(one.engine for one in insertions)}

@@ -13,7 +13,7 @@ from vtrr_django.core.base import BaseQueue, logger
 from vtrr_django.core.targets import target_of
 from vtrr_django.domain.calls.job_options import Trait, options_with
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.batch_status import BATCH_OPTION, COUNTS, BatchStatus
+from vtrr_django.domain.job.batch_status import BATCH_OPTION, BatchStatus
 from vtrr_django.domain.payloads.payload import change_options, with_arguments
 from vtrr_django.domain.values import MAX_PRIORITY, describe
 from vtrr_django.exceptions import UnknownQueueError, ValidationError
@@ -62,8 +62,7 @@ def dump_callback(queue: BaseQueue, then: object, key: str) -> dict[str, Any]:
 def load_callback(queue: BaseQueue, stored: str, batch: BatchStatus) -> tuple[BaseQueue, NewJob]:
     """Return the callback's queue and its job."""
     fields = json.loads(stored)
-    summary = {name: getattr(batch, name) for name in ("id", *COUNTS)}
-    payload = with_arguments(fields.pop("payload"), [summary])
+    payload = with_arguments(fields.pop("payload"), [batch.summary()])
     payload = change_options(payload, {BATCH_OPTION: batch.id})
     other = queue.sibling(fields.pop("queue"))
     return other, NewJob(batch.id, str(batch.callback), payload, given_id=True, **fields)

@@ -17,7 +17,7 @@ from vtrr_django.models.batches import Batch, BatchMember
 
 PAGE_SIZE = 500
 
-_FIELDS = ("id", "queue", "partition_key", "callback")
+_FIELDS = ("id", "queue", "partition_key", "name", "callback")
 _TIMES = ("created_at", "cancel_requested_at", "finished_at")
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from vtrr_django.batches.finishing import Batches
@@ -18,24 +19,65 @@ from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import LeasedJob, MatchedId, NewJob
-from vtrr_django.domain.job.batch_status import owner_options, owners
+from vtrr_django.domain.job.batch_status import BatchStatus, owner_options, owners
 from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.sql.partition_rows import current_period
-from vtrr_django.models.batches import CANCELLED, MEMBER, PENDING, Batch, BatchMember
+from vtrr_django.models.batches import (
+    CANCELLED,
+    COMPLETED,
+    FAILED,
+    MEMBER,
+    PENDING,
+    Batch,
+    BatchMember,
+)
 
 _MEMBERS = Table(MEMBER, ("queue", "job_id", "batch", "state"))
 
 
 def create(
-    queue: BaseQueue, batch_id: str, fields: dict[str, Any], insertions: Sequence[Insertion]
+    queue: BaseQueue,
+    batch_id: str,
+    fields: dict[str, Any],
+    insertions: Sequence[Insertion],
+    outcomes: Mapping[str, bool],
 ) -> None:
-    """Create a batch with these ``fields`` and members."""
+    """Create a batch with these ``fields`` and members. ``outcomes`` has those that have run."""
     Store(queue.config.database).lock_for_writing()
     additions = [_Addition(one, {batch_id: PENDING}, [batch_id]) for one in insertions]
-    _save(queue, additions, {"id": batch_id, "queue": queue.name, **fields})
+    _save(queue, additions, partial(_insert, queue, batch_id, fields, outcomes))
     if not additions or any(one.repeats for one in additions):  # Those may have ended.
         Batches(queue).finish_after_commit([batch_id])
+
+
+def create_finished(
+    queue: BaseQueue, batch_id: str, fields: dict[str, Any], outcomes: Mapping[str, bool]
+) -> BatchStatus:
+    """Create a batch whose members have all run, and whose callback the caller enqueues."""
+    batches = Batches(queue)
+    batches.store.lock_for_writing()
+    finished = {"callback_job": None, "finished_at": from_microseconds(batches.store.now())}
+    _save(queue, [], partial(_insert, queue, batch_id, fields | finished, outcomes))
+    return batches.statuses(batches.own.filter(id=batch_id))[0]
+
+
+def _insert(
+    queue: BaseQueue,
+    batch_id: str,
+    fields: dict[str, Any],
+    outcomes: Mapping[str, bool],
+    cursor: Cursor,
+) -> None:
+    times = {"created_at": fields.get("finished_at") or from_microseconds(cursor.now())}
+    Batch.objects.using(queue.config.database).create(
+        id=batch_id, queue=queue.name, **fields, **times
+    )
+    rows = [
+        (queue.name, job_id, batch_id, COMPLETED if has_succeeded else FAILED)
+        for job_id, has_succeeded in outcomes.items()
+    ]
+    insert_rows(cursor, [_MEMBERS], rows)
 
 
 def extend(queue: BaseQueue, parent: LeasedJob | None, insertions: Sequence[Insertion]) -> None:
@@ -59,13 +101,14 @@ def extend(queue: BaseQueue, parent: LeasedJob | None, insertions: Sequence[Inse
     _save(queue, [_Addition(one, states, names) for one in insertions])
 
 
-def _save(queue: BaseQueue, additions: list[_Addition], new: dict[str, Any] | None = None) -> None:
+def _save(
+    queue: BaseQueue, additions: list[_Addition], first: Callable[[Cursor], None] | None = None
+) -> None:
     store = Store(queue.config.database)
 
     def write(cursor: Cursor) -> None:
-        if new is not None:
-            now = from_microseconds(cursor.now())
-            Batch.objects.using(store.alias).create(created_at=now, **new)
+        if first is not None:
+            first(cursor)
         # Redis comes last, because it cannot be rolled back.
         for addition in sorted(additions, key=lambda one: one.in_redis):
             addition.write(cursor)

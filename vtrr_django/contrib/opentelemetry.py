@@ -10,6 +10,7 @@ from opentelemetry import context, propagate, trace
 
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.propagation import Propagator
+from vtrr_django.execution.error_text import error_class
 
 
 class OpenTelemetryPropagator(Propagator):
@@ -35,9 +36,12 @@ class OpenTelemetryPropagator(Propagator):
         if count > 1:
             attributes["messaging.batch.message_count"] = count
         # The span is not made current, because a remote enqueue can end in another context.
-        with self._tracer.start_span(
-            f"send {task or queue}", kind=trace.SpanKind.PRODUCER, attributes=attributes
-        ) as span:
+        with (
+            self._tracer.start_span(
+                f"send {task or queue}", kind=trace.SpanKind.PRODUCER, attributes=attributes
+            ) as span,
+            _error_type(span),
+        ):
             headers: dict[str, str] = {}
             propagate.inject(headers, trace.set_span_in_context(span))
             yield headers or None
@@ -58,15 +62,28 @@ class OpenTelemetryPropagator(Propagator):
         }
         token = context.attach(parent)  # This also restores the baggage.
         try:
-            with self._tracer.start_as_current_span(
-                f"process {job.task_name}",
-                kind=trace.SpanKind.CONSUMER,
-                attributes=attributes,
-                links=links,
+            with (
+                self._tracer.start_as_current_span(
+                    f"process {job.task_name}",
+                    kind=trace.SpanKind.CONSUMER,
+                    attributes=attributes,
+                    links=links,
+                ) as span,
+                _error_type(span),
             ):
                 yield
         finally:
             context.detach(token)
+
+
+@contextmanager
+def _error_type(span: trace.Span) -> Iterator[None]:
+    """Name the exception that fails a span, as the SDK does in the span's event."""
+    try:
+        yield
+    except Exception as error:
+        span.set_attribute("error.type", error_class(error).removeprefix("builtins."))
+        raise
 
 
 def _attributes(operation: str, queue: str) -> dict[str, Any]:

@@ -32,6 +32,7 @@ from vtrr_django.connections import outside_transactions
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.domain.statistics.histogram import BOUNDS, Histogram
 from vtrr_django.health.probe import Probe, ProbeSession
+from vtrr_django.health.startable import startable_jobs
 from vtrr_django.health.status import QUEUE_STATES, queue_state
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
@@ -43,7 +44,8 @@ GAUGES: Final = {
     "vtrr_figures_up": "1 if the database that holds the statistics is available, otherwise 0.",
     "vtrr_queue_state": "1 for the queue's current state, otherwise 0.",
     "vtrr_queue_paused": "1 if the queue is paused, otherwise 0.",
-    "vtrr_jobs_ready": "Jobs that are ready to run.",
+    "vtrr_jobs_ready": "Jobs that are due, including those of paused and limited tenants.",
+    "vtrr_jobs_startable": "Jobs that could start now if there were enough workers.",
     "vtrr_jobs_scheduled": "Jobs scheduled to run later.",
     "vtrr_jobs_leased": "Running jobs.",
     "vtrr_partitions_waiting": "Tenants that have ready jobs.",
@@ -186,6 +188,9 @@ class Families:
         queue, depth, totals = probe.queue.name, probe.stats, probe.totals
         if depth is not None:
             self._add_depth(queue, depth)
+            startable = startable_jobs(probe, depth)
+            if not probe.error:
+                self._set("vtrr_jobs_startable", queue, startable)
             if self._tenants:
                 self._add_partitions(probe, depth)
         if totals is not None:

@@ -44,6 +44,7 @@ class BaseQueue(TaskRegistry):
         self._dispatcher: Dispatcher | None = None
         self._lock = fork_safe_lock()
         self.has_django_tasks = False  # Set when this process enqueues one, or a trigger finds one.
+        self.has_django_limits = False  # The same, for one that has its own time limits.
         self.recorder = Recorder()
         self.limits = Limits(self)
         self._holds_for: Callable[[], str] | None = None

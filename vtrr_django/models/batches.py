@@ -8,7 +8,7 @@ from django.db import models
 
 from vtrr_django.db.fields import ExactTextField, InstantField, KeyField
 from vtrr_django.domain import values
-from vtrr_django.domain.job.batch_status import BATCH_ID_LENGTH
+from vtrr_django.domain.job.batch_status import BATCH_ID_LENGTH, MAX_NAME_LENGTH
 
 PENDING, COMPLETED, FAILED, CANCELLED = range(4)
 
@@ -19,6 +19,7 @@ class Batch(models.Model):
     id = KeyField(max_length=BATCH_ID_LENGTH, primary_key=True)
     queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
     partition_key = KeyField(max_length=values.MAX_PARTITION_KEY_LENGTH, blank=True)
+    name = KeyField(max_length=MAX_NAME_LENGTH, null=True)
     callback = KeyField(max_length=values.MAX_TASK_NAME_LENGTH, null=True)
     callback_job = ExactTextField(null=True, help_text="Its queue and its options, as JSON.")
     created_at = InstantField()

@@ -102,7 +102,7 @@ class CompletedJob(EndedJobFields):
         ]
         indexes: ClassVar = [
             models.Index(fields=["queue", "completed_at"], name="vtrr_completed_at"),
-            models.Index(fields=["queue", "partition_key"], name="vtrr_completed_partition"),
+            models.Index(fields=["queue", "partition_key", "seq"], name="vtrr_completed_partition"),
             models.Index(fields=["queue", "parent_id"], name="vtrr_completed_parent"),
             models.Index(fields=["queue", "msg_id"], name="vtrr_completed_msg_id"),
         ]
@@ -140,7 +140,7 @@ class FailedJob(EndedJobFields):
         ]
         indexes: ClassVar = [
             models.Index(fields=["queue", "failed_at"], name="vtrr_failed_at"),
-            models.Index(fields=["queue", "partition_key"], name="vtrr_failed_partition"),
+            models.Index(fields=["queue", "partition_key", "seq"], name="vtrr_failed_partition"),
             models.Index(fields=["queue", "parent_id"], name="vtrr_failed_parent"),
             models.Index(fields=["queue", "msg_id"], name="vtrr_failed_msg_id"),
         ]

@@ -93,7 +93,7 @@ class InspectableQueue(BaseQueue):
         job = self.engine.find(job_id := checks.check_lookup_id(job_id, "job_id"))
         if job is None and (other := self._merged_into([job_id]).get(job_id)):
             job = self.engine.find(other)
-        return job and replace(job, progress_source=_LazyProgress(self.config.database, job))
+        return job and with_progress(self, job)
 
     def _merged_into(self, ids: Sequence[str]) -> dict[str, str]:
         from vtrr_django.core.running_jobs import RunningJobs  # noqa: PLC0415 - it imports models
@@ -154,6 +154,11 @@ class InspectableQueue(BaseQueue):
     async def astats(self) -> dict[str, Any]:
         """Asynchronous version of :meth:`stats`."""
         return await sync_to_async(self.stats)()
+
+
+def with_progress(queue: BaseQueue, job: JobStatus) -> JobStatus:
+    """Return a job that can read its ``progress``."""
+    return replace(job, progress_source=_LazyProgress(queue.config.database, job))
 
 
 def checked_key(partition_key: Key | None) -> str | None:

@@ -71,6 +71,8 @@ class Runnable:
     time_limit: Any = _QueueLimit()
     soft_time_limit: Any = _QueueLimit()
     call_signature: inspect.Signature | None = None
+    has_own_limits = False
+    """Whether this is a Django task with time limits, which no Celery task knows about."""
 
     def __init__(self, queue: Owner, name: str, options: TaskOptions) -> None:
         self.owner = queue

@@ -95,8 +95,10 @@ def run_jobs(
 
 
 def _warn_if_overdue(queue: Queue, lease: Lease) -> None:
-    limits = queue.resolve(lease.job.task_name) or queue.config
-    if (limit := limits.soft_time_limit or limits.time_limit) and (lease.runtime or 0) > limit:
+    if not lease.runtime:
+        return
+    limits = queue.source.resolve_job(lease.job) or queue.config
+    if (limit := limits.soft_time_limit or limits.time_limit) and lease.runtime > limit:
         message = "Job %s exceeded its time limit of %g s, which only a worker would enforce."
         logger.warning(message, label(lease.job), limit, extra=lease.log_extra)
 

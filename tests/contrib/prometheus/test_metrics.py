@@ -10,6 +10,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 import vtrr_django.contrib.prometheus
 from tests.contract.jobs import put
 from tests.contrib.prometheus.conftest import OPENMETRICS, scrape
+from tests.races.waiting import until
 from vtrr_django.contrib.prometheus import VTRRCollector
 from vtrr_django.domain.statistics.histogram import BOUNDS
 from vtrr_django.testing import run_jobs
@@ -202,3 +203,40 @@ def test_arguments_and_secrets_are_not_shown(make_queue, settings):
     assert found.value("vtrr_jobs_failed_total", queue=queue.name) == 1
     assert found.value("vtrr_partition_ready", queue=queue.name, partition="acme") == 1
     assert "CANARY" not in found.text
+
+
+@pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
+def test_startable_jobs_leave_out_those_that_must_wait(make_queue):
+    queue = make_queue(PARTITION_LIMIT={"limited": 3}, PARTITION_RATE={"slow": "1/h burst 4"})
+
+    def startable():
+        return scrape().value("vtrr_jobs_startable", queue=queue.name)
+
+    queue.put_all([{"task": "t", "partition_key": key} for key in ["limited", "slow"] * 10])
+    assert startable() == 3 + 4
+    queue.lease(2)
+    assert startable() == 2 + 3
+    queue.lease(10)
+    put(queue.engine, *["paused", "throttled", "free"] * 10)
+    queue.pause("paused")
+    queue.throttle(60, "throttled")
+    assert startable() == 10
+    for block in (queue.pause, lambda: queue.throttle(60)):
+        block()
+        assert startable() == 0
+        queue.resume()
+
+
+def test_startable_jobs_follow_the_queues_rate(make_queue):
+    queue = make_queue(RATE="1/h burst 3")
+    put(queue.engine, *"ab" * 5)
+    for expected in (3, 2, 1, 0):
+        assert scrape().value("vtrr_jobs_startable", queue=queue.name) == expected
+        queue.lease()
+
+
+@pytest.mark.stores("sqlite", "redis")
+def test_a_due_job_is_startable_without_a_worker(queue):
+    put(queue.engine, "a", delay=0.01)
+    until(lambda: scrape().value("vtrr_jobs_startable", queue=queue.name) == 1, "the due time")
+    assert queue.depth().ready == 0

@@ -14,11 +14,13 @@ from django.db.models.functions import Left
 from django.http import HttpRequest
 from django.utils.translation import gettext_lazy
 
+from vtrr_django.admin.arguments import MAX_PAYLOAD_LENGTH
 from vtrr_django.admin.history.date_hierarchy import DateRange
 from vtrr_django.admin.history.pagination import Position, newest_window
 from vtrr_django.admin.history_queries import HistoryModel, all_rows, queue_spans, recent_names
-from vtrr_django.admin.links import admin_url, job_key
+from vtrr_django.admin.links import Links, admin_url, job_key
 from vtrr_django.admin.markup import REASON_LENGTH, number
+from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.search import Selection
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
@@ -61,8 +63,18 @@ class HistoryChangeList(ChangeList):
         self.filter_choices = {"queue": queues, "task": tasks, "error_class": error_classes}
         # With a tenant filter, every row has this key and needs no second lookup.
         self.tenant_names = TenantNames([selection.partition])
+        self._see_payloads = has_perm(request, SEE_PAYLOADS)
         request.vtrr_changelist = self  # type: ignore[attr-defined]
         super().__init__(request, model, *args, **kwargs)
+        self.search_url = self._search_url(Links(request, self.model_admin.admin_site))
+
+    def _search_url(self, links: Links) -> str:
+        """Return the page that also searches arguments, if the list is about one queue."""
+        selection, configured = self.selection, get_settings().queues
+        queues = [name for name in configured if selection.queue in (None, name)]
+        if len(queues) != 1:
+            return ""
+        return links.search(queues[0], selection.partition, q=selection.term)
 
     def get_filters_params(self, params: Any = None) -> Any:
         params = super().get_filters_params(params)
@@ -100,6 +112,8 @@ class HistoryChangeList(ChangeList):
 
     def _load_rows(self, seqs: list[int]) -> list[Any]:
         rows = all_rows(self.model, self.selection.database).defer("payload")
+        if self._see_payloads:
+            rows = rows.annotate(payload_start=Left("payload", MAX_PAYLOAD_LENGTH + 1))
         if self.model is FailedJob:
             rows = rows.annotate(reason_start=Left("reason", REASON_LENGTH + 1))
             rows = rows.defer("reason", "traceback")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from datetime import datetime, timedelta
 from typing import Any, Final
@@ -29,6 +28,7 @@ from vtrr_django.conf import get_settings
 from vtrr_django.core.steps import read_steps
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import CELERY_MESSAGE, LEASE_TIMEOUT, JobInfo, expiry_time
+from vtrr_django.domain.job.celery_ids import celery_task_id
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import VTRRError
@@ -117,7 +117,7 @@ def option_fields(job: JobInfo | FinishedJob) -> list[tuple[str, str]]:
     enqueued_at = job.enqueued_at if isinstance(job, JobInfo) else markup.aware(job.created_at)
     options = load_options(job.payload)
     expires_at = enqueued_at and expiry_time(options, enqueued_at)
-    task_id = _celery_task_id(options)
+    task_id = celery_task_id(options)
     retries = retries_used(job, options)
     return [
         *([(gettext("Celery task ID"), markup.name(task_id))] if task_id else ()),
@@ -134,15 +134,6 @@ def retries_used(job: JobInfo | FinishedJob, options: dict[str, Any]) -> int | N
     """Return None for a running Celery task, whose count may include the current attempt."""
     is_running = isinstance(job, JobInfo) and job.state is State.LEASED
     return None if is_running and CELERY_MESSAGE in options else job.delivery_count
-
-
-def _celery_task_id(options: dict[str, Any]) -> str:
-    """Return the task ID of a stored Celery message. Protocol 1 has it only in the body."""
-    try:
-        task_id = json.loads(options[CELERY_MESSAGE])["headers"]["id"]
-    except (KeyError, RecursionError, TypeError, ValueError):
-        return ""
-    return task_id if isinstance(task_id, str) else ""
 
 
 def outcome_fields(job: FinishedJob, now: datetime | None = None) -> list[tuple[str, str]]:

@@ -20,6 +20,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy
 
 from vtrr_django.admin import markup
+from vtrr_django.admin.arguments import task_cell
 from vtrr_django.admin.bulk import confirmation, legacy
 from vtrr_django.admin.bulk.actions import ACTIONS, Action
 from vtrr_django.admin.bulk.views import BulkActionView
@@ -83,7 +84,7 @@ class HistoryAdmin(ReadOnlyMixin, _ModelAdmin):
 
     @admin.display(description=gettext_lazy("Task"))
     def task(self, row: Any) -> str:
-        return markup.long_name(row.task_name)
+        return task_cell(row.task_name, getattr(row, "payload_start", None))
 
     @admin.display(description=gettext_lazy("Tenant"))
     def partition(self, row: Any) -> str:

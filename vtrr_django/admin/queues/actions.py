@@ -23,6 +23,7 @@ from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.conf.rates import rate_spellings
 from vtrr_django.db.store import Store
+from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.exceptions import ValidationError, VTRRError, count_progress
@@ -114,7 +115,7 @@ class ButtonView(BaseActionView):
 
 
 class ActionView(ButtonView):
-    """Run an action that needs no confirmation."""
+    """Run an action that has been confirmed, or that needs no confirmation."""
 
     def has_permission(self) -> bool:
         verb = self.kwargs["verb"]
@@ -133,7 +134,7 @@ class ActionView(ButtonView):
         if self._stats().paused:
             self.notify(gettext("Already paused."))
             return
-        self.attempt(lambda: self.queue.pause(self.key))
+        self.attempt(lambda: self.queue.pause(or_all(self.key)))
         detail = gettext("Running jobs will finish. No new jobs will start.")
         self.changed(gettext("Paused."), detail)
 
@@ -142,7 +143,7 @@ class ActionView(ButtonView):
         if not (stats.paused or stats.throttled_until):
             self.notify(gettext("Not paused, so there is nothing to resume."))
             return
-        self.attempt(lambda: self.queue.resume(self.key))
+        self.attempt(lambda: self.queue.resume(or_all(self.key)))
         done = [gettext("Resumed.")] if stats.paused else []
         if stats.throttled_until:
             done.append(gettext("Ended the throttle."))
@@ -222,13 +223,13 @@ class ActionView(ButtonView):
             self.notify(gettext("There are no failed jobs to requeue."))
             return
         with suppress(*OUTAGE_ERRORS):  # They are requeued even if the rest can't be counted.
-            if n := _count_failed(self.queue):
+            if n := count_failed(self.queue):
                 detail = ngettext("%s failed job remains.", "%s failed jobs remain.", n)
                 detail %= capped_count(n)
         self.changed(ACTIONS["requeue"].result(requeued), detail)
 
     def _requeue_until_timeout(self) -> int:
-        total = _count_failed(self.queue)  # Without this limit, jobs that fail again would loop.
+        total = count_failed(self.queue)  # Without this limit, jobs that fail again would loop.
         deadline, requeued = monotonic() + REQUEUE_SECONDS, 0
         with count_progress(lambda: requeued):
             while requeued < total and monotonic() < deadline:
@@ -276,7 +277,8 @@ class ActionView(ButtonView):
         self.changed(gettext("Cancelled batch {id}.").format(id=batch.id))
 
 
-def _count_failed(queue: Queue) -> int:
+def count_failed(queue: Queue) -> int:
+    """Count a queue's failed jobs, up to a limit."""
     return count_history(Store(queue.config.database), [queue.name])[queue.name].failed
 
 

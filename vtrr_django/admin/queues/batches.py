@@ -41,6 +41,7 @@ class BatchView(QueueView):
         if batch.finished_at:
             state = "cancelled" if batch.cancel_requested_at else "finished"
         return {
+            "name": batch.name and markup.name(batch.name),
             "created_at": markup.absolute_time(batch.created_at),
             "url": self.links.batch(batch.queue, batch.id),
             "tenant": self.names.html(batch.partition_key),
@@ -84,6 +85,8 @@ class BatchDetailView(BatchView):
         try:
             if (batch := self.queue.find_batch(batch_id)) is None:
                 raise Http404(gettext("This batch does not exist. It may have been pruned."))
+            if batch.name:
+                context["title"] = gettext("Batch %(id)s") % {"id": markup.plain_name(batch.name)}
             self.names.load([batch.partition_key])
             context |= self.row(batch, self.estimates([batch], context))
             context |= {"batch": batch, "sections": self._sections(batch)}

@@ -116,10 +116,11 @@ class JobDetailView(QueueView):
     def _batch(self, batch_id: str | None) -> dict[str, str] | None:
         """Return a link to a job's batch, which may belong to another queue."""
         store = Store(self.queue.config.database)
-        names = Batch.objects.using(store.alias).filter(id=batch_id).values_list("queue", flat=True)
+        rows = Batch.objects.using(store.alias).filter(id=batch_id).values_list("queue", "name")
         with suppress(*OUTAGE_ERRORS):  # The page reports the outage.
-            if batch_id and (name := store.with_retries(names.first)):
-                return {"id": batch_id, "url": self.links.batch(name, batch_id)}
+            if batch_id and (row := store.with_retries(rows.first)):
+                label = markup.name(row[1] or batch_id)
+                return {"label": label, "url": self.links.batch(row[0], batch_id)}
         return None
 
 

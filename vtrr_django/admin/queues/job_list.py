@@ -11,9 +11,10 @@ from django.utils.html import format_html
 from django.utils.translation import gettext, gettext_lazy
 
 from vtrr_django.admin import markup
+from vtrr_django.admin.arguments import task_cell
 from vtrr_django.admin.history.job_detail import retries_used
 from vtrr_django.admin.markup import number, state_label
-from vtrr_django.admin.permissions import PURGE, has_perm
+from vtrr_django.admin.permissions import PURGE, SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.progress import progress_cells, stop_badge
 from vtrr_django.domain.job import JobInfo, JobPage
@@ -96,6 +97,7 @@ class JobListView(QueueView):
 
     def _row(self, job: JobInfo, now: datetime | None, progress: dict[str, str]) -> dict[str, Any]:
         cells, options = {}, load_options(job.payload)
+        see_payloads = has_perm(self.request, SEE_PAYLOADS)
         if job.state is State.LEASED:
             cells[gettext("Run time")] = markup.elapsed_time(job.leased_at, now)
             if progress:
@@ -121,7 +123,7 @@ class JobListView(QueueView):
             "id": job.id,
             "name": markup.name(job.id),
             "url": self.links.job(self.queue.name, job.id),
-            "task": markup.long_name(job.task_name),
+            "task": task_cell(job.task_name, job.payload if see_payloads else None),
             "tenant": self.names.html(job.partition_key),
             "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
             "stop_requested": stop_badge(options, job.enqueued_at),

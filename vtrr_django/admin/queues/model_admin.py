@@ -18,9 +18,11 @@ from vtrr_django.admin.permissions import ReadOnlyMixin
 from vtrr_django.admin.queues.actions import ActionView
 from vtrr_django.admin.queues.base import configured_queue
 from vtrr_django.admin.queues.batches import BatchDetailView, BatchListView
+from vtrr_django.admin.queues.confirmations import RequeueAllView, RunScheduleView
 from vtrr_django.admin.queues.erase import EraseView
 from vtrr_django.admin.queues.job_detail import JobDetailView
 from vtrr_django.admin.queues.job_list import JobListView
+from vtrr_django.admin.queues.job_search import JobSearchView
 from vtrr_django.admin.queues.purge import PurgeView
 from vtrr_django.admin.queues.queue_detail import QueueDetailView
 from vtrr_django.admin.queues.queue_list import queue_list_context
@@ -66,12 +68,15 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
             url("<slug:name>/partition/", TenantDetailView, "partition"),
             url("<slug:name>/jobs/<slug:state>/", JobListView, "jobs"),
             url("<slug:name>/job/<str:quoted_id>/", JobDetailView, "job"),
+            url("<slug:name>/search/", JobSearchView, "search"),
             url("<slug:name>/tasks/", TaskListView, "tasks"),
             url("<slug:name>/batches/", BatchListView, "batches"),
             url("<slug:name>/batch/<str:batch_id>/", BatchDetailView, "batch"),
             url("<slug:name>/purge/", PurgeView, "purge"),
             url("<slug:name>/erase/", EraseView, "erase"),
             url("<slug:name>/schedule/", ScheduleActionView, "schedule"),
+            url("<slug:name>/schedule/run/", RunScheduleView, "run_schedule"),
+            url("<slug:name>/requeue/", RequeueAllView, "requeue"),
             url("<slug:name>/do/<slug:verb>/", ActionView, "do"),
             url("<slug:object_id>/history/", self.history_view, "history"),
             url("<slug:quoted_name>/change/", self.change_redirect, "change"),

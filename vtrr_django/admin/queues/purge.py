@@ -11,6 +11,7 @@ from vtrr_django.admin.permissions import PURGE, has_perm
 from vtrr_django.admin.queues.actions import BaseActionView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.reports.overview import OUTAGE_ERRORS
 
@@ -72,7 +73,7 @@ class PurgeView(BaseActionView):
         return self.render("purge.html", context)
 
     def _purge(self, seen: int) -> None:
-        n, detail = self.attempt(lambda: self.queue.purge(self.key)), ""
+        n, detail = self.attempt(lambda: self.queue.purge(or_all(self.key))), ""
         if not n:
             self.notify(gettext("There are no waiting jobs to purge."))
             return

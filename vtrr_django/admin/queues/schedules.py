@@ -20,12 +20,16 @@ from vtrr_django.schedules.discovery import load_schedules
 def schedule_row(request: HttpRequest, status: ScheduleStatus, now: datetime) -> dict[str, Any]:
     """Return the context of one row."""
     schedule, row = status.schedule, status.row
+    has_zones = bool(
+        schedule.tenants is not None and schedule.timetable.cron and any(row.zones or ())
+    )
     return {
         "name": schedule.name,
         "task": markup.name(schedule.task_name),
-        "timing": schedule.timing,
+        "timing": schedule.timetable.cron if has_zones else schedule.timing,
         "tenants": schedule.tenants is not None,
-        "zones": any(row.zones or ()),
+        "zones": has_zones,
+        "default_zone": schedule.zone if has_zones and "" in (row.zones or ()) else "",
         "state": markup.state_badge(status.state),
         "paused": row.active_since is None,
         "last_run": markup.relative_time(row.last_run_at, now),

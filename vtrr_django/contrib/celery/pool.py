@@ -230,11 +230,14 @@ def green_limits(hard: float | None, soft: float | None) -> Iterator[None]:
         yield
 
 
-def get_time_limits(task: Any) -> tuple[float | None, float | None]:
-    """Return a task's effective hard and soft time limits in seconds."""
+def get_time_limits(task: Any, own: Any = None) -> tuple[float | None, float | None]:
+    """Return a task's effective hard and soft time limits in seconds.
+
+    The limits of ``own`` replace the task's, but not the defaults of the worker and the app.
+    """
     hard, soft = _worker_limits
-    conf = task.app.conf
+    conf, own = task.app.conf, own or task
     return (
-        task.time_limit or hard or conf.task_time_limit or None,
-        task.soft_time_limit or soft or conf.task_soft_time_limit or None,
+        own.time_limit or hard or conf.task_time_limit or None,
+        own.soft_time_limit or soft or conf.task_soft_time_limit or None,
     )

@@ -13,11 +13,15 @@ logger = logging.getLogger("vtrr_django.queue")
 
 
 class OpenBatch(Protocol):
-    """Collects the jobs that are enqueued in its block. ``left_out`` names the tasks it can't."""
+    """Collects the jobs that are enqueued in its block. ``left_out`` names the tasks it can't.
+
+    ``others`` collects the Django tasks that other backends receive.
+    """
 
     id: str
     is_open: bool
     left_out: set[str]
+    others: Any
     on_saved: list[Callable[[], None]]
 
     def add(self, queue: Any, jobs: Sequence[NewJob]) -> list[str]: ...

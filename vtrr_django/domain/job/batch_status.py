@@ -19,6 +19,7 @@ OWNERS_OPTION: Final = "vtrr_owners"
 """The payload option of a job that several batches requested. "" stands for other requests."""
 
 BATCH_ID_LENGTH: Final = 36
+MAX_NAME_LENGTH: Final = 200
 
 COUNTS: Final = ("total", "completed", "failed", "cancelled", "pending")
 
@@ -28,6 +29,7 @@ class BatchStatus:
     """A snapshot of a batch.
 
     Attributes:
+        name: The text that was passed to ``batch()``, if any. Escape it like any user input.
         callback: The name of the callback's task, if there is one. Its job has the batch's id.
         failed: Members that failed permanently or were stopped.
         cancelled: Members that were removed while they were waiting.
@@ -47,6 +49,11 @@ class BatchStatus:
     created_at: datetime
     cancel_requested_at: datetime | None
     finished_at: datetime | None
+    name: str | None = None
+
+    def summary(self) -> dict[str, Any]:
+        """Return the argument of the batch's callback."""
+        return {name: getattr(self, name) for name in ("id", *COUNTS)}
 
 
 def batches_of(payload: str) -> list[str]:

@@ -98,6 +98,14 @@ class JobStatus:
         return None if self.result_json is None else unpack(load_result(self.result_json), "result")
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class StatusPage:
+    """A page of jobs. ``next`` is the next page's cursor, or None. The last page can be empty."""
+
+    jobs: list[JobStatus]
+    next: str | None = None
+
+
 def unfinished_status(job: JobInfo, earlier_attempts: tuple[Attempt, ...] = ()) -> JobStatus:
     """Return the status of a ready, scheduled or leased job."""
     return JobStatus(

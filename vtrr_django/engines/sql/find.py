@@ -18,13 +18,13 @@ from vtrr_django.models.tables import COMPLETED, FAILED, JOB, LEASED, QUEUE, RES
 
 _COMMON = "task_name payload partition_key weight delivery_count timeouts msg_id"
 _ENDED = f"{_COMMON} priority worker_id created_at claimed_at"
-_COLUMNS = {
+COLUMNS = {
     JOB: f"{_COMMON} precedence claimed_by created_at claimed_at state attempts".split(),
     RESULT: f"{_ENDED} completed_at result attempts".split(),
     COMPLETED: f"{_ENDED} completed_at".split(),
     FAILED: f"{_ENDED} failed_at reason error_class traceback attempts".split(),
 }
-_SELECT = ", ".join(f"{table}.{name}" for table, names in _COLUMNS.items() for name in names)
+_SELECT = ", ".join(f"{table}.{name}" for table, names in COLUMNS.items() for name in names)
 
 
 def find_job(store: Store, queue: str, job_id: str, result_ttl: float | None) -> JobStatus | None:
@@ -32,7 +32,7 @@ def find_job(store: Store, queue: str, job_id: str, result_ttl: float | None) ->
     dialect = store.dialect
     sql = f"SELECT {dialect.clock}, {_SELECT} FROM (SELECT 1 AS one) start"
     params: list[object] = [*dialect.clock_params()]
-    for table, names in _COLUMNS.items():
+    for table, names in COLUMNS.items():
         select, more = Lookup(table, "id", ", ".join(names)).statement(dialect, queue, [job_id])
         sql += f" LEFT JOIN ({select}) {table} ON 1 = 1"
         params += more
@@ -40,15 +40,14 @@ def find_job(store: Store, queue: str, job_id: str, result_ttl: float | None) ->
     values = iter(row)
     now = from_microseconds(int(next(values)))
     runs = []
-    for table, names in _COLUMNS.items():
+    for table, names in COLUMNS.items():
         fields = dict(zip(names, islice(values, len(names)), strict=True))
         if fields["task_name"] is None:
             continue
         fields |= {"id": job_id, "queue": queue}
-        fields["earlier_attempts"] = read_attempts(fields.pop("attempts", None))
         if table == JOB:
             return _live(fields)
-        job = _finished(store, fields)
+        job = finished_status(store, fields)
         if not (job.has_result and is_expired(job.finished_at, now, result_ttl)):
             runs.append(job)
     # If a run has both a result and a history row, max() returns the first.
@@ -71,6 +70,7 @@ def _live(fields: dict[str, Any]) -> JobStatus:
     claimed_at = fields.pop("claimed_at")
     return JobStatus(
         status="running" if fields.pop("state") == LEASED else "waiting",
+        earlier_attempts=read_attempts(fields.pop("attempts")),
         priority=-fields.pop("precedence"),
         worker_id=fields.pop("claimed_by"),
         enqueued_at=from_microseconds(fields.pop("created_at")),
@@ -79,7 +79,8 @@ def _live(fields: dict[str, Any]) -> JobStatus:
     )
 
 
-def _finished(store: Store, fields: dict[str, Any]) -> JobStatus:
+def finished_status(store: Store, fields: dict[str, Any]) -> JobStatus:
+    """Convert a history row's ``COLUMNS``, with its ``id`` and ``queue``."""
     # Raw queries return naive values, in the time zone that Django stored them in.
     zone = store.connection.timezone if settings.USE_TZ else timezone.get_default_timezone()
 
@@ -94,5 +95,6 @@ def _finished(store: Store, fields: dict[str, Any]) -> JobStatus:
         started_at=pop_time("claimed_at"),
         finished_at=pop_time("failed_at" if failed else "completed_at"),
         result_json=fields.pop("result", None),
+        earlier_attempts=read_attempts(fields.pop("attempts", None)),
         **fields,
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.management.commands._base import TenantCommand, describe_backlog, describe_scope
 
 
@@ -18,7 +19,7 @@ class Command(TenantCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         queue, key = self.select(options)
-        queue.pause(key)
+        queue.pause(or_all(key))
         self.info(
             f"Paused {describe_scope(key, queue)}. Running jobs will finish. No new jobs will "
             "start.\n"

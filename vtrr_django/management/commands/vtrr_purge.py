@@ -6,6 +6,7 @@ from typing import Any
 
 from django.core.management.base import CommandParser
 
+from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import (
     TenantCommand,
@@ -41,7 +42,7 @@ class Command(TenantCommand):
                 f"ready, {scheduled:,} scheduled) from {describe_scope(key, queue)}, plus any that "
                 "are enqueued in the meantime.",
             )
-        removed = queue.purge(key)
+        removed = queue.purge(or_all(key))
         self.info(
             f"Deleted {pluralize(removed, 'job')} from {describe_scope(key, queue)}.", options
         )

@@ -17,7 +17,7 @@ from vtrr_django.management.commands._base import (
     quoted,
     select_queue,
 )
-from vtrr_django.queues.queue import MAX_PER_REQUEUE
+from vtrr_django.queues.controls import MAX_PER_REQUEUE
 
 BATCH = 1000
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.management.commands._base import (
     TenantCommand,
@@ -27,7 +28,7 @@ class Command(TenantCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         queue, key = self.select(options)
-        queue.resume(key)
+        queue.resume(or_all(key))
         self.info(f"Resumed {describe_scope(key, queue)}. {describe_backlog(queue, key)}", options)
         with suppress(StoreUnavailable):  # Resuming succeeded, and these hints are optional.
             for hint in _queue_hints(queue) if key is None else _tenant_hints(queue, key):

@@ -34,16 +34,16 @@ def admin_pages(site, settings, key):
     def get(*args, **options):
         settings.ROOT_URLCONF = "tests.admin.urls"
         queue, client = site.queue, log_in(User.objects.create_superuser(key))
-        for _ in range(3):
-            describe.apply_async(*args, **options)
+        sent = [describe.apply_async(*args, **options) for _ in range(3)]
         first, second = queue.lease(2)
         queue.ack(first)
         queue.fail(second, reason="The task failed.")
         urls = {
             "ready": queue_url(queue, "jobs", "ready"),
             "job": job_url(queue, site.jobs()[0].id),
-            "completed jobs": COMPLETED,
-            "failed jobs": FAILED,
+            "completed jobs": f"{COMPLETED}?partition={key}",  # Other tests share the queue.
+            "failed jobs": f"{FAILED}?partition={key}",
+            "search": queue_url(queue, "search", q=sent[0].id),
             **dict(zip(("completed", "failed"), map(history_url, site.history(2)), strict=True)),
         }
         responses = {name: client.get(url) for name, url in urls.items()}
@@ -61,8 +61,8 @@ def test_the_admin_shows_the_task_and_its_redacted_arguments(site, admin_pages, 
     settings.VTRR = {**settings.VTRR, "REDACT": redact}
     pages = admin_pages(["visible-value"], {"password": "hunter2"})
     assert pages_with(describe.name, pages) == set(pages)
-    for text in ("visible-value", f"redacted in {describe.name}"):
-        assert pages_with(text, pages) >= {"job", "completed", "failed"}
+    assert pages_with("visible-value", pages) == set(pages)
+    assert pages_with(f"redacted in {describe.name}", pages) >= {"job", "completed", "failed"}
     message = json.loads(json.loads(site.jobs()[0].payload)["options"][CELERY_MESSAGE])
     assert pages_with("hunter2", pages) == pages_with(message["body"][:32], pages) == set()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import uuid
 from collections.abc import Mapping, Sequence
 from contextvars import ContextVar, copy_context
 from dataclasses import replace
@@ -16,6 +15,7 @@ from vtrr_django.contrib.celery.broker import CALL, KIND, OLD_RETRIED, OLD_START
 from vtrr_django.contrib.celery.triggers.runner import RUNNING
 from vtrr_django.core.enqueue import Exempt, enqueue
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job.celery_ids import converted_job_id, converted_msg_id
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution import error_text
 from vtrr_django.tasks.task import Task, unqueued_job
@@ -112,9 +112,9 @@ def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[
     if request.expires:
         item["expires"] = maybe_make_aware(maybe_iso8601(request.expires))
     if is_unique_call(item, queue.resolve(name)):  # Its msg_id is taken, so its id finds repeats.
-        item["id"] = str(uuid.uuid5(uuid.NAMESPACE_URL, f"celery/{request.id}"))
+        item["id"] = converted_job_id(request.id)
     else:
-        item["msg_id"] = f"celery/{request.id}"
+        item["msg_id"] = converted_msg_id(request.id)
     if not request.is_eager:
         DjangoHooks().before_store()
     try:

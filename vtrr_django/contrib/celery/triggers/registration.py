@@ -95,7 +95,10 @@ class CeleryDispatcher(TriggerSender):
             autodiscover_modules("tasks")
             self._discovered = get_settings().django_tasks
         if self._trigger is None and get_settings().django_tasks:
-            return register_django_tasks(self.app, self._queue)
+            task = register_django_tasks(self.app, self._queue)
+            if self._queue.has_django_limits:
+                return self.app.tasks[shared_trigger(self._queue.name)]
+            return task
         if self._trigger is None:
             raise CeleryError(
                 f"No task is registered on queue {self._queue.name!r}. Define one with "

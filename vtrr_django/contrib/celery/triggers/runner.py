@@ -79,7 +79,8 @@ class CeleryRunnable:
         self.runnable = runnable
         self.task = task
         self.name = runnable.name
-        self.time_limit, self.soft_time_limit = get_time_limits(task)
+        own = runnable if getattr(runnable, "has_own_limits", False) else None
+        self.time_limit, self.soft_time_limit = get_time_limits(task, own)
         self.max_retries: int | None = task.max_retries
         self.default_retry_delay: float = task.default_retry_delay
         self.store_result, self.atomic = runnable.store_result, runnable.atomic

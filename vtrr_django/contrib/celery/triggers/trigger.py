@@ -21,6 +21,7 @@ from vtrr_django.contrib.celery.triggers.retry import postpone_message, resume_l
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, TASK, Attempt
 from vtrr_django.contrib.celery.triggers.shared import call_hooks, switch_task
 from vtrr_django.contrib.celery.triggers.wakeups import wakeup_of
+from vtrr_django.core import integrations
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution import error_text
@@ -79,7 +80,7 @@ class _Trigger:
             while lease is not None:
                 RUNNING.set(None)
                 task = self._sender.task_of(lease.job, self._task.app) or self._task
-                if task.name != self._task.name and not self._shared and retried is None:
+                if not self._shared and retried is None and not self._can_run(task, lease):
                     foreign, lease = lease, None
                     self._release(foreign)
                 with self._switch_to(task, lease):
@@ -104,6 +105,13 @@ class _Trigger:
             if not (queue_is_empty or self._eager):
                 self._send_next()
         _report_to_celery(attempt, outcome)
+
+    def _can_run(self, task: Any, lease: Lease) -> bool:
+        """Return whether the hooks and time limits of this trigger's task are right for a job."""
+        if lease.job.metadata is not None and integrations.django_tasks().has_own_limits(lease.job):
+            self._task.vtrr_queue.has_django_limits = True
+            return False
+        return bool(task.name == self._task.name)
 
     def _abandon(self, lease: Lease) -> None:
         if lease.outcome is None:

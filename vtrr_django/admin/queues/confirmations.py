@@ -1,0 +1,65 @@
+"""The pages that confirm an action on all tenants. Their forms are sent to the action's view."""
+
+from __future__ import annotations
+
+from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext, ngettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.permissions import REQUEUE, STEER, has_perm
+from vtrr_django.admin.queues.actions import count_failed
+from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.models import QueueState
+from vtrr_django.reports.overview import OUTAGE_ERRORS
+from vtrr_django.schedules.discovery import load_schedules
+
+
+class RequeueAllView(QueueView):
+    """Confirm "Requeue all failed"."""
+
+    def has_permission(self) -> bool:
+        return super().has_permission() and has_perm(self.request, REQUEUE)
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        name = self.queue.name
+        context = {
+            "title": gettext("Requeue all failed jobs"),
+            "action": self.links.url(QueueState, "do", name, "requeue"),
+            "back_url": self.links.queue(name),
+        }
+        try:
+            self.queue.archive()  # Include the failed jobs that are still in Redis.
+            count = count_failed(self.queue)
+        except OUTAGE_ERRORS as error:
+            return self.render("confirm.html", context | {"error": str(error)})
+        if not count:
+            context["text"] = gettext("There are no failed jobs to requeue.")
+            return self.render("confirm.html", context)
+        text = gettext(
+            "Every tenant's failed jobs will run again, including those that were stopped. Any "
+            "emails or payments that they had already sent may be repeated."
+        )
+        button = ngettext("Requeue %s job", "Requeue %s jobs", count) % markup.capped_count(count)
+        return self.render("confirm.html", context | {"text": text, "button": button})
+
+
+class RunScheduleView(QueueView):
+    """Confirm "Run now" for a schedule that has ``tenants``."""
+
+    def has_permission(self) -> bool:
+        return super().has_permission() and has_perm(self.request, STEER)
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        load_schedules()
+        if (schedule := self.queue.schedules.get(request.GET.get("schedule", ""))) is None:
+            raise Http404(gettext("Unknown schedule or action."))
+        text = gettext("This enqueues %(task)s for every tenant, in addition to its regular runs.")
+        context = {
+            "title": gettext("Run schedule %(name)s now") % {"name": schedule.name},
+            "text": text % {"task": schedule.task_name},
+            "button": gettext("Run for every tenant"),
+            "action": self.links.url(QueueState, "schedule", self.queue.name),
+            "fields": {"schedule": schedule.name, "action": "run_now"},
+            "back_url": self.links.queue(self.queue.name),
+        }
+        return self.render("confirm.html", context)

@@ -1,0 +1,104 @@
+"""The page that finds jobs by their task and an argument or ID."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.http import HttpRequest, HttpResponse
+from django.utils.translation import gettext, ngettext
+
+from vtrr_django.admin import markup
+from vtrr_django.admin.arguments import task_cell
+from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
+from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.queues.inspect import checked_key
+from vtrr_django.reports.job_search import LIVE_STATES, STATES, JobSearch
+from vtrr_django.reports.overview import OUTAGE_ERRORS
+from vtrr_django.reports.search_terms import SearchTerms
+from vtrr_django.reports.tenant_lookup import strip_key
+
+
+class JobSearchView(QueueView):
+    """Search one tenant's jobs, or all. A parameter that is named after a state is its cursor."""
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        params, self.see_payloads = request.GET, has_perm(request, SEE_PAYLOADS)
+        typed = {name: params.get(name, "") for name in ("partition", "task", "q")}
+        key = typed["partition"] or ("" if "none" in params else None)
+        terms = SearchTerms(typed["task"], typed["q"], see_payloads=self.see_payloads)
+        search, error = JobSearch(self.queue, key, terms), ""
+        states, notes = self._states(), list[str]()
+        cursors = {state: params[state] or None for state in states if state in params}
+        has_searched = key is not None or any(typed.values())
+        try:
+            search.key = key = checked_key(key and (strip_key(self.queue, key) or None))
+            if has_searched:
+                if not cursors:
+                    search.look_up()
+                search.scan(cursors or dict.fromkeys(states))
+            if key and not (search.scanned or cursors):
+                notes += self.unknown_tenant_notes(key, self.queue.engine.depth())
+        except (*OUTAGE_ERRORS, ValidationError) as raised:
+            error = str(raised)
+        jobs, kept = search.jobs, self.queue.config.completed_retention
+        self.names.load([key, *(job.partition_key for job in jobs)])
+        query = {"task": typed["task"], "q": typed["q"], **search.remaining}
+        context = {
+            "title": gettext("Find jobs"),
+            "key": key,
+            "typed": typed,
+            "key_name": None if key is None else self.names.html(key),
+            "key_url": None if key is None else self.links.tenant(self.queue.name, key),
+            "error": error,
+            "notes": notes + self._notes(search, states),
+            "has_searched": has_searched,
+            "jobs": [self._row(job) for job in jobs],
+            "scanned": search.scanned,
+            "scanned_text": markup.number(search.scanned),
+            "more_url": search.remaining and self.links.search(self.queue.name, key, **query),
+            "retention": "" if kept is None else markup.number(kept),
+        }
+        return self.render("search.html", context)
+
+    def _states(self) -> list[str]:
+        """Return the states that the user may list."""
+        tables = {"failed": FailedJob, "completed": CompletedJob}
+        return [*LIVE_STATES, *(one for one in tables if self.links.url(tables[one], "changelist"))]
+
+    def _notes(self, search: JobSearch, states: list[str]) -> list[str]:
+        notes = []
+        if not self.see_payloads:
+            notes.append(gettext("You don't have permission to see or search arguments."))
+        if missing := [markup.state_label(state) for state in STATES if state not in states]:
+            text = gettext("You don't have permission to search jobs in these states: %s.")
+            notes.append(text % ", ".join(missing))
+        if hidden := search.terms.hidden:
+            text = ngettext(
+                "The arguments of %s job were not searched, because REDACT failed for it.",
+                "The arguments of %s jobs were not searched, because REDACT failed for them.",
+                hidden,
+            )
+            notes.append(text % markup.number(hidden))
+        return notes
+
+    def _row(self, job: JobInfo | JobStatus) -> dict[str, Any]:
+        if isinstance(job, JobInfo):
+            state, finished_at, error_class = job.state.name.lower(), None, ""
+        else:
+            state = "stopped" if job.stopped else job.status
+            finished_at, error_class = job.finished_at, job.error_class
+        return {
+            "name": markup.name(job.id),
+            "url": self.links.job(self.queue.name, job.id),
+            "task": task_cell(job.task_name, job.payload if self.see_payloads else None),
+            "tenant": self.names.html(job.partition_key),
+            "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
+            "state": markup.state_badge(state),
+            "error": error_class and markup.long_name(error_class),
+            "enqueued_at": markup.absolute_time(job.enqueued_at),
+            "finished_at": markup.absolute_time(finished_at),
+        }

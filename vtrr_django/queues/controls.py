@@ -1,0 +1,228 @@
+"""The methods of ``Queue`` that change its limits, and its waiting, running and failed jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from decimal import Decimal
+from functools import partial
+from typing import Literal
+
+from asgiref.sync import sync_to_async
+
+from vtrr_django.core.enqueue import Exempt, store
+from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain import values as checks
+from vtrr_django.domain.calls.all_tenants import ALL_TENANTS, changed_tenant
+from vtrr_django.domain.job.ids import new_job_ids
+from vtrr_django.domain.job.merging import has_yielded
+from vtrr_django.domain.job.progress import LISTENERS
+from vtrr_django.domain.settings.rates import check_rate
+from vtrr_django.domain.statistics.estimates import Estimate
+from vtrr_django.domain.values import Duration, Key
+from vtrr_django.engines.base import UNSET, Unset
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.limits.throttles import check_throttle
+from vtrr_django.queues.batches import BatchingQueue
+from vtrr_django.queues.estimates import forecast
+from vtrr_django.queues.inspect import checked_ids
+from vtrr_django.queues.requeue import copy_failed_job, failed_ids, requeue_failed
+from vtrr_django.queues.source import LocalSource
+
+MAX_PER_REQUEUE = 1_000_000
+
+
+class ControlledQueue(BatchingQueue):
+    """The part of ``Queue`` that operators and tenants use to control jobs."""
+
+    source: LocalSource
+
+    # Limits
+
+    def pause(self, partition_key: Key | None = ALL_TENANTS) -> None:
+        """Pause the queue, or one tenant. No new jobs will start, and resumable jobs yield."""
+        self.limits.pause(changed_tenant(partition_key, self.name, "pause"))
+        for listener in set(LISTENERS.copy().values()):
+            listener.on_pause()
+
+    def resume(self, partition_key: Key | None = ALL_TENANTS) -> None:
+        """Resume the queue, or one tenant, after :meth:`pause` or :meth:`throttle`."""
+        key, _ = changed_tenant(partition_key, self.name, "resume"), self.dispatcher
+        self.limits.resume(key)
+        self._dispatch_waiting()
+
+    def throttle(self, seconds: Duration | str, partition_key: Key | None = ALL_TENANTS) -> None:
+        """Start no jobs for a while, such as after an outside service has answered 429.
+
+        This never shortens an earlier throttle. Call :meth:`resume` to end one.
+
+        Args:
+            seconds: A duration, or the value of a ``Retry-After`` header.
+            partition_key: Throttle only this tenant, in this queue. By default, the throttle
+                applies to this queue and to those that share its ``RATE``.
+        """
+        seconds = check_throttle(seconds)
+        self.limits.throttle(changed_tenant(partition_key, self.name, "throttle"), seconds)
+
+    async def athrottle(
+        self, seconds: Duration | str, partition_key: Key | None = ALL_TENANTS
+    ) -> None:
+        """Asynchronous version of :meth:`throttle`."""
+        await sync_to_async(self.throttle)(seconds, partition_key)
+
+    def set_partition(
+        self,
+        partition_key: Key,
+        *,
+        share: float | Decimal | Unset | None = UNSET,
+        limit: int | Unset | None = UNSET,
+        rate: str | Unset | None = UNSET,
+    ) -> None:
+        """Set a tenant's share, concurrency limit or rate. The change also applies to waiting jobs.
+
+        This also reads the tenant's values from the settings again.
+
+        Args:
+            partition_key: The tenant.
+            share: Its share relative to other tenants. None restores the ``SHARES`` setting.
+            limit: Its maximum number of running jobs. None restores ``PARTITION_LIMIT``.
+            rate: How often its jobs may start, such as "60/m". None restores ``PARTITION_RATE``.
+        """
+        if share is not None and not isinstance(share, Unset):
+            share = checks.check_share(share, "share")
+        if not isinstance(limit, Unset):
+            limit = checks.check_limit(limit, "limit")
+        new_rate = rate if isinstance(rate, Unset) else check_rate(rate, "rate")
+        key = checks.check_partition_key(partition_key, "partition_key", required=False)
+        _ = self.dispatcher  # Fail before the first write if Celery is missing.
+        self.limits.set_partition(key, share, limit, new_rate)
+        self._dispatch_waiting()
+
+    def _dispatch_waiting(self) -> None:
+        if (dispatcher := self.dispatcher) is not None:
+            after_commit(self.engine.transaction_alias, dispatcher.dispatch_waiting)
+
+    def estimate(self, partition_key: Key) -> Estimate | None:
+        """Estimate when a tenant's ready and running jobs will finish, from its recent rate.
+
+        Return None if it has no such jobs, is paused, or has finished too few jobs recently.
+        """
+        key = checks.check_partition_key(partition_key, "partition_key", required=False)
+        if not (tenants := self.partitions(key)):
+            return None
+        found, _ = forecast(self, self.engine.depth(), [key], tenants)
+        return found.estimate(key)
+
+    # Jobs
+
+    def cancel(self, ids: Key | Iterable[Key]) -> list[str]:
+        """Delete waiting jobs and return the deleted ids. Running jobs are not affected."""
+        wanted = checked_ids(ids)
+        cancelled = set(self.engine.cancel(wanted))
+        if merged := self._merged_into([one for one in wanted if one not in cancelled]):
+            deleted = cancelled.union(self.engine.cancel(list(set(merged.values()))))
+            cancelled.update(one for one in merged if merged[one] in deleted)
+        self._finish_changed_batches()
+        return [job_id for job_id in wanted if job_id in cancelled]
+
+    def purge(self, partition_key: Key | None = ALL_TENANTS) -> int:
+        """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
+        count = self.engine.purge(changed_tenant(partition_key, self.name, "purge"))
+        self._finish_changed_batches()
+        return count
+
+    def stop(self, job_id: Key) -> Literal["cancelled", "requested"] | None:
+        """Cancel a waiting job, or ask a running one to stop. Return None if it is neither.
+
+        A job that stops fails with ``JobStopped``. If it completes first, it stays completed. A
+        resumable job that has yielded counts as running, and fails when it is next leased.
+
+        Raises:
+            ValidationError: The id is invalid, or the job is a running task of ``make_fair()``.
+        """
+        job_id = checks.check_lookup_id(job_id, "job_id")
+        self.engine.lock_for_writing()
+        if not has_yielded(self.engine.job(job_id)) and self.engine.cancel([job_id]):
+            self._finish_changed_batches()
+            return "cancelled"
+        if not self.engine.live_ids([job_id]):
+            other = self._merged_into([job_id]).get(job_id, job_id)
+            return self.stop(other) if other != job_id and self.engine.live_ids([other]) else None
+        if self.holds_for:
+            raise ValidationError("job_id", "Celery is running this task. Use Celery's revoke().")
+        self.source.running_jobs().stop(job_id)
+        return "requested"
+
+    def requeue(
+        self,
+        ids: Key | Iterable[Key] | None = None,
+        *,
+        limit: int = 1000,
+        partition_key: Key | None = ALL_TENANTS,
+        restart: bool = False,
+    ) -> list[str]:
+        """Requeue failed jobs with their retry counts reset, and return their ids.
+
+        Jobs keep their ids, but identical unique jobs are merged. Any other job loses its
+        ``msg_id`` if a waiting or running job has the same one. If a job with the same id is
+        already waiting or running, the failed job is deleted and its id is not returned. Jobs that
+        another process is requeuing are skipped.
+
+        Args:
+            ids: The failed jobs to requeue. Other ids are ignored. By default, the oldest failed
+                jobs are requeued.
+            limit: The maximum number of jobs to requeue without ``ids``, 1 to 1,000,000.
+            partition_key: Requeue only this tenant's jobs. Cannot be combined with ``ids``.
+            restart: Delete the saved steps of resumable jobs, which would otherwise resume.
+
+        Raises:
+            ValidationError: An argument is invalid.
+            StoreUnavailable: The database or Redis is unavailable. The exception's ``done`` is
+                the number of jobs already requeued.
+        """
+        checks.check_integer(limit, "limit", 1, MAX_PER_REQUEUE)
+        if ids is not None and partition_key not in (None, ALL_TENANTS):
+            raise ValidationError("partition_key", "Specify either ids or partition_key, not both.")
+        key = changed_tenant(partition_key, self.name, "requeue") if ids is None else None
+        wanted = None if ids is None else checked_ids(ids)
+        if restart:
+            wanted, key = failed_ids(self, wanted, limit, key), None
+            self.source.steps().delete(wanted)
+        requeued = requeue_failed(self, wanted, limit, key)
+        if requeued and (dispatcher := self.dispatcher) is not None:
+            after_commit(self.engine.transaction_alias, partial(dispatcher.dispatch, len(requeued)))
+        return requeued
+
+    def discard(self, ids: Key | Iterable[Key]) -> list[str]:
+        """Permanently delete failed jobs and return the deleted ids.
+
+        A job that is waiting or running again stays in the queue, and its id is not returned.
+        The record of its earlier failure is deleted.
+        """
+        return self.engine.discard(checked_ids(ids))
+
+    def copy(self, ids: Key | Iterable[Key], *, once: Key | None = None) -> list[str]:
+        """Enqueue copies of failed jobs and return the new ids. The failed jobs are kept.
+
+        A copy has the original's task, arguments, tenant, weight and priority. Its
+        ``parent_id`` is the original's id, and it has no ``msg_id`` and no saved steps.
+        Transactions and unique jobs work as for any enqueue.
+
+        Args:
+            ids: The failed jobs to copy. Other ids are ignored, and so are jobs that are waiting
+                or running again.
+            once: An idempotency key. Copying a job again with the same key returns the first
+                copy, as long as that copy is in the queue or its history.
+
+        Raises:
+            ValidationError: A failed job's data is corrupt. Nothing was enqueued.
+            DuplicateJobError: A failed job has changed since it was copied with this key.
+        """
+        wanted = checked_ids(ids)
+        self.engine.lock_for_writing()
+        live = self.engine.live_ids(wanted)
+        failed = self.engine.dead_letters([job_id for job_id in wanted if job_id not in live])
+        copies = [
+            copy_failed_job(job, fresh_id, once)
+            for job, fresh_id in zip(failed, new_job_ids(len(failed)), strict=True)
+        ]
+        return store(self, copies, exempt=Exempt.BACKLOG | Exempt.RERUN | Exempt.SETTINGS)

@@ -1,0 +1,94 @@
+"""Search a tenant's or a queue's jobs in every state. No index has their arguments, so this scans.
+
+One search reads a limited number of jobs, and returns the cursors at which the next continues.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Final
+
+from vtrr_django.db.store import Store
+from vtrr_django.domain.job import JobInfo, JobPage
+from vtrr_django.domain.job.status import JobStatus, StatusPage
+from vtrr_django.engines.sql.history_pages import HistoryPages
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues.queue import Queue
+from vtrr_django.reports.search_terms import SearchTerms
+
+LIVE_STATES: Final = ("scheduled", "ready", "leased")
+STATES: Final = (*LIVE_STATES, "failed", "completed")
+"""In the order in which jobs move, so that a search rarely misses one that is moving."""
+
+PAGE_SIZE: Final = 100
+
+# The limits for each state. They are checked after each page.
+MAX_PAGES: Final = 200
+MAX_CHARACTERS: Final = 20_000_000
+MAX_MATCHES: Final = 50
+
+
+@dataclass
+class JobSearch:
+    """A search of one tenant's jobs, or of all if ``key`` is None.
+
+    Attributes:
+        scanned: The number of jobs that were compared.
+        remaining: A cursor for each state that has more jobs.
+    """
+
+    queue: Queue
+    key: str | None
+    terms: SearchTerms
+    scanned: int = 0
+    remaining: dict[str, str] = field(default_factory=dict)
+    _found: dict[tuple[str, datetime | None], JobInfo | JobStatus] = field(default_factory=dict)
+
+    @property
+    def jobs(self) -> list[JobInfo | JobStatus]:
+        """The matches, most recently enqueued first. They remain if a store fails midway."""
+        return sorted(
+            self._found.values(),
+            key=lambda job: (job.enqueued_at.timestamp() if job.enqueued_at else 0.0, job.id),
+            reverse=True,
+        )
+
+    def look_up(self) -> None:
+        """Find a job by its ID, even if it is too old for the scan."""
+        for job_id in self.terms.job_ids:
+            with suppress(ValidationError):  # The text is not an ID.
+                job = self.queue.find(job_id)
+                if job and self.key in (None, job.partition_key) and self.terms.match_task(job):
+                    self._found[job.id, job.enqueued_at] = job
+
+    def scan(self, cursors: Mapping[str, str | None]) -> None:
+        """Search these states, each from its cursor or from the start."""
+        for state in filter(cursors.__contains__, STATES):
+            if state not in LIVE_STATES:
+                self.queue.archive()
+            if after := self._scan(state, cursors[state]):
+                self.remaining[state] = after
+
+    def _scan(self, state: str, after: str | None) -> str | None:
+        characters = matches = 0
+        for _ in range(MAX_PAGES):
+            page = self._page(state, after)
+            self.scanned += len(page.jobs)
+            for job in page.jobs:
+                characters += len(job.payload)
+                if self.terms.match(job):
+                    self._found[job.id, job.enqueued_at] = job
+                    matches += 1
+            after = page.next
+            if after is None or characters >= MAX_CHARACTERS or matches >= MAX_MATCHES:
+                break
+        return after
+
+    def _page(self, state: str, after: str | None) -> JobPage | StatusPage:
+        if state in LIVE_STATES:
+            return self.queue.jobs(state, partition_key=self.key, after=after, limit=PAGE_SIZE)
+        history = HistoryPages(Store(self.queue.config.database), self.queue.name, self.key)
+        return history.page(state, after, PAGE_SIZE, details=False)
