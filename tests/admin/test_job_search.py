@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from django.db import connections
 
 from tests.admin.helpers import (
     COMPLETED,
@@ -17,8 +18,11 @@ from tests.admin.helpers import (
 )
 from tests.admin.html import numbers
 from tests.contract.jobs import drain, put
+from tests.contract.rows_read import rows_read
+from tests.contract.stores import SQL_STORES
 from vtrr_django.domain.job.celery_ids import converted_job_id
 from vtrr_django.models import CompletedJob
+from vtrr_django.models.tables import COMPLETED as TABLE
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -62,17 +66,21 @@ def test_what_matches_a_value(queue, root):
         "number": payload(42),
         "text": payload("42"),
         "named": payload(7, document_id=42),
+        "other name": payload(user_id=42),
         "nested": payload({"rows": [{"document_id": "42"}]}),
         "path": payload("uploads/Doc_42.PDF"),
-        "others": payload(142, 0.42, "420", "a42", True, options={"context": 42}, **{"42": None}),
+        "others": payload(
+            142, 0.42, "420 a42 10:42 42.50", True, options={"context": 42}, **{"42": None}
+        ),
         "unicode": payload("Straße 100%", "年度報告書", "a=b"),
         "corrupt": "42{",
     }
     for name, text in values.items():
         put(queue.engine, "acme", id=name, payload=text)
+    document = {"number", "text", "named", "nested", "path"}
     for texts, expected in [
-        (["42", " #42 ", '"42"'], {"number", "text", "named", "nested", "path"}),
-        (["document_id=42", 'document_id = "42"'], {"named", "nested"}),
+        (["42", " #42 ", '"42"'], {*document, "other name"}),
+        (["document_id=42", 'document_id = "42"'], document),
         (["doc_42.pdf", ".pdf", "uploads/"], {"path"}),
         (["0.42", "True", "true"], {"others"}),
         (["STRASSE", "100%", "報告", "a=b"], {"unicode"}),
@@ -126,7 +134,7 @@ def test_ids_are_found_without_the_tenant_or_the_permission(queue, staff):
     viewer = staff(*VIEW_PERMISSIONS)
     assert {text: found(search(viewer, queue, text, partition="")) for text in ids} == ids
     assert found(search(viewer, queue, "job-1", partition="other")) == []
-    link = get_page(viewer, f"{COMPLETED}?q=held").links["Find jobs"]
+    link = get_page(viewer, f"{COMPLETED}?q=held").one(".vtrr-listed a")["href"]
     assert found(get_page(viewer, link)) == ids["held"]
 
 
@@ -164,3 +172,34 @@ def test_large_payloads_and_many_matches_end_a_search(queue, root, limits, limit
 def test_invalid_parameters_are_reported(queue, root):
     for query in ({"completed": "x"}, {"ready": "x"}, {"partition": "a\0"}):
         assert search(root, queue, "42", **query).select(".vtrr-trouble")
+
+
+@pytest.mark.slow
+@pytest.mark.stores(*SQL_STORES)
+def test_a_search_of_a_million_jobs_reads_few_rows(store, queue, root):
+    """The older half belongs to acme, and the oldest job to another tenant."""
+    alias = queue.config.database
+    add(CompletedJob, alias, queue.name, id="oldest", partition_key="quiet", payload=payload(42))
+    add(CompletedJob, alias, queue.name, id="j", payload=payload(7))
+    columns = {one.column for one in CompletedJob._meta.concrete_fields}
+    same = ", ".join(columns - {"seq", "id", "partition_key", "completed_at"})
+    with connections[alias].cursor() as cursor:
+        changed = {
+            "sqlite": "id || %s, datetime(completed_at, %s || ' seconds')",
+            "postgresql": "id || %s, completed_at + %s * INTERVAL '1 second'",
+            "mysql": "CONCAT(id, %s), completed_at + INTERVAL %s SECOND",
+        }[cursor.db.vendor]
+        for step in range(20):  # Each step doubles the jobs. Sixteen share each finish time.
+            cursor.execute(
+                f"INSERT INTO {TABLE} (id, completed_at, partition_key, {same}) "
+                f"SELECT {changed}, %s, {same} FROM {TABLE} WHERE partition_key = 'acme'",
+                [chr(ord("a") + step), 2**step // 16, "acme" if step < 19 else "newer"],
+            )
+        cursor.execute(f"ANALYZE {'TABLE' if cursor.db.vendor == 'mysql' else ''} {TABLE}")
+    assert CompletedJob.objects.using(alias).count() > 1_000_000
+    for key, scanned in (("acme", 20_000), ("newer", 20_000), ("quiet", 1), ("", 20_000)):
+        with rows_read(alias) as statements:
+            page = search(root, queue, "42", partition=key)
+        assert found(page) == (["oldest"] if key == "quiet" else [])
+        assert f" {scanned:,} job" in page.text
+        assert sum(rows for rows, _ in statements) < 10 * scanned + 1000, key

@@ -9,7 +9,7 @@ from django.db import transaction
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
 from tests.backend.tasks import framework
-from tests.batches.helpers import Tasks, counts, summary
+from tests.batches.helpers import counts, summary
 from vtrr_django import ConfigurationError, tenant
 from vtrr_django.backend import fair_task, using
 from vtrr_django.backend.task import with_options
@@ -105,12 +105,12 @@ def test_an_exception_or_an_outer_batch_gets_nothing(queue):
 
 def test_an_immediate_callback_waits_for_a_queues_jobs(queue):
     with queue.batch(then=immediate(queue, tasks.record), partition_key="a") as batch:
-        Tasks(queue).work.enqueue()
+        queue.task(name="unpack", bind=False)(tasks.fan_out.func).enqueue(queue.name)
         immediate(queue, tasks.async_echo).enqueue()
         on(queue, tasks.async_echo).enqueue()
     assert tasks.calls == []
     run_jobs(queue)
-    assert tasks.calls == [("a", summary(batch.id, completed=3))]
+    assert tasks.calls[2:] == [("a", summary(batch.id, completed=4))]
 
 
 def test_a_task_that_another_backend_keeps_is_logged(queue, settings, caplog):

@@ -86,7 +86,8 @@ def test_every_public_method_has_a_case():
     assert {name for name in dir(TenantQueue) if not name.startswith("_")} == CASES.keys()
 
 
-@both_engines
+@pytest.mark.server_side_binding
+@pytest.mark.stores("sqlite", "redis", "postgres", slow=["mariadb"])
 @pytest.mark.parametrize("method", CASES)
 def test_only_the_owner_sees_or_changes_anything(queue, work, method):
     before = state(queue, work)
@@ -100,6 +101,15 @@ def test_only_the_owner_sees_or_changes_anything(queue, work, method):
 def test_a_missing_tenant_is_refused(queue, key):
     with invalid("partition_key"):
         queue.for_tenant(key)
+
+
+@sqlite
+@pytest.mark.parametrize("text", ["", " ", "a\0", "x" * 300])
+def test_a_malformed_id_is_unknown(queue, text):
+    mine, malformed = queue.for_tenant("a"), SimpleNamespace(all=[text], batch=text)
+    for method in CASES.keys() - {"resume"}:
+        assert not CASES[method](mine, malformed), method
+    assert mine.cancel(text) == mine.requeue(text) == mine.batches(before="") == []
 
 
 @both_engines

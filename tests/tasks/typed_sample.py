@@ -60,7 +60,7 @@ async def view(pk: UUID, today: date, price: Decimal) -> list[Task]:
 
 
 @fair_task
-def count_pages(doc_id: int) -> int:
+async def count_pages(doc_id: int) -> int:
     return 1
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, fields
 from datetime import datetime, timedelta
 from typing import (
@@ -81,17 +81,37 @@ class _Using(Protocol[_P]):
     def __call__(self, task: _Task, /, *args: _P.args, **options: _P.kwargs) -> _Task: ...
 
 
+class _Declare(Protocol):
+    @overload
+    def __call__(
+        self, function: Callable[_Call, Coroutine[Any, Any, _R]], /
+    ) -> _TypedTask[_Call, _R]: ...
+    @overload
+    def __call__(self, function: Callable[_Call, _R], /) -> _TypedTask[_Call, _R]: ...
+
+
+class _DeclareWithContext(Protocol):
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[Any, _Call], Coroutine[Any, Any, _R]], /
+    ) -> _TypedTask[_Call, _R]: ...
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[Any, _Call], _R], /
+    ) -> _TypedTask[_Call, _R]: ...
+
+
 class _Decorator(Protocol[_P, _Q]):
+    @overload
+    def __call__(
+        self, function: Callable[_Call, Coroutine[Any, Any, _R]], /
+    ) -> _TypedTask[_Call, _R]: ...
     @overload
     def __call__(self, function: Callable[_Call, _R], /) -> _TypedTask[_Call, _R]: ...
     @overload
-    def __call__(
-        self, *args: _P.args, **options: _P.kwargs
-    ) -> Callable[[Callable[_Call, _R]], _TypedTask[_Call, _R]]: ...
+    def __call__(self, *args: _P.args, **options: _P.kwargs) -> _Declare: ...
     @overload
-    def __call__(
-        self, *args: _Q.args, **options: _Q.kwargs
-    ) -> Callable[[Callable[Concatenate[Any, _Call], _R]], _TypedTask[_Call, _R]]: ...
+    def __call__(self, *args: _Q.args, **options: _Q.kwargs) -> _DeclareWithContext: ...
 
 
 def _takes(keywords: Callable[_P, object]) -> Callable[[Callable[..., Any]], _Using[_P]]:

@@ -101,8 +101,7 @@ class BatchBlock:
             await sync_to_async(self._save)()
 
     def _close(self) -> None:
-        if self._fields is not None:
-            self._outcomes = self.others.outcomes()
+        self._outcomes = self.others.outcomes()
         self.is_open = False  # An asyncio task may have copied the context.
         self._stack.close()
 
@@ -155,7 +154,7 @@ class BatchBlock:
         if self._fields is None:
             if self._parent is None and (outer := OPEN_BATCH.get()):  # It is in an immediate task.
                 outer.others.results += self.others.results
-            work = partial(saving.extend, self._queue, self._parent, insertions)
+            work = partial(saving.extend, self._queue, self._parent, insertions, self._outcomes)
         elif not insertions and has_other_backend(self._then):
             # Such a backend doesn't wait for a commit, and no worker may be running.
             batch = saving.create_finished(self._queue, self.id, self._fields, self._outcomes)

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 
-from django.db.models import OuterRef, QuerySet, Subquery
+from django.db.models import OuterRef, QuerySet, Subquery, Value
 from django.db.models.functions import Coalesce
 
 from vtrr_django.batches.callback import callback_is_live, load_callback
@@ -137,9 +137,8 @@ class Batches(Reader):
         """Cancel a batch. If this is interrupted, maintenance does the rest."""
         self.store.lock_for_writing()
         batch = self.own.filter(id=batch_id, finished_at=None)
-        requested_at = Coalesce(
-            "cancel_requested_at", self.store.now(), output_field=InstantField()
-        )
+        now = Value(self.store.now(), output_field=InstantField())  # A plain int is bound as int4.
+        requested_at = Coalesce("cancel_requested_at", now)
         if self.store.with_retries(lambda: batch.update(cancel_requested_at=requested_at)):
             for page in self.pages(batch_id, PENDING):
                 self._cancel(batch_id, page)

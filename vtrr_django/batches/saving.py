@@ -73,14 +73,26 @@ def _insert(
     Batch.objects.using(queue.config.database).create(
         id=batch_id, queue=queue.name, **fields, **times
     )
+    _insert_ended(queue, [batch_id], outcomes, cursor)
+
+
+def _insert_ended(
+    queue: BaseQueue, batch_ids: Sequence[str], outcomes: Mapping[str, bool], cursor: Cursor
+) -> None:
     rows = [
         (queue.name, job_id, batch_id, COMPLETED if has_succeeded else FAILED)
+        for batch_id in batch_ids
         for job_id, has_succeeded in outcomes.items()
     ]
     insert_rows(cursor, [_MEMBERS], rows)
 
 
-def extend(queue: BaseQueue, parent: LeasedJob | None, insertions: Sequence[Insertion]) -> None:
+def extend(
+    queue: BaseQueue,
+    parent: LeasedJob | None,
+    insertions: Sequence[Insertion],
+    outcomes: Mapping[str, bool],
+) -> None:
     """Add members to the unfinished batches that are waiting for ``parent``."""
     store, states = Store(queue.config.database), {}
     store.lock_for_writing()
@@ -98,17 +110,15 @@ def extend(queue: BaseQueue, parent: LeasedJob | None, insertions: Sequence[Inse
         return
     names = [batch_id for batch_id, state in states.items() if state == PENDING]
     names += [""] if "" in owners(parent.options) else []
-    _save(queue, [_Addition(one, states, names) for one in insertions])
+    additions = [_Addition(one, states, names) for one in insertions]
+    _save(queue, additions, partial(_insert_ended, queue, list(states), outcomes))
 
 
-def _save(
-    queue: BaseQueue, additions: list[_Addition], first: Callable[[Cursor], None] | None = None
-) -> None:
+def _save(queue: BaseQueue, additions: list[_Addition], first: Callable[[Cursor], None]) -> None:
     store = Store(queue.config.database)
 
     def write(cursor: Cursor) -> None:
-        if first is not None:
-            first(cursor)
+        first(cursor)
         # Redis comes last, because it cannot be rolled back.
         for addition in sorted(additions, key=lambda one: one.in_redis):
             addition.write(cursor)

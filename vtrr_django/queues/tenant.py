@@ -13,6 +13,7 @@ from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.job.status import JobStatus, Status, StatusPage
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
+from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.batches import failed_members
 from vtrr_django.queues.controls import ControlledQueue
 from vtrr_django.queues.inspect import checked_ids
@@ -25,6 +26,7 @@ class TenantQueue:
     """One tenant's part of a queue. Get it with ``queue.for_tenant(key)``.
 
     The methods work like those of ``Queue``, but another tenant's ids are treated as unknown.
+    So are malformed ones, because ids often come from a URL.
 
     Attributes:
         partition_key: The tenant's key, as text.
@@ -64,11 +66,11 @@ class TenantQueue:
 
     def find(self, job_id: Key) -> JobStatus | None:
         """Return one of the tenant's jobs in any state, or None."""
-        return self._own(self._queue.find(job_id))
+        return None if _is_malformed(job_id) else self._own(self._queue.find(job_id))
 
     async def afind(self, job_id: Key) -> JobStatus | None:
         """Asynchronous version of :meth:`find`. It also reads the job's ``progress``."""
-        return self._own(await self._queue.afind(job_id))
+        return None if _is_malformed(job_id) else self._own(await self._queue.afind(job_id))
 
     def stop(self, job_id: Key) -> Literal["cancelled", "requested"] | None:
         """Cancel a waiting job, or ask a running one to stop. Return None if it is neither."""
@@ -77,7 +79,7 @@ class TenantQueue:
 
     def cancel(self, ids: Key | Iterable[Key]) -> list[str]:
         """Delete waiting jobs and return the deleted ids."""
-        wanted, engine = checked_ids(ids), self._queue.engine
+        wanted, engine = _well_formed(ids), self._queue.engine
         engine.lock_for_writing()
         live = engine.read_jobs(wanted) if engine.merges_jobs else []
         is_own = {job.id: job.partition_key == self.partition_key for job in live}
@@ -93,7 +95,7 @@ class TenantQueue:
         queue, key = self._queue, self.partition_key
         if ids is None:
             return queue.requeue(partition_key=key, limit=limit, restart=restart)
-        wanted = checked_ids(ids)
+        wanted = _well_formed(ids)
         queue.engine.lock_for_writing()
         own = [job.id for job in queue.engine.dead_letters(wanted) if job.partition_key == key]
         return queue.requeue(own, limit=limit, restart=restart)
@@ -130,12 +132,12 @@ class TenantQueue:
         self, *, unfinished: bool = False, before: Key | None = None, limit: int = 20
     ) -> list[BatchStatus]:
         """Return the tenant's batches, newest first. ``before`` is the previous page's last id."""
-        key = self.partition_key
+        key, before = self.partition_key, before or None
         return self._queue.batches(key, unfinished=unfinished, before=before, limit=limit)
 
     def find_batch(self, batch_id: Key) -> BatchStatus | None:
         """Return one of the tenant's batches with its counts, or None."""
-        return self._own(self._queue.find_batch(batch_id))
+        return None if _is_malformed(batch_id) else self._own(self._queue.find_batch(batch_id))
 
     async def afind_batch(self, batch_id: Key) -> BatchStatus | None:
         """Asynchronous version of :meth:`find_batch`."""
@@ -159,3 +161,19 @@ class TenantQueue:
         self._queue._database().lock_for_writing()
         batch = self.find_batch(batch_id)
         return batch and self._queue.cancel_batch(batch.id)
+
+
+def _is_malformed(value: object) -> bool:
+    """Return whether a value is a string that cannot be an id. Other types raise errors later."""
+    try:
+        checks.check_lookup_id(value, "id")
+    except ValidationError:
+        return isinstance(value, str)
+    return False
+
+
+def _well_formed(ids: object) -> list[str]:
+    given = [ids] if isinstance(ids, str) else ids
+    if isinstance(given, list | tuple | set):
+        given = [one for one in given if not _is_malformed(one)]
+    return checked_ids(given)

@@ -15,6 +15,10 @@ from vtrr_django.redact import visible_arguments
 
 _NAMED = re.compile(r"(\w+)\s*=\s*(.+)", re.DOTALL)
 
+# Underscores separate words. A decimal number or a time of day is one word.
+_WORD_START = r"(?<![^\W_])(?!(?<=\d[.:])\d)"
+_WORD_END = r"(?![^\W_])(?!(?<=\d)[.:]\d)"
+
 
 class SearchTerms:
     """Part of a task's name, and an ID or a value. Each matches every job if it is empty.
@@ -64,12 +68,12 @@ class _Value:
     def __init__(self, name: str | None, text: str) -> None:
         self._name = name and name.casefold()
         self._text = (text.strip("\"'“”").removeprefix("#") or text).casefold()
-        before = r"(?<![^\W_])" if _is_word(self._text[:1]) else ""
-        after = r"(?![^\W_])" if _is_word(self._text[-1:]) else ""
+        before = _WORD_START if _is_word(self._text[:1]) else ""
+        after = _WORD_END if _is_word(self._text[-1:]) else ""
         self._word = re.compile(before + re.escape(self._text) + after)
 
     def match(self, name: str, value: object) -> bool:
-        if self._name not in (None, name.casefold()):
+        if self._name and name and self._name != name.casefold():  # A positional one may be it.
             return False
         if isinstance(value, str):
             return self._word.search(value.casefold()) is not None
@@ -82,7 +86,7 @@ def _is_word(character: str) -> bool:
 
 
 def _leaves(arguments: tuple[list[Any], dict[str, Any]]) -> Iterator[tuple[str, object]]:
-    """Yield each value at any depth, with the nearest key."""
+    """Yield each value at any depth, with the nearest key, or "" if it is positional."""
     pending: list[tuple[str, Any]] = [("", list(arguments))]
     while pending:
         name, value = pending.pop()

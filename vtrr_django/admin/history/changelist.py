@@ -66,15 +66,13 @@ class HistoryChangeList(ChangeList):
         self._see_payloads = has_perm(request, SEE_PAYLOADS)
         request.vtrr_changelist = self  # type: ignore[attr-defined]
         super().__init__(request, model, *args, **kwargs)
-        self.search_url = self._search_url(Links(request, self.model_admin.admin_site))
+        self.search_urls = self._search_urls(Links(request, self.model_admin.admin_site))
 
-    def _search_url(self, links: Links) -> str:
-        """Return the page that also searches arguments, if the list is about one queue."""
-        selection, configured = self.selection, get_settings().queues
-        queues = [name for name in configured if selection.queue in (None, name)]
-        if len(queues) != 1:
-            return ""
-        return links.search(queues[0], selection.partition, q=selection.term)
+    def _search_urls(self, links: Links) -> dict[str, str]:
+        """Return each queue's page that also searches arguments and Celery task IDs."""
+        queue, key, term = self.selection.queue, self.selection.partition, self.selection.term
+        names = [name for name in get_settings().queues if term and queue in (None, name)]
+        return {name: url for name in names if (url := links.search(name, key, q=term))}
 
     def get_filters_params(self, params: Any = None) -> Any:
         params = super().get_filters_params(params)

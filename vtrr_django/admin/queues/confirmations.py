@@ -36,8 +36,8 @@ class RequeueAllView(QueueView):
             context["text"] = gettext("There are no failed jobs to requeue.")
             return self.render("confirm.html", context)
         text = gettext(
-            "Every tenant's failed jobs will run again, including those that were stopped. Any "
-            "emails or payments that they had already sent may be repeated."
+            "Every tenant's failed jobs will run again, including those that were stopped. Side "
+            "effects, such as emails or payments, may be repeated."
         )
         button = ngettext("Requeue %s job", "Requeue %s jobs", count) % markup.capped_count(count)
         return self.render("confirm.html", context | {"text": text, "button": button})

@@ -59,7 +59,7 @@ class HistoryPages:
         if position:
             where = f" AND {at} <= %s AND ({at} < %s OR seq < %s)"
             params += [*[self.store.adapt_time(position[0])] * 2, position[1]]
-        return dialect.hint(f"vtrr_{at}"), f"{where} ORDER BY {at} DESC, seq DESC", params
+        return dialect.using(f"vtrr_{at}"), f"{where} ORDER BY {at} DESC, seq DESC", params
 
     def _status(self, names: list[str], values: Any) -> JobStatus:
         fields = dict(zip(names, values, strict=True))
