@@ -150,7 +150,7 @@ def test_the_history_needs_its_view_permission(queue, staff):
 def test_a_search_that_is_cut_short_can_continue(queue, root, limits, key):
     limits(search_page=2, search_pages=2)
     ids = put(queue.engine, *["acme"] * 9, payload=payload(42))
-    assert all(map(queue.ack, queue.lease(9)))  # Jobs can have the same finish time.
+    drain(queue.engine, 9)  # These get the same finish time.
     ids += put(queue.engine, *["acme"] * 5, payload=payload(42))
     pages = [search(root, queue, "42", partition=key)]
     assert numbers(pages[0].one(".vtrr-note").text) == [8]

@@ -42,7 +42,9 @@ def test_tasks_run_on_celery(open_site, monkeypatch, store_name, pool):  # noqa:
         }
         # Celery must not apply the queue's limit to a task that has its own.
         limited = site.queue("django-limited")
-        results["longer"] = on(limited, tasks.limited, soft_time_limit=60).enqueue(1)
+        with monkeypatch.context() as patch:  # Its trigger may come from an unaware process.
+            patch.setattr("vtrr_django.backend.backend.own_limits", lambda task: None)
+            results["longer"] = on(limited, tasks.limited, soft_time_limit=60).enqueue(1)
         results["shorter"] = on(queue, tasks.limited).enqueue(60)
         if pool == "prefork":
             results["terminated"] = on(queue, tasks.terminate_once).enqueue()

@@ -1,6 +1,7 @@
 """``queue.for_tenant()``, and the warning about an explicit None."""
 
 import base64
+from datetime import timedelta
 from types import SimpleNamespace
 from uuid import uuid4
 
@@ -8,6 +9,7 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.core.management import call_command
 from django.db import transaction
+from django.utils.timezone import now
 
 from tests.batches.helpers import Tasks
 from tests.contract.jobs import drain, ids_of, kill, put
@@ -15,6 +17,7 @@ from tests.errors import invalid
 from vtrr_django import TenantQueue, current_job
 from vtrr_django.domain.job.cursor import write_cursor
 from vtrr_django.domain.statistics.estimates import Forecast
+from vtrr_django.models import CompletedJob, JobResult
 from vtrr_django.testing import run_jobs
 
 STATUSES = ("waiting", "running", "completed", "failed")
@@ -179,7 +182,7 @@ def test_other_tenants_scheduled_jobs_leave_no_trace(queue, monkeypatch):
     assert pages(queue.for_tenant("a"), "waiting", 3) == [own]
 
 
-def test_listed_jobs_are_those_that_find_returns(store, make_queue):
+def test_listed_jobs_are_those_that_find_returns(make_queue):
     queue = make_queue(RETRY={"max_retries": 1, "base_delay": 0}, RESULT_TTL=60)
 
     @queue.task(store_result=True, bind=False)
@@ -193,7 +196,9 @@ def test_listed_jobs_are_those_that_find_returns(store, make_queue):
     [completed], [failed] = mine.jobs("completed").jobs, mine.jobs("failed").jobs
     assert [completed, failed] == [mine.find(job_id) for job_id in ids]
     assert (completed.result, failed.progress.percent, len(failed.earlier_attempts)) == (3, 50, 1)
-    store.age(queue.name)
+    earlier = now() - timedelta(hours=1)
+    for model in (CompletedJob, JobResult):
+        model.objects.using(queue.config.database).update(completed_at=earlier)
     assert [job.has_result for job in mine.jobs("completed").jobs] == [False]
 
 
