@@ -315,7 +315,11 @@ def test_a_stop_request_ends_the_loop_and_a_requeue_resumes_it(queue):
 
 @pytest.mark.parametrize(
     "count",
-    [pytest.param(30_000, marks=pytest.mark.extended), pytest.param(10**6, marks=pytest.mark.slow)],
+    [
+        pytest.param(30_000, marks=pytest.mark.extended),
+        # tracemalloc makes each item six times slower, so this takes about five minutes.
+        pytest.param(10**6, marks=[pytest.mark.slow, pytest.mark.timeout(1200)]),
+    ],
 )
 def test_memory_is_constant_and_no_item_makes_a_query(make_queue, count, monkeypatch):
     queue, queries = make_queue(LEASE_SECONDS=3600, TIME_SLICE=None), itertools.count()
