@@ -119,4 +119,5 @@ def test_a_task_that_another_backend_keeps_is_logged(queue, settings, caplog):
     with queue.batch(then=task, partition_key="a") as batch:
         task.enqueue("member")
     assert "is not part of batch" in caplog.text
-    assert [one.args for one in task.get_backend().results] == [["member"], [summary(batch.id)]]
+    assert [one.args for one in task.get_backend().results] == [["member"]]
+    assert queue.find(batch.id).args == [summary(batch.id)]  # The callback is still a job.

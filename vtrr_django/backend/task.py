@@ -62,7 +62,7 @@ RUN_OPTIONS = ("max_retries", "time_limit", "soft_time_limit")
 
 
 def run_options(task: Any) -> dict[str, Any]:
-    """Return those of the ``RUN_OPTIONS`` that a task sets. Another backend may use the names."""
+    """Return a task's ``RUN_OPTIONS``. Another backend's fields with those names are ignored."""
     names = RUN_OPTIONS if isinstance(task, FairMixin) else ()
     return {name: value for name in names if (value := getattr(task, name)) is not None}
 

@@ -16,7 +16,7 @@ from vtrr_django.batches.callback import check_supported
 from vtrr_django.batches.other_backends import (
     OtherResults,
     call_back,
-    has_other_backend,
+    runs_immediately,
     watch_other_backends,
 )
 from vtrr_django.core.base import BaseQueue
@@ -155,8 +155,8 @@ class BatchBlock:
             if self._parent is None and (outer := OPEN_BATCH.get()):  # It is in an immediate task.
                 outer.others.results += self.others.results
             work = partial(saving.extend, self._queue, self._parent, insertions, self._outcomes)
-        elif not insertions and has_other_backend(self._then):
-            # Such a backend doesn't wait for a commit, and no worker may be running.
+        elif not insertions and runs_immediately(self._then):
+            # That backend doesn't wait for a commit, and no worker may be running.
             batch = saving.create_finished(self._queue, self.id, self._fields, self._outcomes)
             self._store(partial(call_back, self._then, batch))
             return

@@ -45,12 +45,18 @@ def _on_enqueued(sender: type, task_result: Any, **kwargs: Any) -> None:
 
 
 def has_other_backend(task: Any) -> bool:
-    """Return whether a value is a Django task that doesn't use ``FairBackend``."""
-    return hasattr(task, "module_path") and not hasattr(task.get_backend(), "supports_tenants")
+    """Return whether a Django task uses a backend other than ``FairBackend``."""
+    return not hasattr(task.get_backend(), "supports_tenants")
+
+
+def runs_immediately(task: Any) -> bool:
+    """Return whether a value is a Django task that uses either package's ``ImmediateBackend``."""
+    bases = type(task.get_backend()).__mro__ if hasattr(task, "module_path") else ()
+    return any(base.__name__ == "ImmediateBackend" for base in bases)
 
 
 def call_back(task: Any, batch: BatchStatus) -> None:
-    """Pass a finished batch's callback to its own backend. It is no member of an outer batch."""
+    """Run a finished batch's callback on its own backend, outside any enclosing batch."""
     token = OPEN_BATCH.set(None)
     try:
         with tenant(batch.partition_key):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
+from datetime import datetime
 
+from vtrr_django.db.fields import to_microseconds
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.settings.rates import Rate, stored_rate
 from vtrr_django.health.probe import Probe
@@ -41,5 +42,4 @@ def _tokens(rate: Rate, stats: PartitionStats | QueueStats, now: datetime | None
     """Return how many jobs a rate allows, from the time at which it allowed the first."""
     if stats.available_at is None or now is None:
         return rate.burst
-    gained = (now - stats.available_at) // timedelta(microseconds=rate.interval)
-    return max(0, min(rate.burst, 1 + gained))
+    return rate.tokens(to_microseconds(stats.available_at) - rate.interval, to_microseconds(now))

@@ -72,7 +72,7 @@ class Runnable:
     soft_time_limit: Any = _QueueLimit()
     call_signature: inspect.Signature | None = None
     has_own_limits = False
-    """Whether this is a Django task with time limits, which no Celery task knows about."""
+    """Whether this is a Django task whose time limits replace those of its Celery task."""
 
     def __init__(self, queue: Owner, name: str, options: TaskOptions) -> None:
         self.owner = queue
