@@ -115,7 +115,7 @@ def test_statistics(queue, root):
     page = get_page(root, queue_url(queue, "partition", key="acme"))
     assert page.texts(".vtrr-facts dd")[:4] == ["1", "4", "1", "3"]
     facts = dict(zip(page.texts(".vtrr-facts dt"), page.texts(".vtrr-facts dd"), strict=True))
-    assert [numbers(facts[name]) for name in ("Failures", "Retries")] == [[1], [4]]
+    assert [numbers(facts[name]) for name in ("Failed jobs", "Retries")] == [[1], [4]]
     for base in (FAILED, COMPLETED):
         assert f"{base}?queue={queue.name}&partition=acme" in page.urls
 

@@ -93,7 +93,7 @@ def _warning(orphaned: OrphanedJobs) -> str:
     counts = (
         (orphaned.ready, gettext("%(count)s ready")),
         (orphaned.scheduled, gettext("%(count)s scheduled")),
-        (orphaned.leased, gettext("%(count)s leased")),
+        (orphaned.leased, gettext("%(count)s running")),
     )
     jobs = ", ".join(text % {"count": f"{count:,}"} for count, text in counts if count)
     if orphaned.queue in get_settings().queues:

@@ -103,7 +103,7 @@ class TenantDetailView(QueueView):
                 Stat(gettext("Concurrency limit"), limit),
                 Stat(gettext("Rate"), stats.rate or gettext("No limit"), hint=next_job),
                 Stat(gettext("Oldest ready job"), duration(oldest)),
-                Stat(gettext("Virtual time lead"), number(round(stats.lag, 2))),
+                Stat(gettext("Lead"), number(round(stats.lag, 2))),
             ],
         }
 
@@ -117,9 +117,9 @@ class TenantDetailView(QueueView):
             stat(gettext("Median wait"), duration(waits.quantile(0.5))),
             stat(gettext("95th percentile wait"), duration(waits.quantile(0.95))),
             stat(gettext("Worker time"), duration(seconds)),
-            stat(gettext("Failures"), number(failed), url(FailedJob)),
+            stat(gettext("Failed jobs"), number(failed), url(FailedJob)),
             stat(gettext("Retries"), number(tenant.retried if tenant else None)),
-            stat(gettext("Completions"), number(completed), url(CompletedJob)),
+            stat(gettext("Completed jobs"), number(completed), url(CompletedJob)),
         ]
 
 
