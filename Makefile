@@ -9,6 +9,7 @@ VERSION := $(shell $(PYTHON) -c 'import sys; print("%d.%d.%d" % sys.version_info
 BASE := $(VENV)/.base-$(VERSION)
 DEV := $(VENV)/.dev-$(VERSION)
 REDIS := $(VENV)/.redis-$(VERSION)
+DOCS := $(VENV)/.docs-$(VERSION)
 # With VTRR_ENGINE=redis, the example also needs the redis and celery extras.
 EXAMPLE := $(if $(filter redis,$(VTRR_ENGINE)),$(REDIS),$(BASE))
 # Most installed modules are never imported, and compiling them takes longer than installing them.
@@ -20,7 +21,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: demo serve test test-all chaos lint bench clean help
+.PHONY: demo serve test test-all chaos lint bench docs dist clean help
 
 demo: $(EXAMPLE) ## run the example once and print how long each tenant waited
 	$(BIN)/python -m example_project.demo $(ARGS)
@@ -47,6 +48,14 @@ lint: $(DEV) ## check style, types, imports and migrations
 bench: $(DEV) ## measure speed and fairness against other queues
 	$(BIN)/python -m benchmarks $(ARGS)
 
+docs: $(DOCS) ## build the manual as a site in build/docs; a broken link fails it
+	$(BIN)/python -m sphinx --quiet --fail-on-warning --fresh-env --conf-dir docs \
+		--doctree-dir build/doctrees . build/docs
+	@echo "Open build/docs/index.html, or run: python3 -m http.server --bind 127.0.0.1 -d build/docs"
+
+dist: $(DEV) ## build the source distribution and the wheel in dist
+	$(BIN)/python -m build
+
 clean: ## remove virtual environments, builds and caches
 	rm -rf $(VENV) .bench-venv build dist .coverage .coverage.* htmlcov .hypothesis .import_linter_cache \
 		.mypy_cache .pytest_cache .ruff_cache
@@ -72,4 +81,9 @@ $(DEV): $(BASE)
 $(REDIS): $(BASE)
 	@echo "Installing the redis and celery extras ..."
 	@$(INSTALL) --editable '.[redis,celery]'
+	@touch $@
+
+$(DOCS): $(BASE)
+	@echo "Installing Sphinx ..."
+	@$(INSTALL) --group docs
 	@touch $@

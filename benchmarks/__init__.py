@@ -1,1 +1,1 @@
-"""The benchmarks in docs/benchmarks.md. ``harness.py`` explains how they run."""
+"""The benchmarks in docs/design/benchmarks.md. ``harness.py`` explains how they run."""

@@ -1,4 +1,4 @@
-"""Compare speed, memory and fairness with other queues. See docs/benchmarks.md."""
+"""Compare speed, memory and fairness with other queues. See docs/design/benchmarks.md."""
 
 from __future__ import annotations
 

@@ -63,7 +63,7 @@ class SentinelSetup(Setup):
         self.wait_until_stable()
 
     def cache(self):
-        """Return the CACHES entry from docs/reliability.md."""
+        """Return the CACHES entry from docs/reference/stores.md."""
         return {
             "BACKEND": "django_redis.cache.RedisCache",
             "LOCATION": f"redis://{self.name}/0",

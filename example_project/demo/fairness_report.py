@@ -101,8 +101,8 @@ def overtaken(runs: Sequence[Run], tenant: str) -> float:
 def most_overtaken(runs: Sequence[Run], tenant: str, workers: int) -> float:
     """Return the run time that one other tenant may get meanwhile.
 
-    This is the bound in docs/tenants.md, ``|W_f − W_g| ≤ (D + 1) · (c_f + c_g)``, for equal shares
-    and with seconds as weights.
+    This is the bound in docs/design/fairness.md, ``|W_f − W_g| ≤ (D + 1) · (c_f + c_g)``, for
+    equal shares and with seconds as weights.
     """
     own = [run.end - run.start for run in runs if run.tenant == tenant]
     others = [run.end - run.start for run in runs if run.tenant != tenant]

@@ -1,7 +1,5 @@
 """Custom admin sites and model admins decide who may enter and who may view."""
 
-import re
-from pathlib import Path
 from types import ModuleType
 
 import pytest
@@ -31,6 +29,7 @@ from tests.admin.helpers import (
     queue_url,
     submit,
 )
+from tests.docs.pages import example
 from vtrr_django.admin.history import CompletedJobAdmin, FailedJobAdmin
 from vtrr_django.admin.queues import QueueStateAdmin
 from vtrr_django.models import (
@@ -141,9 +140,7 @@ def test_site_with_only_queues(queue, root):
 
 
 def test_documented_site(queue, root, settings):
-    project = Path(__file__).parents[2]
-    docs = "".join(one.read_text() for one in [project / "README.md", *project.glob("docs/*.md")])
-    [code] = re.findall(r"```python\n([^`]*site\.register\([^`]*)```", docs)
+    code = example("reference/admin", "site.register(")
     urlconf = ModuleType("urls")
     exec(code, vars(urlconf))  # noqa: S102 - the example from the documentation
     urlconf.urlpatterns = [path("admin/", urlconf.site.urls)]

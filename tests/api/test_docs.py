@@ -10,7 +10,7 @@ from tests.docs.pages import blocks, read
 from vtrr_django.api.routes import ENDPOINTS
 from vtrr_django.domain.http.signature import canonical, sign
 
-HTTP = read("http")
+HTTP = read("reference/http")
 [SECRET] = re.findall(r"For the secret\s`(.+?)`", HTTP)
 
 
@@ -23,14 +23,14 @@ def test_the_curl_and_client_examples(serve):
         assert script.count("http://127.0.0.1:8000") == 1
         return script.replace("http://127.0.0.1:8000", server.address)
 
-    script = "".join(blocks("http", "bash"))
+    script = "".join(blocks("reference/http", "bash"))
     responses = re.findall(r"^# (.*)$", script, re.MULTILINE)
     env = {"PATH": os.environ["PATH"], "SECRET": SECRET}
     out = subprocess.check_output(
         ["bash", "-c", with_address(script)], env=env, text=True, timeout=120
     )
     assert out.replace("\n", "") == "".join(responses)
-    [client] = blocks("client", "python")
+    [client] = blocks("reference/client", "python")
     ended = launcher.run("-c", with_address(client), env=dict.fromkeys(os.environ) | env)
     assert (ended.status, ended.out) == (0, "Emailing ann@example.com\n"), ended.err
 

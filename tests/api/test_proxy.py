@@ -1,4 +1,4 @@
-"""Run the nginx configuration from docs/http.md in front of a real server."""
+"""Run the nginx configuration from docs/reference/http.md in front of a real server."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from vtrr_django.client import RemoteQueue
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 
-[BLOCK] = re.findall(r"```nginx\n(.*?)```", read("http"), re.DOTALL)
+[BLOCK] = re.findall(r"```nginx\n(.*?)```", read("reference/http"), re.DOTALL)
 [NAME] = re.findall(r"server_name (\S+);", BLOCK)
 VTRR = {
     "SECRET": SECRET,
@@ -249,7 +249,7 @@ def test_staff_may_steer_from_the_dashboard(
 
 
 def test_the_documented_path_prefix_works(proxied):
-    text = " ".join(read("http").split())
+    text = " ".join(read("reference/http").split())
     name = "/jobs/"
     [line] = re.findall(r"`(proxy_set_header SCRIPT_NAME .+?;)`", text)
     proxy = proxied(lambda block: block.replace("location / {", f"location {name} {{ {line}"))

@@ -1,7 +1,7 @@
 """Make the pictures of the manual: ``python -m tests.browser.screenshots [FOLDER]``.
 
 It starts a site with queues in a database and in a Redis server of its own, and writes the
-pictures into ``docs``, or that folder.
+pictures into ``docs/images``, or that folder.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ PICTURES = {
 
 def main() -> None:
     """Make them."""
-    folder = Path(sys.argv[1]) if sys.argv[1:] else ROOT / "docs"
+    folder = Path(sys.argv[1]) if sys.argv[1:] else ROOT / "docs/images"
     folder.mkdir(parents=True, exist_ok=True)
     with closing(OwnRedis()) as redis, tempfile.TemporaryDirectory() as scratch:
         _take(folder, redis, Path(scratch))

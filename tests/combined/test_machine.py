@@ -1,4 +1,4 @@
-"""Mix all features at random, and check the rules in docs/reliability.md.
+"""Mix all features at random, and check the rules in docs/design/reliability.md.
 
 The machine only records what was requested and what has run. It doesn't predict the queue.
 """

@@ -96,12 +96,12 @@ def test_five_requests_give_five_jobs_with_their_own_context_also_after_a_retry(
 def test_the_manuals_sentry_setup_reports_each_failed_job_once(site):
     services.need_package("sentry_sdk")
     (package := site.folder / "mysite").mkdir()
-    (package / "sentry.py").write_text(example("context", "class JobScope"))
+    (package / "sentry.py").write_text(example("guides/context", "class JobScope"))
     (package / "settings.py").write_text(
         f"from {PROJECT}.settings import *\n"
         "import tests.context.failing\n"
         "INSTALLED_APPS[-1] = 'tests.context.failing'\n"
-        "VTRR['CONTEXT'] = []\n" + example("context", "sentry_sdk.init(")
+        "VTRR['CONTEXT'] = []\n" + example("guides/context", "sentry_sdk.init(")
     )
     site.env |= {"DJANGO_SETTINGS_MODULE": "mysite.settings", "PYTHONPATH": site.folder}
     site.env["SENTRY_DSN"] = None

@@ -1,11 +1,14 @@
-"""Read the README and the manual. A page is named by its file, without ``.md``."""
+"""Read the README and the manual. A page is named by its path in ``docs``, without ``.md``."""
 
 import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PAGES = {path.stem: path for path in sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")])}
-CODE_BLOCK = re.compile(r"^```(\w+)\n(.*?)^```", re.DOTALL | re.MULTILINE)
+PAGES = {
+    path.relative_to(ROOT).with_suffix("").as_posix().removeprefix("docs/"): path
+    for path in sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
+}
+CODE_BLOCK = re.compile(r"^```([\w{}-]+)\n(.*?)^```", re.DOTALL | re.MULTILINE)
 
 
 def read(page):

@@ -5,7 +5,7 @@ import re
 
 from tests.docs.pages import ROOT
 
-PAGE = (ROOT / "docs/architecture.md").read_text()
+PAGE = (ROOT / "docs/design/architecture.md").read_text()
 
 
 def test_files_exist():

@@ -1,53 +1,66 @@
-"""The manual's links work, and its reference tables match the code."""
+"""The manual's reference matches the code, and its other pages stay short."""
 
 import re
 import tomllib
+from importlib import import_module
 
 import pytest
 from django.core.management import get_commands, load_command_class
 from django.dispatch import Signal
 
 from tests.docs.pages import CODE_BLOCK, PAGES, ROOT, read, section, table_rows
-from vtrr_django import RetryPolicy, conf, signals
+from vtrr_django import RetryPolicy, __version__, conf, signals
 from vtrr_django.domain.job import PartitionStats
 
 
-def prose(path):
-    return CODE_BLOCK.sub("", path.read_text("utf-8"))
-
-
-def anchors(path):
-    headings = re.findall(r"^#+ (.*)", prose(path), re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+def prose(page):
+    return CODE_BLOCK.sub("", read(page))
 
 
 def source(pattern):
     return "".join(path.read_text("utf-8") for path in (ROOT / "vtrr_django").rglob(pattern))
 
 
-def test_links():
-    linked = set()
-    for page in PAGES.values():
-        for link in re.findall(r"\]\((?!https://)(.+?)\)", prose(page)):
-            name, _, anchor = link.partition("#")
-            target = (page.parent / name).resolve() if name else page
-            assert target.exists(), (page.name, link)
-            assert not anchor or anchor in anchors(target), (page.name, link)
-            linked.add(target)
-    assert {path.resolve() for path in ROOT.glob("docs/[!.]*")} <= linked
-    assert set(re.findall(r"docs/([\w-]+)\.md", source("*.py"))) <= set(PAGES)
+def test_every_image_is_used_and_the_source_names_existing_pages():
+    # "make docs" checks the links, and that the README lists every page.
+    images = re.findall(r"images/([\w.-]+)\)", "".join(map(read, PAGES)))
+    assert set(images) == {path.name for path in ROOT.glob("docs/images/*")}
+    assert set(re.findall(r"docs/([\w/-]+)\.md", source("*.py"))) <= set(PAGES)
 
 
-def test_the_readme_is_short_and_lists_every_page():
+def test_the_pages_that_teach_are_short():
+    teaching = [page for page in PAGES if page.startswith(("tutorial/", "guides/", "recipes/"))]
+    assert sum(len(read(page).split()) for page in teaching) < 12_000
     assert len(read("README").splitlines()) <= 150
-    listed = re.findall(r"([\w-]+)\.md\)", section("README", "Documentation"))
-    assert {*listed, "README"} == set(PAGES)
+    assert len(read("CHANGELOG").split()) < 1_200
+
+
+def test_guides_use_the_glossarys_words():
+    for page in PAGES:
+        if page.startswith(("tutorial/", "guides/", "recipes/")):
+            text = re.sub(r"`.*?`|\]\(.*?\)", "", prose(page))
+            assert re.findall(r"(?i)\b(?:partition|leased|claim|dead letter|lag\b)", text) == [], (
+                page
+            )
+
+
+def test_the_api_reference_has_every_exported_name():
+    text = read("reference/api") + read("reference/api-integrations")
+    documented = set(re.findall(r"^\.\. auto\w+:: ([\w.]+)", text, re.MULTILINE))
+    for module in ("vtrr_django", "vtrr_django.client", "vtrr_django.testing"):
+        exported = {f"{module}.{name}" for name in import_module(module).__all__}
+        assert exported - documented <= {"vtrr_django.__version__"}
+
+
+def test_the_changelog_starts_with_this_version():
+    assert re.search(r"^## (.*)", read("CHANGELOG"), re.MULTILINE)[1] == __version__
+    assert f"vtrr_django-{__version__}-" in read("reference/installation")
 
 
 def documented_defaults(title):
     return {
         key: eval(default, {"RetryPolicy": RetryPolicy})  # noqa: S307 - our own documentation
-        for keys, [default], _ in table_rows(section("settings", title))
+        for keys, [default], _ in table_rows(section("reference/settings", title))
         for key in keys
     }
 
@@ -62,7 +75,7 @@ def test_settings_and_their_defaults():
 
 
 def test_commands():
-    examples = [row[0][0].split() for row in table_rows(read("commands"))]
+    examples = [row[0][0].split() for row in table_rows(read("reference/commands"))]
     ours = {name for name, app in get_commands().items() if app == "vtrr_django"}
     assert {name for name, *_ in examples} == ours
     for name, *arguments in examples:
@@ -75,21 +88,21 @@ def first_column(page, title):
 
 def test_extras():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
-    assert first_column("getting-started", "Install") == set(project["optional-dependencies"])
+    assert first_column("reference/installation", "Extras") == set(project["optional-dependencies"])
 
 
 def test_tenant_statistics():
     attributes = {name for name in vars(PartitionStats) if not name.startswith("_")}
-    assert first_column("tenants", "Listing tenants") == attributes
+    assert first_column("reference/tenants", "Listing tenants") == attributes
 
 
 def test_checks():
     check_id = re.compile(r"vtrr\.[EW]\d{3}")
-    assert set(check_id.findall(read("checks"))) == set(check_id.findall(source("*.py")))
+    assert set(check_id.findall(read("reference/checks"))) == set(check_id.findall(source("*.py")))
 
 
 def test_metrics():
-    names = first_column("monitoring", "Prometheus")
+    names = first_column("reference/monitoring", "Prometheus")
     assert names == set(re.findall(r'"(vtrr_\w+)"[:,]', source("prometheus.py")))
 
 
@@ -106,7 +119,7 @@ def test_signal_arguments(make_queue, store, listen):
     queue.reclaim()
     queue.worker(burst=True).run()
 
-    without_remarks = re.sub(r" \(.*?\)", "", section("tasks", "Signals"))
+    without_remarks = re.sub(r" \(.*?\)", "", read("reference/signals"))
     documented = {
         name: {"signal", "sender", "queue", *arguments}
         for [name], arguments in table_rows(without_remarks)

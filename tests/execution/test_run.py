@@ -195,7 +195,7 @@ def test_records_carry_the_job_and_never_its_arguments(caplog):
 def test_what_a_task_raises_is_logged_unless_the_documented_filter_keeps_it_out(
     caplog, retry_delay
 ):
-    code = example("monitoring", "class NoErrorTexts")
+    code = example("reference/context", "class NoErrorTexts")
     made: dict[str, Any] = {}
     exec(code, made)  # noqa: S102 - ours
     kept_out = made["NoErrorTexts"]()

@@ -1,4 +1,4 @@
-"""Keep only the combinations that docs/support.md lists for each test."""
+"""Keep only the combinations that docs/reference/support.md lists for each test."""
 
 from tests.runners import support
 

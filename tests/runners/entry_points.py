@@ -46,7 +46,7 @@ with override_settings(TASKS={"default": FAIR | {"QUEUES": []}}):
 
 
 class EntryPoint:
-    """One way to enqueue, which belongs to a column in docs/support.md."""
+    """One way to enqueue, which belongs to a column in docs/reference/support.md."""
 
     column = "using()"
     uses_triggers = False

@@ -30,7 +30,7 @@ PROJECT = "tests.runners.project"
 
 
 class Runner:
-    """The queues and the worker of one column in docs/support.md."""
+    """The queues and the worker of one column in docs/reference/support.md."""
 
     column: str
     store = "sqlite"

@@ -1,4 +1,4 @@
-"""Read the tables in docs/support.md, which decide the tests that run.
+"""Read the tables in docs/reference/support.md, which decide the tests that run.
 
 ``@pytest.mark.supported("Row")`` runs a test for the columns whose cell starts with "yes", and
 ``unsupported`` and ``exempt`` run it for those that say "error" or "warning", and "exempt".
@@ -13,7 +13,7 @@ MARKERS = {"yes": "supported", "error": "unsupported", "warning": "unsupported",
 
 def read_table(title):
     """Return the first word of each cell by its row and column, without any markup."""
-    text = re.sub(r"\]\(.*?\)|[\[`]", "", section("support", title))
+    text = re.sub(r"\]\(.*?\)|[\[`]", "", section("reference/support", title))
     header, *rows = (row.split(" | ") for row in re.findall(r"^\| (.*) \|$", text, re.MULTILINE))
     return {
         (name, column): cell.partition(",")[0]

@@ -1,4 +1,4 @@
-"""The tables in docs/support.md and the tests agree."""
+"""The tables in docs/reference/support.md and the tests agree."""
 
 import inspect
 

@@ -22,7 +22,7 @@ def is_listening(url):
 
 
 def test_documented_example(programs):
-    [code] = blocks("standalone", "python")
+    [code] = blocks("reference/standalone", "python")
     assert programs.start("-c", code).end().out == "Emailing ann@example.com\n"
 
 

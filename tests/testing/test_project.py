@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.docs.test_examples import shell
+from tests.docs.project import shell
 
 pytestmark = pytest.mark.extended
 

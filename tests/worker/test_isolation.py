@@ -118,7 +118,7 @@ def test_caches_are_kept_between_jobs_even_if_one_is_broken(settings):
 @pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("anew", [False, True])
 def test_a_connection_is_kept_unless_each_job_begins_with_a_new_one(anew, settings):
-    code = example("tenants", "def reconnect")
+    code = example("reference/tenants", "def reconnect")
     made: dict[str, Any] = {}
     if anew:
         exec(code, made)  # noqa: S102 - ours

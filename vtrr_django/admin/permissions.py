@@ -1,4 +1,4 @@
-"""The admin's permission checks. docs/admin.md describes each permission."""
+"""The admin's permission checks. docs/reference/admin.md describes each permission."""
 
 from __future__ import annotations
 

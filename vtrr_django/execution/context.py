@@ -94,7 +94,7 @@ def report_state(job: LeasedJob, task_id: object, meta: object) -> None:
 
 
 class TaskContext(StepMethods):
-    """A task's first argument. One is created for every job, so ``request`` is lazy."""
+    """A task's first argument, ``self``. Each job has its own, whose ``request`` is lazy."""
 
     __slots__ = (
         "_called_directly",

@@ -34,8 +34,8 @@ class Finding:
         status: "ok", "warning" or "critical".
         sentence: A description. It can include worker IDs and a store's error message, but never
             job arguments. Only "starving" and "limits" name tenants.
-        facts: The values listed in docs/monitoring.md. Durations are in seconds, and unknown values
-            are None.
+        facts: The values listed in docs/reference/monitoring.md. Durations are in seconds, and
+            unknown values are None.
     """
 
     id: str

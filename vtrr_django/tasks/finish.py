@@ -78,16 +78,16 @@ class AsyncFinishMixin(ABC):
 
     @abstractmethod
     async def afinish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        """Asynchronous version of :meth:`FinishMixin.finish`."""
+        """Asynchronous version of :meth:`finish`."""
 
     async def aack(self, job: Leased, *, runtime: Duration | None = None) -> bool:
-        """Asynchronous version of :meth:`FinishMixin.ack`."""
+        """Asynchronous version of :meth:`ack`."""
         return (await self.afinish([_outcome(OutcomeKind.ACK, job, runtime=runtime)]))[0]
 
     async def afail(
         self, job: Leased, reason: str | BaseException, *, runtime: Duration | None = None
     ) -> bool:
-        """Asynchronous version of :meth:`FinishMixin.fail`."""
+        """Asynchronous version of :meth:`fail`."""
         outcome = _outcome(OutcomeKind.FAIL, job, reason=reason, runtime=runtime)
         return (await self.afinish([outcome]))[0]
 
@@ -99,19 +99,19 @@ class AsyncFinishMixin(ABC):
         reason: str | BaseException = "",
         runtime: Duration | None = None,
     ) -> bool:
-        """Asynchronous version of :meth:`FinishMixin.retry`."""
+        """Asynchronous version of :meth:`retry`."""
         outcome = _outcome(OutcomeKind.RETRY, job, delay=delay, reason=reason, runtime=runtime)
         return (await self.afinish([outcome]))[0]
 
     async def asnooze(
         self, job: Leased, delay: Duration = 0.0, *, runtime: Duration | None = None
     ) -> bool:
-        """Asynchronous version of :meth:`FinishMixin.snooze`."""
+        """Asynchronous version of :meth:`snooze`."""
         outcome = _outcome(OutcomeKind.SNOOZE, job, delay=delay, runtime=runtime)
         return (await self.afinish([outcome]))[0]
 
     async def arelease(self, job: Leased) -> bool:
-        """Asynchronous version of :meth:`FinishMixin.release`."""
+        """Asynchronous version of :meth:`release`."""
         return (await self.afinish([_outcome(OutcomeKind.RELEASE, job)]))[0]
 
 

@@ -46,7 +46,7 @@ def run(env, *scenario):
 def template(tmp_path_factory):
     services.need("postgres")
     folder = tmp_path_factory.mktemp("tenants")
-    (folder / "documented.py").write_text(example("tenant-context", "def tenant_scope"))
+    (folder / "documented.py").write_text(example("guides/tenants", "def tenant_scope"))
     with database(f"test_vtrr_tenants_{os.getpid()}", "template1") as env:
         env |= {"DJANGO_SETTINGS_MODULE": f"{__package__}.settings", "PYTHONPATH": folder}
         env["TENANTS_RECIPE"] = "documented"

@@ -11,7 +11,9 @@ class Erasure:
 
     Attributes:
         done: Whether the tenant is gone. Otherwise, call ``erase()`` again.
-        waiting, completed, failed: The numbers of deleted jobs.
+        waiting: The number of deleted waiting jobs.
+        completed: The number of deleted completed jobs.
+        failed: The number of deleted failed jobs.
         results: The number of deleted return values.
         running: The ids of the tenant's jobs that are still running.
     """

@@ -27,10 +27,16 @@ class JobStatus:
     """A snapshot of a job in any state.
 
     Attributes:
+        id: The job's id. ``queue``, ``task_name``, ``partition_key``, ``weight``, ``priority``,
+            ``msg_id`` and ``enqueued_at`` are also as it was enqueued.
+        status: "waiting", "running", "completed" or "failed".
         payload: The JSON text ``{"args": [...], "kwargs": {...}}``.
-        worker_id, started_at: Those of the current or last run. None while the job is waiting.
+        worker_id: The worker of the current or last run. None while the job is waiting.
+        started_at: When that run started.
+        finished_at: When the job completed or failed.
         result_json: The return value as it is stored, or None if it was not stored or has expired.
-        reason, error_class, traceback: Why the job failed.
+        reason: Why the job failed. ``error_class`` and ``traceback`` describe the exception.
+        stop_requested: Whether the job has been asked to stop.
         earlier_attempts: Expired leases, and the retries of a task that stores results. A completed
             job keeps them as long as its result.
     """

@@ -28,9 +28,9 @@ class QueueRate(NamedTuple):
 class QueueConfig:
     """The validated contents of ``VTRR["QUEUES"][name]``.
 
-    Each attribute is the lowercase name of a setting in ``docs/settings.md``. Durations are in
-    seconds, and a limit of None means no limit. ``options`` has the settings that only the engine
-    reads, such as ``CACHE`` and ``URL``. ``has_plans`` is whether ``PARTITION_RATE`` or
+    Each attribute is the lowercase name of a setting in ``docs/reference/settings.md``. Durations
+    are in seconds, and a limit of None means no limit. ``options`` has the settings that only the
+    engine reads, such as ``CACHE`` and ``URL``. ``has_plans`` is whether ``PARTITION_RATE`` or
     ``PARTITION_LIMIT`` depends on the tenant.
     """
 

@@ -1,0 +1,92 @@
+"""Follow a page of the manual in a Django project, as a reader would."""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import django
+
+from tests import launcher
+from tests.docs.pages import CODE_BLOCK, ROOT, blocks, read
+
+IMPORTS = """
+from django.conf import settings
+from django.contrib.auth.models import User
+from django.test import Client
+from uploads.tasks import *
+from vtrr_django.testing import fire_schedule, run_jobs
+client = Client(headers={"host": "localhost"})
+"""
+
+
+def environment():
+    return {
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+        "PYTHONPATH": str(ROOT),
+        "PYTHONUNBUFFERED": "1",
+    }
+
+
+def shell(folder, script):
+    result = subprocess.run(
+        ["sh", "-ec", script],
+        cwd=folder,
+        env=environment(),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert result.returncode == 0, result.stdout
+    return result.stdout
+
+
+def start(project, *arguments, **options):
+    env = dict.fromkeys(os.environ) | environment()
+    return launcher.start(*arguments, cwd=project, env=env, **options)
+
+
+def python(project, *arguments):
+    """Like :func:`shell` for one Python command, but much faster."""
+    with start(project, *arguments) as process:
+        status, out, err = process.end()
+    assert status == 0, out + err
+    return out + err
+
+
+def run_code(project, code):
+    """Run code in the project's shell, with its tasks and a test client."""
+    (project / "examples.py").write_text(IMPORTS + code)
+    return python(project, "manage.py", "shell", "-v0", "-c", "import examples")
+
+
+def run_commands(project, block):
+    """Run a console block that only has Python commands, and return their output."""
+    commands = re.split(r"^python ", block, flags=re.MULTILINE)[1:]
+    return "".join(python(project, *shlex.split(command)) for command in commands)
+
+
+def add_files(project, page):
+    """Append each block that starts with a file name to that file. Return the other Python."""
+    snippets = ""
+    for language, code in CODE_BLOCK.findall(read(page)):
+        if django.VERSION < (6, 0):
+            code = code.replace("django.tasks", "django_tasks")  # noqa: PLW2901
+        if name := re.match(r"(?:#|<!--) (\S+\.(?:py|html))\b", code):
+            (project / name[1]).parent.mkdir(exist_ok=True)
+            with (project / name[1]).open("a") as file:
+                file.write(code)
+        elif language == "python":
+            snippets += code
+    return snippets
+
+
+def assert_documented_output(page, output):
+    """Check that the lines of the page's text block are in the output, in that order."""
+    [expected] = blocks(page, "text")
+    pattern = ".*".join(rf"{re.escape(line)}\b" for line in re.findall(r"\w.*\w", expected))
+    assert re.search(pattern, output, re.DOTALL), output
