@@ -25,10 +25,10 @@ EXPECTED = {
     ),
     "batches": (WORK, ["3\n2 of 3 files were read."]),
     "resumable-jobs": (
-        "sync_contacts()",
+        "from django.core.management import call_command\ncall_command('test')\nsync_contacts()",
         [
             (
-                "Paying for the OCR of a.pdf\nIndexing first page\nIndexing second page\n1 3\n"
+                "Paying for the OCR of a.pdf\nIndexing first page\nIndexing second page\n"
                 "Saving ['a', 'b']\nSaving ['c']"
             )
         ],

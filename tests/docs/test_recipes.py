@@ -43,8 +43,8 @@ print("Page", client.get(path).status_code)
 """,
     )
     assert re.findall(r"Page (.*)", output) == [
-        '<progress value="1" max="2"></progress> 2',
-        '<progress value="2" max="2"></progress> None',
+        '<progress value="1" max="2"></progress> 0 failed 2',
+        '<progress value="2" max="2"></progress> 0 failed None',
         "404",
     ]
 
@@ -54,10 +54,18 @@ def test_webhooks(project):
     output = follow(project, "webhooks", port)
     assert_documented_output("recipes/webhooks", output)
     assert "Event 2" not in output
+    with (project / "mysite/urls.py").open("a") as urls:
+        urls.write(
+            "from django.views.generic import RedirectView\n"
+            "urlpatterns += [path('moved/', csrf_exempt(RedirectView.as_view(url='/admin/')))]"
+        )
+    moved = f"Endpoint.objects.create(tenant='acme', url='http://127.0.0.1:{port}/moved/')"
+    run_code(project, f"send_webhook({moved}, 4)")
     with start(project, "manage.py", "runserver", "--noreload", str(port)) as server:
         server.wait_for("Starting")
-        with start(project, *WORKER):
+        with start(project, *WORKER) as worker:
             server.wait_for("Received 3")
+            worker.wait_for("Event 4 failed: HTTP Error 302")
         assert re.findall(r"Received (\d)", server.out) == ["1", "2", "3"]
 
 
@@ -103,20 +111,27 @@ def test_customer_schedules(project):
     output = run_code(
         project,
         """
-from datetime import UTC, time
-Report.objects.update(time=(timezone.now() - timezone.timedelta(hours=1)).time())
-Report.objects.update(next_run=timezone.now())
-edited = Report.objects.create(tenant="globex", time=time(0))
-edited.time, edited.zone = time(9), "Asia/Tokyo"
-edited.save()
-assert edited.next_run.astimezone(UTC).time() == time(0)
-for _ in range(2):
-    fire_schedule("reports")
-    run_jobs()
+from datetime import UTC, datetime, time
+from unittest import mock
+Report.objects.all().delete()
+def at(hour, minute):  # New York's clocks go back from 02:00 to 01:00 at 06:00 UTC.
+    now = datetime(2027, 11, 7, hour, minute, tzinfo=UTC)
+    return mock.patch("django.utils.timezone.now", return_value=now)
+with at(5, 0):
+    report = Report.objects.create(id=1, tenant="acme", time=time(9))
+    report.time, report.zone = time(1, 55), "America/New_York"
+    report.save()
+for minute in (1, 2):
+    with at(6, minute):
+        Report.objects.get().save()
+        fire_schedule("reports")
+        run_jobs()
+print(Report.objects.get().next_run)
 """,
     )
     assert_documented_output("recipes/customer-schedules", output)
     assert output.count("to acme") == 1
+    assert "2027-11-08 06:55:00+00:00" in output
 
 
 def test_usage(project):
@@ -150,7 +165,7 @@ print(client.get("/metrics/").text)
 def test_nightly(project):
     output = follow(project, "nightly")
     assert_documented_output("recipes/nightly", output)
-    assert output.count("Rebuilt") == 100
+    assert "100" in run_code(project, "print(len(fire_schedule('indexes', nightly)))").split()
 
 
 def test_colleagues(project):
