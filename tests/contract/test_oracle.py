@@ -34,7 +34,10 @@ PRIORITIES = st.sampled_from([0, 0, 0, 10, -5])
 SHARES = st.sampled_from([1.0, 2.0, 0.5, 3.0, 1 / 3])
 RUNTIMES = st.sampled_from([0.0, 0.01, 0.01, 0.25, 1.0, 3.5, 100.0])
 MAX_TIMEOUTS = 3
-TICK = 20.0  # three ticks outlast a lease; one is less than a delay
+TICK = 20.0  # Three ticks outlast a lease.
+
+# Real time passes too. After one tick, a delayed job must stay scheduled for the rest of the run.
+DELAY = 2 * TICK - 1
 
 # Intervals are whole ticks, so the real time that a run takes doesn't add a token.
 RATES = {"3/m burst 4": (20.0, 4), "1/40s": (40.0, 1), "1/80s burst 2": (80.0, 2)}
@@ -123,7 +126,7 @@ class Machine(RuleBasedStateMachine):
             self.oracle.set_rate(key, RATES[rate])
         if idle:
             return
-        for key, weight, delay in (("a", 1, None), ("b", 2, None), ("", 7, None), ("A", 1, 25.0)):
+        for key, weight, delay in (("a", 1, None), ("b", 2, None), ("", 7, None), ("A", 1, DELAY)):
             self.enqueue(key, weight, priority=0, count=6, delay=delay)
         self.lease((1, 1, 1))
         self.tick()
@@ -135,7 +138,7 @@ class Machine(RuleBasedStateMachine):
         weight=WEIGHTS,
         priority=PRIORITIES,
         count=st.sampled_from([1, 1, 1, 1, 3, 20]),
-        delay=st.sampled_from([None, None, None, 25.0, 0.0, -25.0]),
+        delay=st.sampled_from([None, None, None, DELAY, 0.0, -25.0]),
     )
     def enqueue(
         self, key: str, weight: int, priority: int, count: int, delay: float | None
@@ -191,7 +194,7 @@ class Machine(RuleBasedStateMachine):
         data=st.data(),
         kind=st.sampled_from([*OutcomeKind, OutcomeKind.ACK]),
         runtime=RUNTIMES,
-        delay=st.sampled_from([0.0, 25.0]),
+        delay=st.sampled_from([0.0, DELAY]),
     )
     def finish(self, data: Any, kind: OutcomeKind, runtime: float, delay: float) -> None:
         live = data.draw(st.sampled_from(self._leased()))
