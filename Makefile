@@ -32,8 +32,9 @@ serve: $(EXAMPLE) ## run the example site until Ctrl-C
 test: $(DEV) ## run the quick tests; ARGS="-k lease -n 0" is passed to pytest
 	$(PYTEST) -m 'not slow and not extended' $(ARGS)
 
+# The longest tests take minutes if they share the cores with each other.
 test-all: $(DEV) ## run all tests, with more Hypothesis examples
-	HYPOTHESIS_PROFILE=long $(PYTEST) $(ARGS)
+	HYPOTHESIS_PROFILE=long $(PYTEST) --timeout 1200 $(ARGS)
 
 chaos: $(DEV) ## kill workers and stores under load, and check that no job is lost
 	$(BIN)/python -m tests.chaos $(ARGS)

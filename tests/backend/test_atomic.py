@@ -189,6 +189,8 @@ def test_increments_happen_exactly_once_through_kills(
     for _ in range(2):
         group.start(f"{__name__}:serve")
     completed = CompletedJob.objects.using(store.alias)
+    for goal in range(500, jobs + 1, 500):  # The deadline detects a stall, not a slow machine.
+        until(lambda goal=goal: completed.count() >= goal, f"{goal} completed jobs")
     until(lambda: not (queue.depth().ready or queue.depth().leased), "all jobs to finish")
     assert (counter(), completed.count()) == (jobs, jobs)
     assert completed.filter(timeouts__gt=0).exists()
