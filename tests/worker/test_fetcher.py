@@ -77,6 +77,27 @@ def test_an_idle_thread_runs_the_released_jobs(blocked):
         blocked.go.set()
 
 
+def test_a_slot_is_not_refilled_while_the_rest_of_its_batch_is_being_released(monkeypatch, blocked):
+    tune(monkeypatch, batch_seconds=0.2)
+    overtaken, leased_at_refill = threading.Event(), []
+
+    class Distant(MemorySource):
+        def finish_and_lease(self, outcomes, n, *, worker_id):
+            if not n and blocked.began.is_set() and not blocked.go.is_set():
+                blocked.go.set()
+                overtaken.wait(0.2)
+            elif n and blocked.go.is_set():
+                leased_at_refill.append(len(self.leased) - len(outcomes))
+                overtaken.set()
+            return super().finish_and_lease(outcomes, n, worker_id=worker_id)
+
+    source = Distant(prefetch=8)
+    source.task(lambda context: blocked(context) if len(source.leased) > 1 else None)
+    source.put_many(40)
+    assert burst(source).succeeded == 40
+    assert set(leased_at_refill) == {0}, "The store would count a slot that is free."
+
+
 # -- polling ---------------------------------------------------------------------------
 
 

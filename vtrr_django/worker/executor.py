@@ -53,6 +53,7 @@ class Executor(threading.Thread):
     Attributes:
         tracker: The source of the current batch.
         deadline: When the lease renewer should break up the batch.
+        breaking_up: Is held meanwhile. Until that is saved, the store counts this slot as in use.
         busy_since: When the current call to the store began, or infinity.
     """
 
@@ -87,6 +88,7 @@ class Executor(threading.Thread):
         self.running: Lease | None = None
         self.finished: deque[Lease] = deque()
         self.deadline = math.inf
+        self.breaking_up = threading.Lock()
         self.busy_since = math.inf
 
     def run(self) -> None:
@@ -102,7 +104,8 @@ class Executor(threading.Thread):
             self._on_exit(self, failure)
 
     def _take_turn(self, turn: Turn) -> None:
-        finished = list(drain(self.finished))
+        with self.breaking_up:
+            finished = list(drain(self.finished))
         if not finished and not turn.count:  # The lease renewer has saved the outcomes.
             return
         self.busy_since = time.monotonic()

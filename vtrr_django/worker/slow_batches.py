@@ -33,7 +33,7 @@ class SlowBatches:
     def _tick(self) -> float:
         for executor in self._executors_with_batches():
             if executor.deadline <= time.monotonic() or self._fetcher.stopping:
-                with self._fetcher.background_call():
+                with executor.breaking_up, self._fetcher.background_call():
                     self._break_up_batch(executor)
         # An executor sets its deadline before it reads _watching, so no batch is missed.
         self._watching = False

@@ -6,10 +6,27 @@ import pytest
 
 from tests.contrib.celery.fair.project import tasks
 from vtrr_django import tenant
+from vtrr_django.contrib.celery.fair import feeds
+from vtrr_django.contrib.celery.fair.feeder import Feeder
+from vtrr_django.contrib.celery.fair.options import ATTRIBUTE
 
-pytestmark = [pytest.mark.django_db(transaction=True, databases="__all__"), pytest.mark.extended]
+pytestmark = [pytest.mark.django_db(transaction=True, databases="__all__")]
 
 
+def test_an_outcome_is_saved_by_the_call_that_refills_its_slot(site, monkeypatch):
+    monkeypatch.setattr(feeds, "start_guarded", lambda thread: None)
+    fair = getattr(site.app, ATTRIBUTE)
+    feed = feeds.Feed(site.queue, Feeder(fair, lambda: None), fair)
+    threads = feeds.start_threads([feed], lambda: None)
+    tasks.work.delay("first")
+    feed.tracker.defer(feed.call(1))
+    threads.renewer.tick()
+    assert len(site.jobs("leased")) == 1
+    feed.call(0)
+    assert site.jobs("leased") == []
+
+
+@pytest.mark.extended
 def test_long_tasks_that_arrive_among_short_ones_leave_half_of_the_pool(open_site, key):
     with open_site("redis", "redis", COST="runtime") as site:
         site.concurrency, flag = 4, site.flag()

@@ -113,5 +113,8 @@ def start_threads(feeds: Sequence[Feed], wake_feeder: Callable[[], object]) -> S
         on_jobs=on_jobs if listens else None,
         is_shutting_down=is_shutting_down,
     )
+    # Only the feeder saves outcomes. Its lease could overtake another thread's call, and the store
+    # would then count a free slot against the tenant that last had it.
+    threads.renewer.also = lambda: math.inf
     threads.start(start_guarded)
     return threads
