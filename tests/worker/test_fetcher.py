@@ -91,7 +91,7 @@ def test_a_slot_is_not_refilled_while_the_rest_of_its_batch_is_being_released(mo
                 overtaken.set()
             return super().finish_and_lease(outcomes, n, worker_id=worker_id)
 
-    source = Distant(prefetch=8)
+    source = Distant(prefetch=8, cost="runtime")
     source.task(lambda context: blocked(context) if len(source.leased) > 1 else None)
     source.put_many(40)
     assert burst(source).succeeded == 40

@@ -7,6 +7,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from typing import Protocol
 
 from vtrr_django.domain.job import LeasedJob
@@ -104,7 +105,7 @@ class Executor(threading.Thread):
             self._on_exit(self, failure)
 
     def _take_turn(self, turn: Turn) -> None:
-        with self.breaking_up:
+        with self.breaking_up if turn.queue.tracker.config.counts_slots else nullcontext():
             finished = list(drain(self.finished))
         if not finished and not turn.count:  # The lease renewer has saved the outcomes.
             return
