@@ -234,13 +234,14 @@ class Machine(RuleBasedStateMachine):
             worker_id="w",
             lease_seconds=LEASE_SECONDS,
         )
-        if live.due <= self.clock and done == [False]:
-            # An engine may take late leases back before it ends this one, or after.
+        # SQL returns due jobs and late leases before it ends this lease, and Redis afterwards.
+        # That decides whether another tenant is waiting when the job is charged.
+        if self.store.name != "redis":
             self._return_jobs()
-        else:
-            assert done == [True]
+        assert done == [live.leased is not None]
+        if live.leased is not None:
             self._ack_in_oracle(live, runtime)
-            self._return_jobs()
+        self._return_jobs()
         expected = self.oracle.lease()
         assert [one.id for one in leased] == ([] if expected is None else [expected])
         self._mark(leased)
