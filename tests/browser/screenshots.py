@@ -56,7 +56,7 @@ def _take(folder: Path, redis: OwnRedis, scratch: Path) -> None:
     from tests.browser.site_process import Site
 
     demonstration.fill()
-    site, driver = Site(vtrr), chromium.start()
+    site, driver = Site(vtrr, "tests.browser.site.picture_settings"), chromium.start()
     try:
         browser = Browser(driver, site)
         browser.sign_in(User.objects.create_superuser("ada"))
