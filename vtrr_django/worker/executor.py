@@ -54,7 +54,8 @@ class Executor(threading.Thread):
     Attributes:
         tracker: The source of the current batch.
         deadline: When the lease renewer should break up the batch.
-        breaking_up: Is held meanwhile. Until that is saved, the store counts this slot as in use.
+        breaking_up: The lock that the renewer holds while it saves the batch. On a queue that
+            counts slots, the next lease waits for it, or the store would count this slot twice.
         busy_since: When the current call to the store began, or infinity.
     """
 
