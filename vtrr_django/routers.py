@@ -23,6 +23,7 @@ from typing import Any
 from django.db.models import Model
 
 from vtrr_django.conf import get_settings
+from vtrr_django.connections import schemas
 
 APP_LABEL = "vtrr_django"
 
@@ -53,7 +54,10 @@ class VTRRRouter:
         """Create this app's tables where some queue needs them, and nowhere else."""
         if app_label != APP_LABEL:
             return None
-        return db.startswith(FILE_ALIAS_PREFIX) or db in queue_databases()
+        if db.startswith(FILE_ALIAS_PREFIX):
+            return True
+        # A copy in a tenant's schema would hide the tables that workers read.
+        return db in queue_databases() and not schemas.is_tenant_selected(db)
 
 
 def queue_databases() -> set[str]:

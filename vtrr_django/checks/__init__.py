@@ -16,6 +16,7 @@ from vtrr_django.checks.engines import check_engines, check_redis, check_redis_s
 from vtrr_django.checks.http import check_loopback, check_secrets
 from vtrr_django.checks.leases import check_leases, check_limits
 from vtrr_django.checks.orphans import check_orphans_in_databases, check_orphans_in_stores
+from vtrr_django.checks.schemas import check_tenant_schemas
 from vtrr_django.checks.settings import (
     check_ambiguous_rates,
     check_middleware,
@@ -57,3 +58,4 @@ def register() -> None:
     checks.register(check_database_versions, Tags.database)
     checks.register(check_beat_rows, Tags.database)
     checks.register(check_orphans_in_databases, Tags.database)
+    checks.register(check_tenant_schemas, Tags.database)

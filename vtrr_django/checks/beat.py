@@ -11,6 +11,7 @@ from django.core.checks import CheckMessage
 from django.utils.module_loading import import_string
 
 from vtrr_django.checks.utils import configured_queues
+from vtrr_django.connections import schemas
 
 
 def check_beat_scheduler(**kwargs: Any) -> Iterator[CheckMessage]:
@@ -38,6 +39,8 @@ def check_beat_rows(
     """W015: A periodic task is missing from the database."""
     if not databases or not configured_queues() or not apps.is_installed("django_celery_beat"):
         return
+    if schemas.is_tenant_selected(schemas.database()):
+        return  # The periodic tasks are only in the public schema.
     missing = import_string("vtrr_django.contrib.beat.inspect.missing_tasks")(databases)
     if not missing:
         return

@@ -14,6 +14,7 @@ from django.core.checks import CheckMessage, Error
 from django.db import connections, router
 
 from vtrr_django.checks.utils import configured_queues, queue_path
+from vtrr_django.connections import schemas
 from vtrr_django.models import Job
 from vtrr_django.routers import VTRRRouter, queue_databases
 
@@ -151,11 +152,13 @@ def check_router(**kwargs: Any) -> Iterator[CheckMessage]:
         return
     used = queue_databases() & set(connections)
     for alias in sorted(used):
-        if not router.allow_migrate_model(alias, Job):
+        with schemas.in_public(alias):
+            is_allowed = router.allow_migrate_model(alias, Job)
+        if not is_allowed:
             yield Error(
                 f"A queue uses database {alias!r}, but DATABASE_ROUTERS prevents the vtrr_django "
                 "tables from being created there.",
-                hint=f"Put {_ROUTER!r} first in DATABASE_ROUTERS.",
+                hint=_router_hint(alias),
                 obj="settings.DATABASE_ROUTERS",
                 id="vtrr.E011",
             )
@@ -172,6 +175,12 @@ def check_router(**kwargs: Any) -> Iterator[CheckMessage]:
             obj="settings.DATABASE_ROUTERS",
             id="vtrr.W006",
         )
+
+
+def _router_hint(alias: str) -> str:
+    if schemas.is_used() and alias == schemas.database():
+        return "List vtrr_django in SHARED_APPS, and check that your other routers allow it."
+    return f"Put {_ROUTER!r} first in DATABASE_ROUTERS."
 
 
 def _is_routed() -> bool:

@@ -1,8 +1,9 @@
-"""Keep a job in the django-tenants schema in which it was enqueued."""
+"""Support for django-tenants: our tables are public, and a job keeps the schema of its enqueue."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import cache, wraps
 from importlib import import_module
 from typing import Any, Final, TypeVar
@@ -36,6 +37,40 @@ def public() -> str:
 def selected() -> str:
     """Return the schema of this thread's connection."""
     return getattr(_connection(), "schema_name", None) or public()
+
+
+def database() -> str:
+    """Return the alias of the database that has the tenants' schemas."""
+    return getattr(settings, "TENANT_DB_ALIAS", DEFAULT_DB_ALIAS)
+
+
+def is_tenant_selected(alias: str) -> bool:
+    """Return whether this thread's connection to a database is in a tenant's schema."""
+    return is_used() and getattr(connections[alias], "schema_name", None) not in (None, public())
+
+
+@contextmanager
+def in_public(alias: str) -> Iterator[None]:
+    """Select the public schema, which has our tables, if a tenant's schema is selected."""
+    with ExitStack() as stack:
+        if is_tenant_selected(alias):
+            stack.enter_context(_utils().schema_context(public(), database=alias))
+        yield
+
+
+def shared_tables(alias: str) -> list[str]:
+    """Return the names of a database's tables, whichever tenant is selected."""
+    with in_public(alias):
+        return connections[alias].introspection.table_names()
+
+
+def of_tenants(names: Collection[str]) -> list[str]:
+    """Return the names that are schemas of this project's tenants."""
+    model = _utils().get_tenant_model()
+    if not names or model._meta.db_table not in shared_tables(database()):
+        return []
+    tenants = model._base_manager.using(database()).filter(schema_name__in=list(names))
+    return sorted(tenants.values_list("schema_name", flat=True))
 
 
 def of_request(request: Any) -> str:
@@ -133,7 +168,7 @@ def _open_blocks(connection: Any) -> int:
 
 
 def _connection() -> Any:
-    return connections[getattr(settings, "TENANT_DB_ALIAS", DEFAULT_DB_ALIAS)]
+    return connections[database()]
 
 
 def _utils() -> Any:

@@ -28,6 +28,26 @@ def create_tenants():
         client.domains.create(domain=f"{name}.test")
 
 
+class ReleasedRouter:
+    """What VTRRRouter did in 0.2.0."""
+
+    def allow_migrate(self, db, app_label, **hints):
+        return app_label == "vtrr_django" or None
+
+
+def new_tenant():
+    get_tenant_model()(schema_name="initech").save(verbosity=0)
+
+
+def new_tenants_jobs():
+    from tests.contrib.django_tenants.customers.tasks import queue_task
+
+    with schema_context("initech"):
+        queue_task.enqueue("single")
+        with get_queue().batch():
+            queue_task.enqueue("member")
+
+
 def scopes():
     from tests.contrib.django_tenants.customers import tasks
 

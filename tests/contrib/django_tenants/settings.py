@@ -11,6 +11,8 @@ ALLOWED_HOSTS = ["*"]
 _database = {"ENGINE": "django_tenants.postgresql_backend", "NAME": NAME}
 DATABASES = {"default": services.SERVICES["postgres"].settings() | _database}
 DATABASE_ROUTERS = ["django_tenants.routers.TenantSyncRouter"]
+if router := os.environ.get("TENANTS_ROUTER"):
+    DATABASE_ROUTERS.insert(0, router)
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 SHARED_APPS = ["django_tenants", APP, "django.contrib.contenttypes", "vtrr_django"]
 TENANT_APPS = ["django.contrib.sessions"]
@@ -21,6 +23,7 @@ if "TENANTS_BEAT" in os.environ:
 MIDDLEWARE = ["django_tenants.middleware.main.TenantMainMiddleware"]
 ROOT_URLCONF = f"{APP}.urls"
 SECRET_KEY = "not a secret"
+SILENCED_SYSTEM_CHECKS = ["vtrr.W005"]  # Only the scenarios load the Celery app.
 TASKS = {
     "default": {
         "BACKEND": "vtrr_django.backend.FairBackend",

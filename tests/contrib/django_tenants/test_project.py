@@ -10,7 +10,7 @@ import redis
 
 from tests import launcher, services
 from tests.contrib.django_tenants.reports import read_reports
-from tests.docs.pages import example
+from tests.docs.pages import blocks, example
 from tests.races.waiting import until
 
 pytestmark = [pytest.mark.oldest_celery, pytest.mark.extended, pytest.mark.service("postgres")]
@@ -89,6 +89,44 @@ def test_our_beat_entries_are_only_in_the_public_schema(env):
     services.need_package("django_celery_beat")
     schemas = json.loads(run(env | {"TENANTS_BEAT": "1"}, "database_scheduler"))
     assert set(schemas.values()) == {"public"}
+
+
+class TestCommands:
+    ROUTER = {"TENANTS_ROUTER": "vtrr_django.routers.VTRRRouter"}
+    REPORTS = dict.fromkeys(["single", "member"], ("initech", "initech"))
+
+    def manage(self, env, *arguments, status=0):
+        ended = launcher.run("-m", "django", *arguments, env=env)
+        assert ended.status == status, ended.err
+        return ended.out + ended.err
+
+    def execute(self, env, sql):
+        code = f"from django.db import connection; connection.cursor().execute({sql!r})"
+        self.manage(env, "shell", "-c", code)
+
+    @pytest.mark.parametrize("router", [{}, ROUTER], ids=["guide", "our router"])
+    def test_they_pass_the_system_checks(self, env, router):
+        env |= router
+        self.execute(env, "CREATE SCHEMA other_project CREATE TABLE vtrr_django_job ()")
+        run(env, "new_tenant")
+        run(env, "new_tenants_jobs")
+        assert "(vtrr." not in self.manage(env, "migrate_schemas")
+        assert "default" in self.manage(env, "tenant_command", "vtrr_stats", "--schema=acme")
+        assert read_reports(self.manage(env, "vtrr_worker", "--burst")) == self.REPORTS
+
+    def test_tables_in_a_tenants_schema_are_reported_and_can_be_removed(self, env):
+        run(env | {"TENANTS_ROUTER": "__main__.ReleasedRouter"}, "new_tenant")
+        env |= self.ROUTER
+        assert "vtrr.W029" in self.manage(env, "migrate_schemas")
+        run(env, "new_tenants_jobs")
+        assert ": initech." in self.manage(env, "migrate_schemas", status=1)
+        assert "vtrr.E023" in self.manage(env, "vtrr_worker", "--burst")
+
+        self.manage(env, "migrate_schemas", "--skip-checks")
+        [sql] = [one for one in blocks("reference/upgrading", "sql") if "pg_tables" in one]
+        self.execute(env, sql)
+        assert "(vtrr." not in self.manage(env, "migrate_schemas")
+        assert read_reports(self.manage(env, "vtrr_worker", "--burst")) == self.REPORTS
 
 
 @pytest.mark.service("redis")

@@ -17,6 +17,7 @@ from django.db import connections
 
 from vtrr_django.conf import get_config
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
+from vtrr_django.connections import schemas
 from vtrr_django.db.deadlines import own_calls
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key, pluralize
@@ -248,7 +249,7 @@ def require_tables(queues: Iterable[Queue]) -> None:
         if alias is None:
             continue
         with contextlib.suppress(DatabaseFailure), own_calls(connections[alias]):
-            tables = connections[alias].introspection.table_names()
+            tables = schemas.shared_tables(alias)
             if Job._meta.db_table not in tables or JobResult._meta.db_table not in tables:
                 raise CommandError(
                     f'Database {alias!r} is missing vtrr_django tables. Run "manage.py migrate '

@@ -19,6 +19,7 @@ from django.db import connections
 from django.utils import autoreload
 from django.utils.module_loading import autodiscover_modules
 
+from vtrr_django.checks.schemas import check_tenant_schemas
 from vtrr_django.conf import get_config, get_settings
 from vtrr_django.connections import DjangoHooks, close_before_fork
 from vtrr_django.domain.context.environment import original_environment
@@ -147,6 +148,9 @@ class Command(QueueCommand):
         if not options["skip_checks"]:
             self.check()
         require_tables(queues)
+        for message in check_tenant_schemas(databases=[one.config.database for one in queues]):
+            if not message.is_silenced():  # The other tenants' jobs can still run.
+                logger.log(message.level, "(%s) %s %s", message.id, message.msg, message.hint)
         _log_registered_tasks(queues)
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final, Literal
 
-from django.db import connections
 from kombu.exceptions import OperationalError
 
 from vtrr_django.conf import get_settings
+from vtrr_django.connections import schemas
 from vtrr_django.contrib.celery.broker import RETRY_POLICY, acquire_producer
 from vtrr_django.contrib.celery.fair.all_queues import missing_queues
 from vtrr_django.contrib.celery.fair.message import HeldMessage
@@ -79,7 +79,7 @@ def has_message_next(queue: Queue) -> bool:
 
 def _has_tables(queue: Queue) -> bool:
     """A project that never used "all" may keep its queues out of the default database."""
-    return "vtrr_django_job" in connections[queue.config.database].introspection.table_names()
+    return "vtrr_django_job" in schemas.shared_tables(queue.config.database)
 
 
 def _holds_messages(queue: Queue) -> bool:
