@@ -39,7 +39,7 @@ def use(nonce: str) -> bool:
     # This autocommits. A concurrent insert of the same nonce waits for it and is then ignored.
     inserted = store.write(
         f"{dialect.insert_new} {TABLE} (nonce, seen_at) VALUES (%s, {dialect.clock})"
-        f"{dialect.ignore_conflict}",
+        f"{dialect.ignore_conflict.format(key='nonce')}",
         [nonce, *dialect.clock_params()],
     )
     # The first request prunes too, in case the process is short-lived.

@@ -33,7 +33,7 @@ from vtrr_django.models.batches import (
     BatchMember,
 )
 
-_MEMBERS = Table(MEMBER, ("queue", "job_id", "batch", "state"))
+_MEMBERS = Table(MEMBER, ("queue", "job_id", "batch", "state"), key="queue, job_id, batch")
 
 
 def create(

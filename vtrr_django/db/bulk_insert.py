@@ -66,7 +66,7 @@ def _insert_as_json(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequ
 
 
 def _statement(dialect: Dialect, table: Table, source: str) -> str:
-    start, end = dialect.insert_new, dialect.ignore_conflict
+    start, end = dialect.insert_new, dialect.ignore_conflict.format(key=table.key)
     if table.overwrite:
         start = "INSERT INTO"
         end = dialect.on_conflict.format(key=table.key) + ", ".join(

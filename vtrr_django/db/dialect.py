@@ -31,7 +31,8 @@ class Dialect:
         clock: The statement's time, in microseconds since the epoch.
         clock_is_parameter: Whether Python supplies the time. SQLite's has only milliseconds.
         serial: Whether only one transaction writes at a time, so its reads stay valid.
-        insert_new, ignore_conflict: The start and end of an INSERT that skips existing rows.
+        insert_new, ignore_conflict: The start and end of an INSERT that skips the rows whose key
+            exists. Without a key, it would also skip those that get a used number from a sequence.
         on_conflict, incoming: The clause of an upsert, and its reference to a new value.
         hints: Whether locking statements must name their index. MySQL and MariaDB may scan a small
             table instead, and block on a row from another open transaction.
@@ -57,7 +58,7 @@ class Dialect:
     serial: bool = False
     delete_returning: bool = True
     insert_new: str = "INSERT INTO"
-    ignore_conflict: str = " ON CONFLICT DO NOTHING"
+    ignore_conflict: str = " ON CONFLICT ({key}) DO NOTHING"
     on_conflict: str = " ON CONFLICT ({key}) DO UPDATE SET "
     incoming: str = "excluded.{column}"
     hints: bool = False

@@ -16,11 +16,19 @@ from typing import Any, Final, TypeVar
 from django.conf import settings
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.utils import Error, InterfaceError, InternalError, OperationalError, ProgrammingError
+from django.db.utils import (
+    Error,
+    IntegrityError,
+    InterfaceError,
+    InternalError,
+    OperationalError,
+    ProgrammingError,
+)
 from django.utils import timezone
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.functional import cached_property
 
+from vtrr_django.db import sequences
 from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.db.deadlines import NoReply, own_calls
 from vtrr_django.db.dialect import Dialect, dialect_of
@@ -37,6 +45,7 @@ SHORT_TIMEOUT = 0.25
 
 MAX_ATTEMPTS = 8
 _MAX_ATTEMPTS_IN_TRANSACTION = 3
+_MAX_COLLISIONS = 3
 _MIN_BACKOFF, _MAX_BACKOFF = 0.002, 0.25
 
 _POSTGRESQL_CONTENTION = ("40001", "40P01", "55P03")
@@ -204,7 +213,19 @@ class Store:
         if in_transaction(connection):
             return self._retry_in_transaction(attempt)
         with own_calls(connection):
-            return self._retry(attempt)
+            return self._retry(partial(self._with_valid_sequences, attempt))
+
+    def _with_valid_sequences(self, attempt: Callable[[], T]) -> T:
+        """Repeat ``attempt`` if it fails because a sequence is behind its table."""
+        for _ in range(_MAX_COLLISIONS):
+            try:
+                return attempt()
+            except (Conflict, IntegrityError) as error:
+                if not sequences.is_collision(error):
+                    raise
+                problem = error
+            sequences.advance(self.connection)
+        raise StoreUnavailable(f"{sequences.advice(self.alias)} Error: {problem}") from problem
 
     def _retry(self, attempt: Callable[[], T]) -> T:
         pause, reconnected = _MIN_BACKOFF, False
@@ -263,6 +284,13 @@ class Store:
                 return attempt()
             except Conflict as error:
                 problem = error
+                if sequences.is_collision(error):
+                    sequences.advance_separately(self.connection)
+            except IntegrityError as error:
+                if sequences.is_collision(error):
+                    error.add_note(sequences.advice(self.alias))
+                    sequences.advance_separately(self.connection)
+                raise
             except (InternalError, OperationalError) as error:
                 if is_read_only(error):
                     expire(self.connection)

@@ -96,7 +96,7 @@ class BucketRow:
         for state, now in cursor.rows(select, [self.name]):
             return str(state), int(now or cursor.now())
         insert = f"{dialect.insert_new} {BUCKET} (name, state) VALUES (%s, '{{}}')"
-        if not cursor.run(insert + dialect.ignore_conflict, [self.name]):
+        if not cursor.run(insert + dialect.ignore_conflict.format(key="name"), [self.name]):
             raise Conflict("Another transaction added the same rate.")
         return "{}", cursor.now()
 

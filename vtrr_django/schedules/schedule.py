@@ -6,10 +6,11 @@ from collections.abc import Callable
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
+from django.db import IntegrityError
 from django.db.models import QuerySet
 
 from vtrr_django.db.fields import from_microseconds
-from vtrr_django.db.store import Store
+from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.periodic.timetable import is_zone
 from vtrr_django.schedules.definition import Definition
@@ -69,10 +70,16 @@ class Schedule(Definition):
         """Return the row and the time. A new schedule has missed nothing."""
         store, now = self.store, self.now()
         if (row := store.with_retries(self.rows.first)) is None:
-            new = self.new_row(now)
-            store.transact(lambda cursor: self.rows.bulk_create([new], ignore_conflicts=True))
+            store.transact(lambda cursor: self._create_row(now))
             row = store.with_retries(self.rows.get)
         return row, now
+
+    def _create_row(self, now: datetime) -> None:
+        try:
+            if not self.rows.exists():
+                self.rows.bulk_create([self.new_row(now)])
+        except IntegrityError as error:
+            raise Conflict("Another worker has added the same schedule.") from error
 
     def new_row(self, now: datetime) -> ScheduleState:
         """Return the unsaved row of a schedule that no worker has seen."""

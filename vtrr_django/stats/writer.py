@@ -182,7 +182,7 @@ class Writer:
         dialect, columns = cursor.dialect, ("queue", *COUNTERS, "waits", "runs")
         cursor.run(
             f"{dialect.insert_new} {TOTALS} ({', '.join(columns)}) "
-            f"VALUES {placeholders(columns)}{dialect.ignore_conflict}",
+            f"VALUES {placeholders(columns)}{dialect.ignore_conflict.format(key='queue')}",
             [self.name, *(0 for _ in COUNTERS), "", ""],
         )
 

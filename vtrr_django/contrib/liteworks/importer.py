@@ -184,7 +184,7 @@ class Importer:
         model = _MODELS[table]
         rows = [model(queue=self._queue.name, **_localize(job.columns)) for job in jobs]
         for packet in insert_batches(rows, lambda row: text_length(vars(row).values())):
-            self._queryset(model).bulk_create(packet, ignore_conflicts=True)
+            self._insert(model, packet)
 
     def _record(self, cursor: Cursor, fingerprints: Mapping[str, str]) -> None:
         """Record ids as imported. They are sorted so that concurrent imports can't deadlock."""
@@ -193,8 +193,11 @@ class Importer:
             ImportedJob(queue=self._queue.name, job_id=job_id, mark=fingerprint, imported_at=now)
             for job_id, fingerprint in sorted(fingerprints.items())
         ]
+        self._insert(ImportedJob, rows)
+
+    def _insert(self, model: Any, rows: Sequence[Any]) -> None:
         try:
-            self._queryset(ImportedJob).bulk_create(rows)
+            self._queryset(model).bulk_create(rows)
         except IntegrityError as error:
             raise Conflict("Another process is importing the same jobs.") from error
 

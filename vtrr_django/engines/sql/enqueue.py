@@ -135,7 +135,8 @@ class Enqueuer:
         """Insert jobs and return how many were stored. ``new_only`` skips conflicting rows."""
         dialect = cursor.dialect
         begin = dialect.insert_new if new_only else "INSERT INTO"
-        end = dialect.ignore_conflict if new_only else ""
+        key = "queue, id" if jobs[0].msg_id is None else "queue, msg_id"
+        end = dialect.ignore_conflict.format(key=key) if new_only else ""
         if dialect.clock_is_parameter:
             # On SQLite, executemany() with one prepared statement is by far the fastest.
             sql = f"{begin} {JOB} ({_COLUMNS}) VALUES {_ROW}{end}"
@@ -203,7 +204,10 @@ class Enqueuer:
             return [job.id for job in jobs], insert(cursor, jobs)
         existing = find_existing(cursor, self.name, jobs, self.config.rerun_finished_ids)
         new = deduplicate([job for job in jobs if existing.match(job) is None])
-        inserted = insert(cursor, new) if new else _Inserted(new)
+        try:
+            inserted = insert(cursor, new) if new else _Inserted(new)
+        except IntegrityError as error:  # An INSERT can only skip the duplicates of one key.
+            raise Conflict(_CONFLICT.format(self.name)) from error
         existing.add([(j.id, j.msg_id, j.partition_key, j.task_name, j.payload) for j in new])
         return [existing.match(job) or job.id for job in jobs], inserted
 

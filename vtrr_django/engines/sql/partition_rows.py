@@ -86,7 +86,11 @@ _LEASED_COUNTS = Lookup(
 
 _SAVED = [name for name in PartitionUpdate._fields if name != "id"]
 _saved_values = attrgetter(*_SAVED)
-_NEW = Table(PARTITION, ["queue", "paused", "partition_key", "declared_share", *_SAVED])
+_NEW = Table(
+    PARTITION,
+    ["queue", "paused", "partition_key", "declared_share", *_SAVED],
+    key="queue, partition_key",
+)
 
 
 def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
@@ -96,7 +100,7 @@ def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
     if not rows:
         cursor.run(
             f"{cursor.dialect.insert_new} {QUEUE} (queue, paused, period) VALUES (%s, %s, 1)"
-            + cursor.dialect.ignore_conflict,
+            + cursor.dialect.ignore_conflict.format(key="queue"),
             [queue, False],
         )
         rows = cursor.rows(sql, [queue])

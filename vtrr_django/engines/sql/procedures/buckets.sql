@@ -119,7 +119,7 @@ BEGIN
         WHERE name = config ->> 'bucket' FOR NO KEY UPDATE;
         EXIT WHEN FOUND;
         INSERT INTO vtrr_django_ratebucket (name, state) VALUES (config ->> 'bucket', '{}')
-        ON CONFLICT DO NOTHING;
+        ON CONFLICT (name) DO NOTHING;
     END LOOP;
     now := vtrr_v_now(config);
     bucket := before;

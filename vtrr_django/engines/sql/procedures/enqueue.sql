@@ -41,7 +41,7 @@ BEGIN
         -- A listing has to sort all jobs that have the same time.
         LATERAL (SELECT now + number / 500 AS at) created,
         LATERAL (SELECT COALESCE((job ->> 10)::bigint, at + (job -> 9)::bigint) AS due) scheduled
-    ON CONFLICT DO NOTHING;
+    ON CONFLICT (queue, msg_id) DO NOTHING;
     GET DIAGNOSTICS inserted = ROW_COUNT;
     IF inserted < jsonb_array_length(request -> 'jobs') THEN
         RETURN false;

@@ -27,7 +27,7 @@ BEGIN
         SELECT :HISTORY_COLUMNS, ended_at, attempts,
             outcome ->> 'reason', left(outcome ->> 'error_class', 255), outcome ->> 'traceback'
         FROM ended WHERE outcome ->> 'kind' = 'fail'
-        ON CONFLICT DO NOTHING
+        ON CONFLICT (queue, id) DO NOTHING
     ), results AS (
         INSERT INTO vtrr_django_jobresult (:HISTORY_COLUMNS, completed_at, attempts, result)
         SELECT :HISTORY_COLUMNS, ended_at, attempts, outcome ->> 'result'
@@ -37,7 +37,7 @@ BEGIN
     INSERT INTO vtrr_django_completedjob (:HISTORY_COLUMNS, completed_at)
     SELECT :HISTORY_COLUMNS, ended_at
     FROM ended WHERE outcome ->> 'kind' = 'ack' AND (config -> 'keeps_completed')::boolean
-    ON CONFLICT DO NOTHING;
+    ON CONFLICT (queue, id) DO NOTHING;
 END $$;
 
 -- For RERUN_FINISHED_IDS.

@@ -55,7 +55,7 @@ BEGIN
     wakes := false;
     IF NOT EXISTS (SELECT FROM vtrr_django_queuestate WHERE queue = name) THEN
         INSERT INTO vtrr_django_queuestate (queue, paused, period) VALUES (name, false, 1)
-        ON CONFLICT DO NOTHING;
+        ON CONFLICT (queue) DO NOTHING;
     END IF;
     FOR key IN SELECT DISTINCT one COLLATE "C" FROM unnest(keys) one ORDER BY 1 LOOP
         LOOP
@@ -70,7 +70,7 @@ BEGIN
             VALUES (
                 name, key, COALESCE((shares -> key)::float8, 1), false, 0, 0, 0, false, false, '', 0
             )
-            ON CONFLICT DO NOTHING RETURNING * INTO tenant;
+            ON CONFLICT (queue, partition_key) DO NOTHING RETURNING * INTO tenant;
             IF FOUND THEN
                 created := created || key;
                 EXIT;
