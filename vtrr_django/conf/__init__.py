@@ -58,6 +58,7 @@ class Settings:
 QueueSource = Callable[[Mapping[str, QueueConfig]], Mapping[str, QueueConfig]]
 
 _cache: list[Settings] = []
+_declared_cache: list[Settings] = []
 _queue_sources: list[QueueSource] = []
 
 
@@ -73,6 +74,31 @@ def get_settings() -> Settings:
     if not cache:
         cache.append(_parse_current())
     return cache[0]
+
+
+def declared_settings() -> Settings:
+    """Return the settings for declaring tasks. The values of ``_IMPORTING_KEYS`` may be missing.
+
+    This imports none of the project's modules, which may themselves import the task.
+
+    Raises:
+        ConfigurationError: Another value in ``settings.VTRR`` is invalid.
+    """
+    cache = _cache or _declared_cache
+    if not cache:
+        value = getattr(settings, "VTRR", {})
+        if not isinstance(value, Mapping):
+            return get_settings()
+        value = _without_imports(_with_task_queues(value))
+        value["QUEUES"] = {name: _without_imports(one) for name, one in _queues(value).items()}
+        cache.append(replace(parse(value), django_tasks=bool(fair_backends())))
+    return cache[0]
+
+
+def _without_imports(value: Any) -> Any:
+    if not isinstance(value, Mapping):
+        return value
+    return {key: one for key, one in value.items() if key not in _IMPORTING_KEYS}
 
 
 def get_config(name: str) -> QueueConfig:
@@ -124,9 +150,9 @@ def _with_task_queues(value: Any) -> Any:
 
 
 def _forget(*, setting: str, **kwargs: Any) -> None:
-    global _cache  # noqa: PLW0603 - see get_settings()
+    global _cache, _declared_cache  # See get_settings().
     if setting in ("VTRR", "TASKS"):
-        _cache = []
+        _cache, _declared_cache = [], []
 
 
 setting_changed.connect(_forget, dispatch_uid="vtrr_django.conf")
@@ -195,6 +221,12 @@ _TOP_KEYS: Mapping[str, Parser] = {
     "METRICS_TASKS": parsers.integer(0, MAX_METRICS_TASKS),
     "LONG_POLLS": parsers.integer(0, _MAX_LONG_POLLS, optional=True),
 }
+
+_IMPORTING_KEYS: Final = {
+    *("REDACT", "TENANT_NAMES", "TENANT_SCOPE", "REQUEST_TENANT", "CONTEXT"),
+    *("SHARES", "PARTITION_LIMIT", "PARTITION_RATE", "PARTITION_BACKLOG"),
+}
+"""Keys whose parsers import dotted paths."""
 
 
 def parse(value: Any) -> Settings:

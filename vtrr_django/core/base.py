@@ -21,7 +21,7 @@ from vtrr_django.domain.forks import fork_safe_lock
 from vtrr_django.domain.job import Reclaimed
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
-from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
+from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.limits.controls import Limits
 from vtrr_django.limits.plans import look_up_plans
 from vtrr_django.stats.recorder import Recorder
@@ -68,6 +68,11 @@ class BaseQueue(TaskRegistry):
         if (held := self._held_config) is None or held[0] is not config:
             held = self._held_config = config, replace(config, max_timeouts=None, heartbeat=True)
         return held[1]
+
+    @property
+    def declared_config(self) -> QueueConfig:
+        # The first use of a queue reports that it is unknown. Importing a task must not fail.
+        return self._fixed_config or conf.declared_settings().queues.get(self.name) or QueueConfig()
 
     @property
     def engine(self) -> Engine:
@@ -119,8 +124,9 @@ class BaseQueue(TaskRegistry):
         Raises:
             ConfigurationError: The queue needs Celery, which is not installed.
         """
-        if self.config.celery_queue is None:
-            return None
+        return None if self.config.celery_queue is None else self._get_dispatcher()
+
+    def _get_dispatcher(self) -> Dispatcher:
         if self._dispatcher is None:
             with self._lock:
                 if self._dispatcher is None:
@@ -144,23 +150,15 @@ class BaseQueue(TaskRegistry):
         Raises:
             ValueError: Another Celery task has one of their names or aliases.
         """
-        dispatcher = None if self._celery_queue() is None else self.dispatcher
-        if dispatcher is not None and self._runnables:
-            dispatcher.attach()
+        if self.declared_config.celery_queue is not None and self._runnables:
+            self._get_dispatcher().attach()
 
     def _register(self, runnable: Runnable) -> None:
         super()._register(runnable)
         if apps.ready:
             self.attach()
-        else:  # Parsing the settings now could import the module that is defining this task.
+        else:  # The settings may not be loaded yet.
             _unattached[self] = None
-
-    def _celery_queue(self) -> str | None:
-        try:
-            return self.config.celery_queue
-        except UnknownQueueError:
-            # The queue's first use reports this. Importing a task must not fail.
-            return None
 
 
 def attach_all() -> None:

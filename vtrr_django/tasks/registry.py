@@ -42,6 +42,11 @@ class TaskRegistry(ABC):
         """The queue's settings."""
 
     @property
+    def declared_config(self) -> QueueConfig:
+        """The settings that may be read while a task's module is being imported."""
+        return self.config
+
+    @property
     def propagators(self) -> Sequence[Propagator]:
         """What is carried from the code that enqueues a job to the job."""
         return ()

@@ -42,6 +42,8 @@ class Owner(Protocol):
     def name(self) -> str: ...
     @property
     def config(self) -> QueueConfig: ...
+    @property
+    def declared_config(self) -> QueueConfig: ...
 
     def put(self, task: Task, items: Items, partition_key: Key, **options: Any) -> list[str]: ...
 
@@ -60,9 +62,9 @@ class _QueueLimit:
         if runnable is None:
             return self
         try:
-            return getattr(runnable.owner.config, self._name)
+            return getattr(runnable.owner.declared_config, self._name)
         except ConfigurationError:
-            return None  # A task can be called directly even if its queue is not configured.
+            return None  # A task can be called directly even if the settings are invalid.
 
 
 class Runnable:

@@ -10,7 +10,7 @@ from celery.signals import beat_init, worker_init, worker_process_init
 from django.apps import apps
 from django.utils.module_loading import import_string
 
-from vtrr_django.conf import get_settings
+from vtrr_django.conf import declared_settings
 from vtrr_django.contrib.beat.enqueue import enqueue
 from vtrr_django.contrib.celery.internals import on_every_app
 from vtrr_django.contrib.celery.triggers import reclaim
@@ -22,6 +22,7 @@ from vtrr_django.contrib.celery.triggers.registration import (
 from vtrr_django.domain.periodic.beat_tasks import MAINTENANCE_TASK
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, StoreUnavailable, VTRRError
+from vtrr_django.queues.queue import get_queue
 from vtrr_django.queues.registry import all_queues
 
 logger = logging.getLogger("vtrr_django.beat")
@@ -61,11 +62,12 @@ def register_on(app: Any) -> None:
             max_retries=0,
         )
     with suppress(ConfigurationError):  # The system checks report this.
-        for queue in all_queues():
-            if queue.config.celery_queue is not None:
+        settings = declared_settings()  # A task's module may be finalizing the app.
+        for queue in map(get_queue, settings.queues):
+            if queue.declared_config.celery_queue is not None:
                 # Beat calls this task even if the queue's own task was never imported.
                 reclaim.register(app, queue, periodic=False)
-                if get_settings().django_tasks:
+                if settings.django_tasks:
                     register_django_tasks(app, queue)
 
 

@@ -16,7 +16,7 @@ at_fork(after_in_child=_steps.clear)  # Each has a lock, which another thread ma
 
 def beat_schedule(queue: Queue) -> dict[str, dict[str, Any]]:
     """Return a queue's ``beat_schedule`` entry. Each message expires when the next is sent."""
-    config = queue.config
+    config = queue.declared_config
     interval = config.reclaim_interval
     return {
         reclaim_task(queue.name): {

@@ -33,7 +33,6 @@ from vtrr_django.exceptions import (
     JobExpired,
     Retry,
     Snooze,
-    UnknownQueueError,
     ValidationError,
 )
 from vtrr_django.execution.logs import Outage
@@ -70,10 +69,7 @@ class CeleryDispatcher(TriggerSender):
         self._trigger = shared_trigger(self._queue.name) if others else first
 
     def _register_on(self, app: Any) -> None:
-        try:
-            if self._queue.config.celery_queue is None:
-                return
-        except UnknownQueueError:
+        if self._queue.declared_config.celery_queue is None:
             return  # A test has changed the settings.
         register_shared_trigger(app, self._queue)
         runnables = list(self._queue.runnables.values())

@@ -71,7 +71,7 @@ class TriggerTask(RetryMixin):
     def shares_queue(self) -> bool:
         """Whether Celery runs this task's queue, and the queue has several tasks."""
         queue = self.vtrr_queue
-        return len(queue.runnables) > 1 and queue.config.celery_queue is not None
+        return len(queue.runnables) > 1 and queue.declared_config.celery_queue is not None
 
     @property
     def request(self) -> Any:
