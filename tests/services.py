@@ -63,9 +63,9 @@ class Service:
 
 
 def _log_in_to_postgres(at: dict[str, Any]) -> None:
-    import psycopg
+    from django.db.backends.postgresql.base import Database
 
-    psycopg.connect(
+    Database.connect(
         host=at["HOST"],
         port=at["PORT"],
         user=at["USER"],

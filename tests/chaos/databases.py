@@ -98,11 +98,15 @@ class PostgreSQL(DatabaseServer):
     service = services.SERVICES["postgres"]
     ready_message = "ready to accept connections"
 
+    def __init__(self, **settings):
+        self._options = [f"--{name}={value}" for name, value in settings.items()]
+
     def install_command(self):
         return ["initdb", "-Ddata", "-Upostgres", "-Atrust", "-EUTF8", "--no-locale", "--no-sync"]
 
     def server_command(self):
-        return ["postgres", "-Ddata", "-h127.0.0.1", f"-p{self.port}", f"-k{self.folder}"]
+        address = ["-h127.0.0.1", f"-p{self.port}", f"-k{self.folder}"]
+        return ["postgres", "-Ddata", *address, *self._options]
 
     def settings(self):
         return super().settings() | {"NAME": "postgres"}

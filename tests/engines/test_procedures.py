@@ -129,14 +129,17 @@ def test_they_follow_the_tables_through_the_search_path(store, connection):
     assert works(store.engine(), connection)
 
 
-def test_a_wrapper_that_adds_a_statement_only_affects_its_connection(store, connection, caplog):
+@pytest.mark.parametrize("composes", [True, False])
+def test_a_wrapper_that_adds_a_statement_only_affects_its_connection(
+    store, connection, caplog, composes
+):
     """django-pghistory does this to pass its context to triggers."""
 
     def add_context(execute, sql, params, many, context):
         if sql.startswith("CALL"):
-            sql = connection.ops.compose_sql(f"SELECT set_config('a.b', 'c', true); {sql}", params)
-            with connection.wrap_database_errors:
-                return connection.connection.execute(sql)
+            sql = f"SELECT set_config('a.b', 'c', true); {sql}"
+            if composes:
+                sql, params = connection.ops.compose_sql(sql, params), None
         return execute(sql, params, many, context)
 
     engine = store.engine()
@@ -222,7 +225,9 @@ def test_a_locked_tenant_is_waited_for_once_and_avoided_until_it_is_free(store, 
     acks = [outcome(OutcomeKind.ACK, take(engine)[0])]
 
     def record_timeouts(execute, sql, *arguments):
-        timeout = connection.connection.execute("SHOW lock_timeout").fetchone()[0]
+        with connection.connection.cursor() as cursor:
+            cursor.execute("SHOW lock_timeout")
+            [timeout] = cursor.fetchone()
         try:
             return execute(sql, *arguments)
         except OperationalError:

@@ -1,50 +1,27 @@
 """Timeouts and deadlines behind PgBouncer, in transaction mode."""
 
-import os
-import subprocess
-
 import pytest
 
 from tests import services
-from tests.chaos.databases import find_program
-from tests.network.conftest import SECONDS
 from tests.network.test_abandoned_transactions import LEASING, LIMITS
-from tests.ports import claim_port, give_back
-from tests.races.waiting import until
+from tests.pgbouncer import pgbouncer
 from tests.relay import Relay
 from vtrr_django.db import deadlines
 
 pytestmark = [pytest.mark.stores("postgres"), pytest.mark.extended]
 
-CONFIG = """
-[databases]
-* = host={HOST} port={PORT} user={USER} {password}
-[pgbouncer]
-listen_addr = 127.0.0.1
-listen_port = {port}
-unix_socket_dir =
-auth_type = any
-pool_mode = transaction
-"""
+
+@pytest.fixture
+def pooler(tmp_path):
+    with pgbouncer(services.SERVICES["postgres"].settings(), tmp_path) as pooler:
+        yield pooler
 
 
 @pytest.fixture
-def pooled(site, tmp_path):
+def pooled(site, pooler):
     """The database settings that lead through the site's relay and a pooler."""
-    services.need_program(program := find_program("pgbouncer") or "pgbouncer")
-    server, port = services.SERVICES["postgres"].settings(), claim_port()
-    password = server["PASSWORD"] and f"password={server['PASSWORD']}"
-    config, log = tmp_path / "pgbouncer.ini", tmp_path / "log"
-    config.write_text(CONFIG.format(**server, port=port, password=password))
-    command = [program, *(["--user=nobody"] if os.geteuid() == 0 else []), config]
-    with log.open("w") as file, subprocess.Popen(command, stderr=file) as process:
-        try:
-            until(lambda: "process up" in log.read_text(), log.read_text, SECONDS)
-            with Relay("127.0.0.1", port) as site.relay:
-                yield {"HOST": "127.0.0.1", "PORT": site.relay.port, "OPTIONS": {}}
-        finally:
-            process.kill()
-            give_back(port)
+    with Relay("127.0.0.1", pooler.port) as site.relay:
+        yield {"HOST": "127.0.0.1", "PORT": site.relay.port, "OPTIONS": {}}
 
 
 @pytest.mark.usefixtures("portable")

@@ -72,6 +72,20 @@ class Cursor:
         found: list[Row] = self._raw.fetchall()
         return found
 
+    def bound_rows(self, sql: str, params: Sequence[Any]) -> list[Row]:
+        """Like :meth:`rows`, but psycopg 3 sends the values apart from the statement's text.
+
+        Before PostgreSQL 17, ``pg_stat_statements`` stores each distinct text of a ``CALL``.
+        """
+        connection, driver = self._connection, self._connection.connection
+        if not hasattr(driver, "pgconn"):  # psycopg2 cannot do this.
+            return self.rows(sql, params)
+        wrap = connection.make_debug_cursor if connection.queries_logged else connection.make_cursor
+        with planner.unprepared(driver), wrap(connection.Database.Cursor(driver)) as cursor:  # type: ignore[attr-defined]
+            cursor.execute(sql, params)
+            found: list[Row] = cursor.fetchall()
+            return found
+
     def rows_in(self, sql: str, params: Sequence[Any], values: Sequence[Any]) -> list[Row]:
         """Run a query that ends with ``IN`` for any number of values, in batches."""
         return [

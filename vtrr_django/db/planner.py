@@ -8,7 +8,8 @@ and sequential scans disabled. The settings end with the transaction, so they wo
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 HINT = " /* index "
@@ -43,10 +44,16 @@ def execute_several(
         cursor.execute(sql, params)
         return
     # With server-side binding, several statements can't have parameters or be prepared.
-    driver = connection.connection
+    with unprepared(connection.connection):
+        cursor.execute(sql if params is None else connection.ops.compose_sql(sql, params))
+
+
+@contextmanager
+def unprepared(driver: Any) -> Iterator[None]:
+    """Keep psycopg 3 from preparing statements, which a pooler may not support."""
     threshold, driver.prepare_threshold = driver.prepare_threshold, None
     try:
-        cursor.execute(sql if params is None else connection.ops.compose_sql(sql, params))
+        yield
     finally:
         driver.prepare_threshold = threshold
 

@@ -26,6 +26,7 @@ _ADVICE: Final = {
     "42883": 'They are not installed. Run "manage.py migrate".',
     "42501": "The database role needs the EXECUTE privilege, besides those on the tables.",
     "2D000": "They cannot commit, because something adds a statement to each query.",
+    "42601": "They cannot be called, because something adds a statement to each query.",
 }
 _PROGRAM_LIMIT: Final = "54000"
 _RETRY_AT: Final = "vtrr_procedures_retry_at"
@@ -79,7 +80,7 @@ class Procedures:
         sql, text = f"CALL {self._prefix()}{name}({config}, %s::jsonb, NULL)", _encode(request)
         allow_for(self._store.connection, len(text))
         try:
-            return json.loads(cursor.rows(sql, [self._config, text])[0][0])
+            return json.loads(cursor.bound_rows(sql, [self._config, text])[0][0])
         except DatabaseError as error:
             if self._is_declined(error) or (gives_up and is_lock_timeout(error)):
                 raise Declined from error
