@@ -62,6 +62,8 @@ class Relay:
         self._links, self._traps, self._threads = set(), [], []
         self._on_connect = None
         self._lock, self._closed = threading.Lock(), threading.Event()
+        self._flowing = threading.Event()
+        self._flowing.set()
         self._acceptor = threading.Thread(target=self._accept, daemon=True)
         self._acceptor.start()
 
@@ -115,6 +117,15 @@ class Relay:
         finally:
             self._on_connect = None
 
+    @contextmanager
+    def held(self):
+        """Delay all data until the block ends, also on new connections. Nothing is lost."""
+        self._flowing.clear()
+        try:
+            yield
+        finally:
+            self._flowing.set()
+
     def trap(self, *texts, reply="", action=Link.silence):
         """Wait for a connection to send requests with these texts, in order, and then act once.
 
@@ -162,6 +173,7 @@ class Relay:
             data = (link.client if is_request else link.server).recv(1 << 16)
             if not data or link.silent:
                 return
+            self._flowing.wait()
             if is_request:
                 self._match(link, data)
                 self._closed.wait(self.delay)

@@ -11,9 +11,11 @@ from tests.management.manage import call_worker
 from tests.races.waiting import until
 from tests.relay import Relay
 from vtrr_django import get_queue
+from vtrr_django.db import deadlines, sessions
 from vtrr_django.models import CompletedJob
 
 SECONDS = 45
+SLEEP = {"postgres": "SELECT pg_sleep({})", "mariadb": "SELECT SLEEP({})"}
 
 
 class Site:
@@ -26,8 +28,8 @@ class Site:
     def configure(self, **config):
         self.settings.VTRR = {"QUEUES": {"default": self.store.settings(**config)}}
 
-    def worker(self, *arguments, relayed=True, **database):
-        env = {"VTRR_TEST_DATABASE": json.dumps(database)}
+    def worker(self, *arguments, relayed=True, tick=1, **database):
+        env = {"VTRR_TEST_DATABASE": json.dumps(database), "VTRR_TEST_TICK": str(tick)}
         env |= self.relay.environment if relayed else {}
         worker = call_worker(
             *arguments, settings="tests.network.settings", vtrr=self.settings.VTRR, env=env
@@ -38,6 +40,13 @@ class Site:
 
     def enqueue(self, tenant, *steps, count=1, task="plain", **options):
         return self.queue.put_each(task, [(tenant, {"args": steps, **options})] * count)
+
+    def execute(self, *statements):
+        """Run SQL on this thread's connection, and return the last statement's rows."""
+        with connections[self.store.alias].cursor() as cursor:
+            for sql in statements:
+                cursor.execute(sql)
+            return list(cursor.fetchall()) if cursor.description else None
 
     def completed(self, ids):
         """Wait until these jobs have completed, and return them."""
@@ -57,10 +66,10 @@ class Site:
         finally:
             connections[alias] = own
 
-    def relayed_threads(self):
+    def relayed_threads(self, **changes):
         """Make the connections of new threads use the relay."""
         relay = {"HOST": "127.0.0.1", "PORT": self.relay.port}
-        return mock.patch.dict(connections.settings[self.store.alias], relay)
+        return mock.patch.dict(connections.settings[self.store.alias], relay | changes)
 
     def relayed(self):
         return self.another_connection(HOST="127.0.0.1", PORT=self.relay.port)
@@ -71,3 +80,9 @@ def site(store, settings, monkeypatch):
     monkeypatch.setenv("PGSSLMODE", "disable")
     with ExitStack() as stack:
         yield Site(store, settings, stack)
+
+
+@pytest.fixture
+def _short_deadlines(monkeypatch):
+    monkeypatch.setattr(deadlines, "TICK", 0.2)
+    monkeypatch.setattr(sessions, "CONNECT_SECONDS", 2)

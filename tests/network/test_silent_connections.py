@@ -1,16 +1,16 @@
 """Connections that stop answering without being closed, and statements that are only slow."""
 
-import threading
 from queue import SimpleQueue
 
 import pytest
 from django.db import connections
 
-from tests.network.conftest import SECONDS
+from tests.network.conftest import SECONDS, SLEEP
 from tests.races.waiting import until
 from vtrr_django import StoreUnavailable
-from vtrr_django.db import deadlines, sessions
+from vtrr_django.db import activity, sessions
 from vtrr_django.execution.listening import ListenerThread
+from vtrr_django.health import check_health
 from vtrr_django.models.tables import BUCKET, JOB
 
 pytestmark = [
@@ -20,29 +20,23 @@ pytestmark = [
 ]
 postgres = pytest.mark.stores("postgres")
 
-SLEEP = {"postgres": "SELECT pg_sleep({})", "mariadb": "SELECT SLEEP({})"}
 
-
-@pytest.fixture
-def _short_deadlines(monkeypatch):
-    monkeypatch.setattr(deadlines, "TICK", 0.2)
-    monkeypatch.setattr(sessions, "CONNECT_SECONDS", 2)
-
-
-def test_a_worker_and_its_jobs_reconnect(site, tmp_path):
-    worker = site.worker("--concurrency=2")
-    connected = site.relay.trap("SELECT 42", action=lambda link: None)
-    running = site.enqueue("acme", "SELECT 41", "SELECT 42", str(tmp_path / "go"), "SELECT 43")
-    assert connected.wait(SECONDS)
+def test_a_worker_reconnects(site):
+    worker = site.worker()
     site.completed(site.enqueue("globex", "SELECT 1"))  # This thread keeps its connection.
-
     site.relay.silence()
-    (tmp_path / "go").touch()
     [job] = site.completed(site.enqueue("globex", "SELECT 1"))
     assert job.delivery_count == 0
-    [job] = site.completed(running)
-    assert job.delivery_count == 1
     assert "no reply" in worker.err
+
+
+@postgres
+def test_a_time_limit_ends_a_job_whose_own_connection_is_silent(site):
+    site.configure(TIME_LIMIT=2)
+    site.relay.trap("SELECT 42")
+    site.worker("--max-memory=2G")  # This gives it a parent process.
+    [job] = site.completed(site.enqueue("acme", "SELECT 42"))
+    assert job.timeouts == 1
 
 
 @postgres
@@ -92,17 +86,33 @@ def test_sigterm_stops_a_worker_that_cannot_reach_its_database(site):
     assert worker.end(SECONDS).status == 0
 
 
+def is_connected(connection, session):
+    with activity.inspect(connection, SECONDS) as server:
+        return session in server.read()
+
+
 @pytest.mark.usefixtures("_short_deadlines")
 class TestInAnyProcess:
-    def test_calls_fail_while_nothing_answers_and_then_recover(self, site):
+    def test_a_health_check_fails_while_nothing_answers_and_then_recovers(self, site):
+        def store_status():
+            return check_health([site.queue]).queues[0].findings[0].status
+
         with site.relayed():
             site.enqueue("acme")
             with site.relay.down():
-                with pytest.raises(StoreUnavailable, match="no reply"):
-                    site.enqueue("acme")
-                with pytest.raises(StoreUnavailable):  # Now it has to connect.
-                    site.enqueue("acme")
+                assert store_status() == "critical"
+                assert store_status() == "critical"  # Now it has to connect.
+            assert store_status() == "ok"
+
+    def test_an_enqueue_that_never_arrives_fails_and_its_session_is_ended(self, site):
+        with site.relayed() as connection:
+            site.enqueue("acme")
+            session = sessions.session_id(connection.connection)
+            site.relay.silence()
+            with pytest.raises(StoreUnavailable, match="not running the statement"):
+                site.enqueue("acme")
             assert site.queue.depth().ready == 1
+        until(lambda: not is_connected(connection, session), "the session to end", SECONDS)
 
     def test_a_slow_statement_completes(self, site):
         sleep = SLEEP[site.store.name].format(4)
@@ -126,18 +136,10 @@ class TestInAnyProcess:
             with pytest.raises(StoreUnavailable, match="lock"):
                 site.enqueue("acme")
         until(
-            lambda: not sessions.read_activity(waiter.copy(), session, 0),
+            lambda: not is_connected(waiter, session),
             "the server to stop waiting too",
             SECONDS,
         )
-
-    @postgres
-    def test_the_projects_own_query_outlasts_an_interruption(self, site):
-        with site.relayed() as connection, connection.cursor() as cursor:
-            site.enqueue("acme")
-            site.relay.trap("SELECT 42", action=lambda link: threading.Event().wait(3))
-            cursor.execute("SELECT 42")
-            assert cursor.fetchall() == [(42,)]
 
 
 @postgres

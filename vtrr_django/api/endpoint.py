@@ -34,6 +34,7 @@ from vtrr_django.api.schema import Schema
 from vtrr_django.conf import get_config
 from vtrr_django.connections import outside_transactions
 from vtrr_django.db.store import lock_timeout
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.http.protocol import QUOTA_FIELDS, QUOTA_STATUS
 from vtrr_django.domain.values import check_job_id, check_queue_name
 from vtrr_django.exceptions import (
@@ -133,7 +134,7 @@ def as_view(*endpoints: Endpoint) -> Callable[..., HttpResponseBase]:
 
     def view(request: HttpRequest, **kwargs: str) -> HttpResponseBase:
         try:
-            with lock_timeout(LOCK_TIMEOUT):
+            with lock_timeout(LOCK_TIMEOUT), repeatable():  # The client retries.
                 if request.method in by_method:
                     return by_method[request.method].dispatch(request, **kwargs)
                 raw = parsing.read_body(request, required=False)

@@ -12,6 +12,7 @@ from vtrr_django.backend.results import new_result, stored_result
 from vtrr_django.backend.running import TaskRun, sender_of
 from vtrr_django.backend.target import DjangoTarget
 from vtrr_django.backend.task import own_limits
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import traced
 from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.status import JobStatus
@@ -46,5 +47,5 @@ def send_timed_out(job: JobStatus | None) -> None:
 
 def _send(name: str, result: Any) -> None:
     signal = getattr(framework_of(result.task).signals, name)
-    with traced():
+    with traced(), repeatable(False):
         signal.send_robust(sender_of(result.task), task_result=result)

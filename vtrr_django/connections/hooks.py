@@ -157,11 +157,11 @@ def prepare_thread() -> None:
 
 
 def _watch_for_failover(connection: BaseDatabaseWrapper) -> None:
-    """Detect a silent or read-only connection in a job's own queries, even if it catches errors."""
+    """Detect a silent connection before a job, and a read-only one even if it catches errors."""
     wrappers = connection.execute_wrappers
     if _thread.prepared and connection.vendor != "sqlite" and _expire_if_read_only not in wrappers:
         wrappers.insert(0, _expire_if_read_only)  # execute_wrapper() removes the last one on exit.
-        deadlines.watch_jobs(connection)
+        deadlines.watch_health_checks(connection)
 
 
 def _on_connection_created(connection: BaseDatabaseWrapper, **_: Any) -> None:

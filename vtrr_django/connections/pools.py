@@ -15,6 +15,7 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.db import deadlines, failover
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.forks import at_fork
 
 RECHECK_SECONDS: Final = 1.0
@@ -105,7 +106,7 @@ def _check(alias: str, pool: Any, raw: Any) -> None:
     watch = deadlines.watch(connections[alias])
     watch.candidate = raw
     try:
-        with deadlines.own_calls(connections[alias]), watch:
+        with repeatable(), deadlines.own_calls(connections[alias]), watch:
             pool.check_connection(raw)
     finally:
         watch.candidate = None

@@ -15,6 +15,7 @@ from vtrr_django.db.deadlines import own_calls
 from vtrr_django.db.store import is_contention
 from vtrr_django.db.timeouts import QUICK, Timeouts, limit_rest
 from vtrr_django.db.worker_session import WorkerSession
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Outcome
 from vtrr_django.exceptions import Snooze, ValidationError
 from vtrr_django.execution.leases import Lease
@@ -67,9 +68,13 @@ class AtomicJob:
                 transaction.on_commit(lambda: self._settle(True), using=store.alias, robust=True)
                 # This isn't robust, so the job's callbacks never run with the worker's role.
                 transaction.on_commit(self._session.switch_back, using=store.alias)
-                self._outcome = outcome = self._call()
+                try:
+                    self._outcome = outcome = self._call()
+                finally:  # The task's time limit no longer covers the commit or the rollback.
+                    if not self._in_callers_transaction:
+                        deadline.enter_context(repeatable())
+                        deadline.enter_context(own_calls(store.connection))
                 self._lease.committing = True
-                deadline.enter_context(own_calls(store.connection))
                 if outcome is None or not self._finish(outcome):
                     transaction.set_rollback(True, using=store.alias)
                     self._settle(False)
@@ -110,5 +115,6 @@ class AtomicJob:
         ended = queue.recorder.finished(outcomes, [accepted])
         if accepted and self._ended is not None:
             self._session.switch_to_worker()
-            self._engine.after_commit(self._outcome, self._ended)
+            with repeatable():
+                self._engine.after_commit(self._outcome, self._ended)
             events.finished(queue, outcomes, [True], ended, {}, worker_id=tracker.worker_id)

@@ -13,6 +13,7 @@ from vtrr_django import signals
 from vtrr_django.conf import get_settings
 from vtrr_django.core import integrations
 from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import traced
 from vtrr_django.domain.job import (
     LEASE_TIMEOUT,
@@ -161,7 +162,7 @@ def _logging_errors(signal: str, queue: TaskRegistry, job_id: str) -> Iterator[N
 
 
 def _send(signal: Signal, queue: TaskRegistry, **details: Any) -> None:
-    with traced():
+    with traced(), repeatable(False):
         responses = signal.send_robust(queue, queue=queue, **details)
     for receiver, response in responses:
         if isinstance(response, Exception):

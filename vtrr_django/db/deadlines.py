@@ -4,27 +4,29 @@ The drivers wait for a reply forever, and TCP keepalive only reaches as far as a
 deadline would also end statements that are only slow. Instead, after ``SILENT_SECONDS`` without
 traffic, a thread asks the server over a new connection whether it is working on the statement.
 
-The project's own queries are left alone, unless one of our connections to the same database has
-been lost since theirs was opened, and the server confirms that they are not running.
+A call is interrupted if the server shows that its session is gone or idle. A ``repeatable()`` call
+also gives up if nothing answers at all, or if a pooler's server is running none of our statements.
+In every other case, the call keeps waiting. The project's own queries are never watched, because a
+late reply looks exactly like a lost one, and a retry would repeat their writes.
 """
 
 from __future__ import annotations
 
 import logging
-import mmap
+import math
 import socket
 import threading
 import time
-import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, Final
 
 from django.db.utils import DatabaseErrorWrapper, OperationalError
 
-from vtrr_django.db import failover, sessions
-from vtrr_django.db.sessions import Activity
+from vtrr_django.db import activity, failover, sessions
+from vtrr_django.db.activity import Activity, Inspector, LoginFailed, ServerSession
+from vtrr_django.domain.context.repeatable import is_repeatable, repeatable
 from vtrr_django.domain.forks import at_fork
 
 logger = logging.getLogger("vtrr_django.queue")
@@ -33,8 +35,8 @@ TICK = 1.0
 """Waits are counted in ticks, so that the time for which this process was frozen is ignored."""
 
 SILENT_SECONDS: Final = 4
-UNREACHABLE_SECONDS: Final = 10
-"""The deadline if the server cannot be asked either."""
+ANSWER_SECONDS: Final = 10
+"""How long the new connection waits for the server at first. A paused pooler holds its query."""
 
 LOCKED_SECONDS: Final = 20
 """How long a statement outside a transaction waits for a lock. See ``timeouts`` for the others."""
@@ -43,12 +45,8 @@ VENDORS: Final = ("postgresql", "mysql")
 
 _SLOWEST_RATE: Final = 100_000  # Characters per second.
 _LOCKED: Final = f"A statement waited for a lock for over {LOCKED_SECONDS} s."
-
-_silences = memoryview(mmap.mmap(-1, mmap.PAGESIZE)).cast("d")
-"""When a connection to each database was last found silent, by a hash of its alias.
-
-Forks share this, because a process in Celery's pool may have no connection except its task's.
-"""
+_NOT_RUNNING: Final = "There was no reply, and the server is not running the statement."
+_UNREACHABLE: Final = "There was no reply, and a new connection gets none either."
 
 
 class NoReply(OperationalError):
@@ -57,14 +55,25 @@ class NoReply(OperationalError):
 
 @dataclass(eq=False)
 class _Wait:
-    """A time without traffic. ``unconfirmed`` counts the ticks since the server showed activity."""
+    """A time without traffic during one call to a driver.
 
-    progress: object = None
-    since: float = field(default_factory=time.monotonic)
+    Attributes:
+        ask_at: The number of ticks at which to ask the server next.
+        since: When the call began.
+        reason: Why the connection should be closed, once the server has been asked.
+    """
+
+    calls: int = 0
+    traffic: bytes | None = None
+    is_repeatable: bool = False
+    ask_at: float = SILENT_SECONDS
+    since: float = 0.0
     ticks: int = 0
-    unconfirmed: int = 0
-    asking: bool = False
-    answer: Activity | None = None
+    reason: str = ""
+
+    @property
+    def seconds(self) -> float:
+        return time.monotonic() - self.since
 
 
 class Watch(DatabaseErrorWrapper):
@@ -72,7 +81,6 @@ class Watch(DatabaseErrorWrapper):
 
     Attributes:
         own: Whether the current calls are ours, and not the project's.
-        runs_jobs: Whether the project's calls may get a deadline from another process's finding.
         allowance: Extra seconds for the current or next call.
         candidate: A pool's connection that is being checked, before Django gets it.
     """
@@ -80,12 +88,10 @@ class Watch(DatabaseErrorWrapper):
     def __init__(self, wrapper: Any) -> None:
         super().__init__(wrapper)
         self.django = wrapper
-        self.own, self.may_ask, self.allowance = False, True, 0
-        self.runs_jobs = False
+        self.own, self.allowance = False, 0
         self.candidate: Any = None
-        self._slot = zlib.crc32(wrapper.alias.encode()) % len(_silences)
         self._depth = self._calls = 0
-        self._connected_at = time.monotonic()
+        self._is_repeatable, self._called_at = False, 0.0
         self._wait = _Wait()
         self._seen: Any = None
         self._closed: Any = None
@@ -95,23 +101,21 @@ class Watch(DatabaseErrorWrapper):
     def driver(self) -> Any:
         return self.django.connection if self.candidate is None else self.candidate
 
-    @property
-    def has_deadline(self) -> bool:
-        lost_at = max(failover.last_expiry(self.django.alias), _silences[self._slot])
-        return self.own or lost_at > self._connected_at
-
     def __enter__(self) -> None:
+        if not self.own:
+            return
         if (driver := self.django.connection) is not self._seen:
-            self._seen, self._connected_at = driver, time.monotonic()
+            self._seen = driver
             sessions.remember(driver)
+        self._is_repeatable, self._called_at = is_repeatable(), time.monotonic()
         self._depth += 1
         self._calls += 1
         _monitor.waiting.add(self)
-        if not _monitor.running and (self.runs_jobs or self.has_deadline):
+        if not _monitor.running:
             _monitor.start()
 
     def __exit__(self, kind: Any, error: Any, traceback: Any) -> None:
-        self._depth -= 1
+        self._depth = max(0, self._depth - 1)  # The project's calls were not counted.
         self._calls += 1
         if not self._depth:
             _monitor.waiting.discard(self)
@@ -125,83 +129,99 @@ class Watch(DatabaseErrorWrapper):
             super().__exit__(kind, error, traceback)
 
     def is_usable(self) -> bool:
-        with own_calls(self.django), self:
-            return bool(type(self.django).is_usable(self.django))
+        check = type(self.django).is_usable
+        if not self.django.autocommit:  # Closing the connection would lose the transaction.
+            return bool(check(self.django))
+        with repeatable(), own_calls(self.django), self:
+            return bool(check(self.django))
 
     def get_new_connection(self, params: dict[str, Any]) -> Any:
-        if self.own or failover.last_expiry(self.django.alias):
-            return sessions.connect_with_timeout(self.django, params)
+        if self.own and is_repeatable():
+            return sessions.connect_with_timeout(self.django, params, sessions.CONNECT_SECONDS)
         return type(self.django).get_new_connection(self.django, params)
 
     # Other threads call the remaining methods.
 
     def tick(self) -> None:
-        """Count a tick of the current call, and close the connection if it is past its deadline."""
-        calls, driver = self._calls, self.driver
-        if driver is None or not self._depth or not self.has_deadline:
+        """Count a tick of the current call, and close the connection if it is lost."""
+        calls, driver, wait = self._calls, self.driver, self._wait
+        if driver is None or not self._depth:
             return
         with sessions.socket_of(driver) as borrowed:
             traffic = sessions.traffic(borrowed)
-            if self._wait.progress != (calls, traffic):
-                self._wait = _Wait((calls, traffic), unconfirmed=-round(self.allowance / TICK))
-            elif (reason := self._check(driver, traffic is not None)) and calls == self._calls:
-                self._closed, self._reason = driver, reason
-                _silences[self._slot] = time.monotonic()
-                if not self.django.autocommit and self.may_ask:  # It may have no idle timeout.
-                    _start_thread(self._end_session, sessions.session_id(driver))
+            wait.ticks += 1
+            if (wait.calls, wait.traffic) != (calls, traffic):
+                ask_at = SILENT_SECONDS + self.allowance / TICK
+                self._wait = _Wait(calls, traffic, self._is_repeatable, ask_at, self._called_at)
+            elif wait.reason and calls == self._calls:
+                self._closed, self._reason = driver, wait.reason
                 borrowed.shutdown(socket.SHUT_RDWR)
-                # A log handler may use the database, and need this thread to interrupt it.
+                # A log handler may use the database, which must not block this thread.
                 message = "Closed a connection to database %r. %s"
-                _start_thread(logger.warning, message, self.django.alias, reason)
+                _start_thread(logger.warning, message, self.django.alias, wait.reason)
+            elif wait.ticks >= wait.ask_at:
+                wait.ask_at = math.inf
+                if not _start_thread(self._ask, wait, driver):
+                    wait.ask_at = 0
 
-    def _check(self, driver: Any, sees_traffic: bool) -> str:
+    def _ask(self, wait: _Wait, driver: Any) -> None:
+        try:
+            wait.reason = self._find_reason(wait, driver)
+        except Exception:  # This proves nothing about the call.
+            logger.debug("Could not check on a slow statement.", exc_info=True)
+        wait.ask_at = wait.ticks + SILENT_SECONDS
+
+    def _find_reason(self, wait: _Wait, driver: Any) -> str:
         """Return the reason to close the connection, or ""."""
-        wait = self._wait
-        wait.ticks += 1
-        wait.unconfirmed += 1
-        silent = f"There was no reply for {wait.ticks * TICK:g} s"
-        if (answer := wait.answer) is not None:
-            wait.answer = None
-            if answer is Activity.NOTHING or (answer is Activity.SENDING and sees_traffic):
-                return f"{silent}, and the server is not running the statement."
-            if answer is Activity.LOCKED:
+        try:
+            with activity.inspect(self.django, max(ANSWER_SECONDS, wait.ticks) * TICK) as server:
+                found = server.read()
+                if server.is_pooled:
+                    return _check_behind_pooler(server, wait)
+                session_id = sessions.session_id(driver)
+                return self._check_session(server, wait, session_id, found.get(session_id))
+        except LoginFailed as error:
+            if wait.is_repeatable and activity.is_unreachable(self.django.vendor, driver, error):
+                return _UNREACHABLE
+            raise
+
+    def _check_session(
+        self, server: Inspector, wait: _Wait, session_id: int, session: ServerSession | None
+    ) -> str:
+        if session is None:
+            return _NOT_RUNNING
+        silent_for, autocommit = wait.seconds, self.django.autocommit
+        _sleep(TICK / 2)  # The reply may be on its way.
+        if wait is not self._wait or wait.calls != self._calls:
+            return ""
+        match session.activity:
+            case Activity.LOCKED if autocommit and wait.ticks >= LOCKED_SECONDS:
+                self._closed, self._reason = self.driver, _LOCKED
+                server.cancel(session_id)
                 return _LOCKED
-            wait.unconfirmed = 0
-        elif self.own and wait.unconfirmed >= UNREACHABLE_SECONDS:
-            return f"{silent}, and a new connection doesn't work either."
-        elif wait.unconfirmed >= SILENT_SECONDS and self.may_ask and not wait.asking:
-            wait.asking = _start_thread(self._ask, wait, driver, sessions.session_id(driver))
+            case Activity.SENDING if wait.traffic is not None:
+                return _NOT_RUNNING
+            case Activity.IDLE:
+                # If it has been idle all along, the statement could still arrive.
+                may_arrive = (session.seconds or 0) >= silent_for - 1
+                if may_arrive and not (autocommit and wait.is_repeatable):
+                    server.end(session_id)
+                return _NOT_RUNNING
         return ""
 
-    def _another_connection(self) -> Any:
-        other = watch(sessions.copy_without_pool(self.django))
-        other.own, other.may_ask = True, False
-        return other.django
 
-    def _end_session(self, session: int) -> None:
-        """Keep a job's next attempt from waiting for the locks of its previous one."""
-        try:
-            sessions.end_abandoned(self._another_connection(), session, TICK)
-        except Exception:
-            logger.debug("Could not end abandoned database session %s.", session, exc_info=True)
-
-    def _ask(self, wait: _Wait, driver: Any, session: int) -> None:
-        calls = self._calls
-        try:
-            other = self._another_connection()
-            answer = sessions.read_activity(other, session, time.monotonic() - wait.since)
-            _sleep(TICK / 2)  # The reply may be on its way.
-            may_wait = wait.ticks < LOCKED_SECONDS or not (self.own and self.django.autocommit)
-            if answer is Activity.LOCKED and (may_wait or calls != self._calls):
-                answer = Activity.RUNNING
-            elif answer is Activity.LOCKED:
-                self._closed, self._reason = driver, _LOCKED
-                sessions.cancel(other, driver)
-            wait.answer = answer
-        except Exception:
-            logger.debug("Could not check on a slow statement.", exc_info=True)
-            _sleep(TICK)
-        wait.asking = False
+def _check_behind_pooler(server: Inspector, wait: _Wait) -> str:
+    """Look for any statement that may be the call's, now that the pooler has served a later one."""
+    if not wait.is_repeatable:
+        return ""  # It may be waiting in another instance of the pooler.
+    _sleep(TICK)
+    for session in server.read().values():
+        is_busy = session.activity in (Activity.RUNNING, Activity.LOCKED)
+        fits = session.seconds is None or TICK / 2 <= session.seconds <= wait.seconds + 1
+        if is_busy and session.runs_our_sql and fits:
+            return ""
+    _sleep(TICK / 2)  # The reply may be on its way.
+    return _NOT_RUNNING
 
 
 def watch(connection: Any) -> Watch:
@@ -215,10 +235,10 @@ def watch(connection: Any) -> Watch:
     return found
 
 
-def watch_jobs(connection: Any) -> None:
-    """Watch the queries of the jobs that use a connection."""
+def watch_health_checks(connection: Any) -> None:
+    """Give the health checks of a connection a deadline, so that no job gets a silent one."""
     if connection.vendor in VENDORS:
-        watch(connection).runs_jobs = True
+        watch(connection)
 
 
 @contextmanager
@@ -242,7 +262,7 @@ def allow_for(connection: Any, characters: int) -> None:
 
 
 class _Monitor:
-    """Runs a thread while any call that has or may get a deadline is in progress."""
+    """Runs a thread while any of our calls is in progress."""
 
     def __init__(self) -> None:
         self.reset()
@@ -256,15 +276,12 @@ class _Monitor:
         with self._lock:
             self.running = self.running or _start_thread(self._run)
 
-    def _watched(self) -> list[Watch]:
-        return [one for one in self.waiting.copy() if one.runs_jobs or one.has_deadline]
-
     def _run(self) -> None:
         while True:
             _sleep(TICK)
             with self._lock:
                 self.running = False  # A call that begins from now on waits for the lock.
-                if not (watches := self._watched()):
+                if not (watches := self.waiting.copy()):
                     return
                 self.running = True
             for one in watches:

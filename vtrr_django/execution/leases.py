@@ -12,6 +12,7 @@ from functools import partial
 from itertools import islice
 from typing import TypeVar
 
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.batch_status import owners
@@ -165,7 +166,7 @@ class LeaseTracker:
         if self._pending:
             finished = [*finished, *islice(drain(self._pending), MAX_PENDING_PER_CALL)]
         try:
-            with untraced():
+            with untraced(), repeatable():
                 if stale:
                     self.hooks.before_store()
                 if self._suspects:
@@ -247,7 +248,7 @@ class LeaseTracker:
         lease.outcome = outcome
         try:
             self.hooks.after_job()  # The job may have left a transaction open.
-            with self.store_connections():
+            with self.store_connections(), repeatable():
                 self._save([lease])
         except Exception as error:  # noqa: BLE001 - the caller's next call tries again
             self.outage.failed(error)
@@ -346,6 +347,7 @@ class LeaseTracker:
         if not self.has_pending:
             self.outage.recovered()
 
+    @repeatable()
     def release_all(self) -> int:
         """Save finished jobs and release all others. Return the number released."""
         held = self.held()

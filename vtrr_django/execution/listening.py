@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Sequence
 
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.leasing.listener import NOTIFY_INTERVAL, Listener
 from vtrr_django.exceptions import StoreUnavailable
@@ -48,7 +49,7 @@ class ListenerThread(threading.Thread):
                 self._interrupt.send(b"\0")
 
     def run(self) -> None:
-        with untraced():
+        with untraced(), repeatable():
             self._run()
 
     def _run(self) -> None:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.leasing.demand import REPORT_SECONDS
 from vtrr_django.domain.values import pluralize
@@ -77,7 +78,7 @@ class Step:
     def run(self) -> object:
         """Run the step now and schedule the next run."""
         self.due = time.monotonic() + self.interval
-        with untraced():
+        with untraced(), repeatable():
             if self.hooks is not None:
                 self.hooks.before_store()
             return self.action()

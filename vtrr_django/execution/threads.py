@@ -8,6 +8,7 @@ import time
 from abc import ABC, abstractmethod
 from contextlib import AbstractContextManager, nullcontext
 
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.logs import logger
@@ -59,7 +60,7 @@ class BackgroundThread(StoreThread, ABC):
             while not self.stopping:
                 self.busy_since = time.monotonic()
                 try:
-                    with self.guard, untraced():
+                    with self.guard, untraced(), repeatable():
                         due = self.tick()
                 except BaseException:  # noqa: BLE001 - leases would expire without this thread
                     logger.exception(
@@ -71,7 +72,7 @@ class BackgroundThread(StoreThread, ABC):
                 self.busy_since = math.inf
                 self._wakeup.wait(min(MAX_SLEEP, max(MIN_SLEEP, due - time.monotonic())))
                 self._wakeup.clear()
-            with untraced():
+            with untraced(), repeatable():
                 self.finalize()
         finally:
             call_hook(self.hooks.thread_exit, self.worker_id)

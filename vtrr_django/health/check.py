@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.exceptions import ConfigurationError
@@ -27,6 +28,7 @@ MAX_MEMORY_USE: Final = 0.9
 """A full Redis stays just below its limit while workers finish jobs, so this is a warning."""
 
 
+@repeatable()
 def check_health(queues: Iterable[Queue] | None = None) -> HealthReport:
     """Check each queue's store, workers, backlog, reclaim, schedules and Celery beat.
 

@@ -12,6 +12,7 @@ from django.db import InterfaceError, OperationalError
 
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.db.store import Store
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Due, JobInfo, PartitionStats, QueueStats
 from vtrr_django.domain.settings.stores import StoreKey
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
@@ -53,6 +54,7 @@ class ProbeSession:
         except Exception as error:  # noqa: BLE001 - Django discards it even if closing fails
             _log_unexpected("closing broken connections", error)
 
+    @repeatable()
     def probe_all(self, queues: Sequence[Queue]) -> list[Probe]:
         """Return a probe for each queue. Jobs in the same database are counted together."""
         probes = [Probe(queue, self) for queue in queues]

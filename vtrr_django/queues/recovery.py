@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Expiry, LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.execution.logs import Outage, job_label, logger
 from vtrr_django.execution.source import JobSource
@@ -74,6 +75,7 @@ def _transfer(job: LeasedJob, prefix: str) -> Renewal:
     return Renewal(job_id=job.id, token=job.token, new_token=token, runtime=0.0)
 
 
+@repeatable()
 def _end_leases(queue: Queue, death: Death) -> None:
     outcomes, expiries = [], []
     # The store has the complete list. The process may have died while it was leasing.

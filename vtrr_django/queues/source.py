@@ -21,6 +21,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.successors import FAN_OUT_OPTION, is_fan_out
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.job.progress import Report
@@ -116,6 +117,7 @@ class LocalSource(JobSource):
             return self.config.lease_seconds
         return checks.check_seconds(given, "lease_seconds", 1, checks.MAX_DELAY)
 
+    @repeatable()
     def renew_many(
         self, renewals: Sequence[Renewal], lease_seconds: Duration | None = None
     ) -> list[bool]:
@@ -194,6 +196,7 @@ class LocalSource(JobSource):
         self.dispatch_after(outcomes, done)
         return done
 
+    @repeatable()
     def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
         self.queue.engine.mark_stopping(leases, stopping)
 

@@ -18,6 +18,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from vtrr_django.core.enqueue import Exempt, Insertion
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
@@ -49,6 +50,7 @@ class Run:
         self._count = 0
         self._extra = {"queue": schedule.queue.name, "task_name": schedule.task_name}
 
+    @repeatable()
     def __call__(self) -> None:
         """Enqueue what is due. Errors are logged, and recorded for the admin and health checks."""
         schedule = self.schedule

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from vtrr_django.core.unique.merging import apply, record_merged_ids, settle
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, OWNERS_OPTION
 from vtrr_django.domain.job.keys import (
@@ -36,8 +37,11 @@ _CHANGING: Final = ("expires", BATCH_OPTION, OWNERS_OPTION, STOP_OPTION)
 
 def start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
     """Return the job with its current options if it may start, or else the outcome to save."""
-    if not is_unique(job.msg_id):
-        return job
+    return _start_unique(engine, job) if is_unique(job.msg_id) else job
+
+
+@repeatable()
+def _start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
     start = _Start(engine, job)
     if not engine.merges_jobs:
         if not str(job.msg_id).startswith(WAITING):

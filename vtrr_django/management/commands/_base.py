@@ -19,6 +19,7 @@ from vtrr_django.conf import get_config
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.connections import schemas
 from vtrr_django.db.deadlines import own_calls
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
@@ -248,7 +249,7 @@ def require_tables(queues: Iterable[Queue]) -> None:
     for alias in dict.fromkeys(queue.engine.transaction_alias for queue in queues):
         if alias is None:
             continue
-        with contextlib.suppress(DatabaseFailure), own_calls(connections[alias]):
+        with contextlib.suppress(DatabaseFailure), repeatable(), own_calls(connections[alias]):
             tables = schemas.shared_tables(alias)
             if Job._meta.db_table not in tables or JobResult._meta.db_table not in tables:
                 raise CommandError(

@@ -29,12 +29,14 @@ def test_it_reconnects(store, open_site, monkeypatch):
         for name, value in relay.environment.items():
             monkeypatch.setenv(name, value)
         worker = site.start_worker("prefork")
-        tasks.work.delay("before", ["query later", store.alias, flag := site.flag()])
+        tasks.work.apply_async(
+            ["before", ["query later", store.alias, flag := site.flag()]], time_limit=8
+        )
         site.recorded("connected", store.alias, 1)
         relay.silence()
         Path(flag).touch()
         tasks.work.delay("after")
-        assert site.outcomes(2) == ["NoReply", COMPLETED]
+        assert site.outcomes(2) == ["TimeLimitExceeded", COMPLETED]
         assert "no reply" in worker.err
 
 

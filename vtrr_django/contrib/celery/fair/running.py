@@ -19,9 +19,10 @@ from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.contrib.celery.pool import is_prefork
 from vtrr_django.core.scope import call_as_tenant
-from vtrr_django.db.deadlines import watch_jobs
+from vtrr_django.db.deadlines import watch_health_checks
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.context.current_tenant import tenant
+from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.domain.job.progress import LISTENERS, Listener
@@ -105,7 +106,7 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
                 LISTENERS[run.job.token] = cast("Listener", _NoProgress())
                 RESUMABLE[run.job.token] = _refuse_steps
                 queue = get_queue(run.job.queue)
-                watch_jobs(connections[queue.config.database])
+                watch_health_checks(connections[queue.config.database])
                 queue.source.job_started(run.job, run.worker_id)
             return tracer(name, *args)
     except Exception:
@@ -130,7 +131,7 @@ def _claim(run: Run, job: LeasedJob) -> bool:
     renew = partial(queue.engine.renew, [renewal], lease_seconds=queue.config.lease_seconds)
     problem: object = "Its lease has ended."
     try:
-        with untraced():
+        with untraced(), repeatable():
             if (renew() if queue.engine.transaction_alias is None else call_apart(renew))[0]:
                 return True
     except Exception as error:  # noqa: BLE001 - the main process releases the job

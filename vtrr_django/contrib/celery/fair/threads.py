@@ -16,6 +16,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
+from vtrr_django.domain.context.repeatable import is_repeatable, repeatable
 from vtrr_django.domain.context.tracing import Resume, current_trace
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.exceptions import StoreUnavailable
@@ -112,7 +113,7 @@ def call_apart(call: Callable[[], T]) -> T:
     future: Future[T] = Future()
     with _process.quick_calls:
         caller = _take_caller()
-        caller.calls.append((call, current_trace(), future))
+        caller.calls.append((repeatable(is_repeatable())(call), current_trace(), future))
         try:
             caller.wake()
             wait([future], SLOW_SECONDS)
