@@ -44,25 +44,27 @@ class Site:
             return self._stack.enter_context(Relay("127.0.0.1", self._port))
         return self._stack.enter_context(Relay.to_service(self.store.name))
 
-    def start_worker(self, relay=None):
+    def start_worker(self, relay=None, *, login=None, slots=1, processes=1):
         env = self._env | (relay.environment if relay else {})
+        env |= {"VTRR_TEST_LOGIN": json.dumps(login.settings)} if login else {}
+        options = ["-v3", f"--concurrency={slots}", f"--processes={processes}"]
         if self.runner == "command":
-            return self._keep(manage(self.folder, "vtrr_worker", "-v3", env=env))
+            return self._keep(manage(self.folder, "vtrr_worker", *options, env=env))
         if self.runner == "worker":
-            return self._keep(call_worker("-v3", env=env))
+            return self._keep(call_worker(*options, env=env))
         if self.runner == "remote":
             url = f"http://127.0.0.1:{relay.port if relay else self._port}"
             seconds = int(self.queue.config.lease_seconds)
             command = [f"{PROJECT}.jobs", self.queue.name, url, SECRET, seconds]
         else:
-            command = ["celery", "-A", f"{PROJECT}.celery", "worker", "-c1", "-lDEBUG"]
+            command = ["celery", "-A", f"{PROJECT}.celery", "worker", f"-c{slots}", "-lDEBUG"]
             command += ["--without-mingle", "--without-gossip"]
         return self._keep(launcher.start("-m", *command, env=env))
 
-    def enqueue(self, task="wait", **fields):
+    def enqueue(self, task="wait", tenant="a", **fields):
         if self.runner != "fair":
             payload = '{"args":[],"kwargs":{}}'
-            return put(self.queue.engine, "a", task_name=task, payload=payload, **fields)[0]
+            return put(self.queue.engine, tenant, task_name=task, payload=payload, **fields)[0]
         before = self.store.live(self.queue.name).keys()
         ended = launcher.run("-m", f"{PROJECT}.celery", task, env=self._env)
         assert ended.status == 0, ended.err

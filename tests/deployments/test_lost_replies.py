@@ -38,3 +38,20 @@ def test_an_atomic_job_is_reported_as_completed(make_site):
 @pytest.mark.stores("sqlite")
 def test_a_remote_worker_counts_a_success(make_site):
     lose_reply(make_site("remote"), "wait", '"ack"')
+
+
+@pytest.mark.stores("postgres", "mariadb")
+def test_the_jobs_of_an_unanswered_lease_are_released_instead_of_extended(make_site, store):
+    site = make_site("worker", LEASE_SECONDS=3600, PARTITION_LIMIT=1)
+    running, relay = site.enqueue(tenant="b"), site.relay()
+    site.start_worker(relay, slots=2)
+    site.wait_for_starts(1)
+    if store.name == "postgres":
+        lost = relay.trap("finish_and_lease", reply='"jobs" : [[', action=Link.cut)
+    else:
+        lost = relay.trap("claimed_by = '", "COMMIT", action=Link.cut)
+    job_id = site.enqueue()
+    site.wait_for_starts(2)
+    assert lost.is_set()
+    assert [site.finish(one).timeouts for one in (job_id, running)] == [0, 0]
+    assert len(site.events("started")) == 2

@@ -7,6 +7,7 @@ import pytest
 from django.db import transaction
 
 from tests.deployments.site import runners
+from tests.logins import new_login
 from tests.relay import Link
 
 pytestmark = pytest.mark.extended
@@ -55,3 +56,18 @@ def test_a_call_that_hung_reclaims_nothing(make_site, store):
     site.until(lambda: site.queue.engine.job(job_id) != job)
     holder.signal(signal.SIGCONT)
     assert_runs_once(site, job_id)
+
+
+@pytest.mark.stores("postgres", slow=["mariadb"])
+@runners("worker", "fair", slow=["command", "triggers"])
+def test_leases_are_renewed_while_the_server_accepts_no_more_connections(make_site, store, runner):
+    site = make_site(runner, LEASE_SECONDS=LEASE_SECONDS)
+    with new_login(store.alias) as login:
+        job_id = site.enqueue()
+        site.start_worker(login=login, slots=2)
+        site.wait_for_starts(1)
+        login.refuse_new_connections()
+        for _ in range(2):
+            outlast(site, site.queue.engine.job(job_id))
+            assert site.queue.reclaim() == 0
+        assert_runs_once(site, job_id)

@@ -18,11 +18,16 @@ STALE_SECONDS: Final = 0.05
 
 
 class SharedConnections:
-    """One connection to each database. Each opens on its first use, outside any pool."""
+    """One connection to each database. Each opens on its first use, outside any pool.
+
+    Attributes:
+        could_not_connect: Whether the last use began without a connection, and opened none.
+    """
 
     def __init__(self) -> None:
         self._wrappers = create_unpooled()
         self._used_at = -math.inf
+        self.could_not_connect = self._is_open = False
         for wrapper in self._wrappers.values():
             wrapper.inc_thread_sharing()
 
@@ -42,6 +47,9 @@ class SharedConnections:
                 if not wrapper.allow_thread_sharing:
                     wrapper.inc_thread_sharing()
                 clean_up(wrapper)
+            was_open = self._is_open
+            self._is_open = any(one.connection is not None for one in self._wrappers.values())
+            self.could_not_connect = not (was_open or self._is_open)
 
     def close(self) -> None:
         """Close the connections. No thread may be using them."""

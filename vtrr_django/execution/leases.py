@@ -17,7 +17,7 @@ from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.batch_status import owners
 from vtrr_django.domain.leasing.demand import DEMAND, Demand
-from vtrr_django.domain.leasing.tokens import PREFIX
+from vtrr_django.domain.leasing.tokens import PREFIX, new_prefix
 from vtrr_django.domain.leasing.waits import Wait, wait_of
 from vtrr_django.domain.steps.calls import Steps
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
@@ -30,6 +30,9 @@ from vtrr_django.execution.source import JobSource
 T = TypeVar("T")
 
 MAX_PENDING_PER_CALL = 100
+
+MAX_UNANSWERED = 10
+"""In a long outage, only the first calls have reached the store."""
 
 SUSPECT_PAUSE = 1.0
 MAX_SAVE_ATTEMPTS = 5
@@ -122,6 +125,7 @@ class LeaseTracker:
         store_connections: Lends a job's thread the connections for :meth:`save_now`.
         on_wait: Called by a lease if a rate limit or throttle is holding jobs back.
         before_mark: Called before leases are marked because the worker is shutting down.
+        renew_if_late: Renews the leases in the calling thread, if the renewer has not.
         grants_grace: Whether other workers get time to reconnect after a possible outage.
         slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
         is_stopping: Returns whether resumable jobs should yield, so that the worker can exit.
@@ -141,6 +145,7 @@ class LeaseTracker:
         self.store_connections: Callable[[], AbstractContextManager[object]] = nullcontext
         self.on_wait: Callable[[Wait], object] = lambda wait: None
         self.before_mark: Callable[[Collection[Lease]], object] = lambda leases: None
+        self.renew_if_late: Callable[[], object] = lambda: None
         self.grants_grace = False
         self.slots = 0
         self.is_stopping: Callable[[], bool] = lambda: False
@@ -153,6 +158,7 @@ class LeaseTracker:
         self._pending: deque[Lease] = deque()
         self._suspects: deque[Lease] = deque()
         self._suspects_due = 0.0
+        self._unanswered_prefixes: deque[str] = deque()
         self._counts: Counter[str] = Counter()
 
     def finish_and_lease(
@@ -169,6 +175,8 @@ class LeaseTracker:
             with untraced(), repeatable():
                 if stale:
                     self.hooks.before_store()
+                if any(batches):
+                    self.recover()
                 if self._suspects:
                     self._save_suspects()
                 return self._save(finished, batches)
@@ -180,6 +188,20 @@ class LeaseTracker:
         except BaseException:
             self._suspects.extend(finished)
             raise
+
+    def recover(self) -> None:
+        """Renew the leases that are late, and release those whose reply was lost.
+
+        Call this before reclaiming. This worker would otherwise reclaim its own running jobs, or
+        grant a grace period to leases that no worker holds.
+        """
+        self.renew_if_late()
+        for prefix in drain(self._unanswered_prefixes):
+            try:
+                self.source.release_unreceived(prefix)
+            except StoreUnavailable:
+                self._unanswered_prefixes.appendleft(prefix)
+                raise
 
     def _save(self, finished: Sequence[Lease], batches: Sequence[int] = ()) -> list[Lease]:
         """Send outcomes together, or one at a time if the store rejects any of them."""
@@ -220,12 +242,15 @@ class LeaseTracker:
         outcomes = [lease.outcome or lease.release_outcome() for lease in finished]
         send = partial(self.source.finish_and_lease, outcomes, count, worker_id=self.worker_id)
         demand = Demand(tuple(filter(None, batches)), self.slots)
-        outer_prefix, outer_demand = PREFIX.set(self._prefix), DEMAND.set(demand)
+        prefix = self._prefix + new_prefix()
+        outer_prefix, outer_demand = PREFIX.set(prefix), DEMAND.set(demand)
         try:
             results, jobs = self.source.with_grace(send) if count and self.grants_grace else send()
         except StoreUnavailable:
             for lease in finished:
                 lease.unanswered = True
+            if count and len(self._unanswered_prefixes) < MAX_UNANSWERED:
+                self._unanswered_prefixes.append(prefix)
             raise
         finally:
             PREFIX.reset(outer_prefix)

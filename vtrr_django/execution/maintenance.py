@@ -26,6 +26,7 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
 
 STEPS: Final = {
+    "recover": "recovering leases",
     "slots": "reporting worker slots",
     "reclaim": "reclaiming leases",
     "fire": "firing schedules",
@@ -35,8 +36,8 @@ STEPS: Final = {
     "measure": "saving statistics",
     "prune": "pruning history",
 }
-"""The steps in order. Only a queue with schedules has "fire", and only a worker has "stop", or
-"slots" if the queue has a ``RESERVE``."""
+"""The steps in order. Only a queue with schedules has "fire", and only a worker has "recover" and
+"stop", or "slots" if the queue has a ``RESERVE``."""
 
 OPTIONAL_STEPS: Final = {"fire", "finish", "measure"}
 """Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
@@ -143,6 +144,7 @@ def create_steps(
     now, interval = time.monotonic(), source.config.reclaim_interval
     reserving = tracker if source.config.reserve else None
     actions: dict[str, tuple[Callable[[], object] | None, float, float]] = {
+        "recover": (tracker.recover if tracker else None, 0.0, source.config.lease_seconds / 6),
         "slots": (reserving.report_slots if reserving else None, 0.0, REPORT_SECONDS),
         "reclaim": (partial(source.with_grace, partial(call, source, reclaim)), 0.0, interval),
         "fire": (fire if queue.scheduler.schedules else None, 0.0, RETRY_SECONDS),

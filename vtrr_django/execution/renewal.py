@@ -9,7 +9,9 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from functools import partial
 
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import Renewal
@@ -22,7 +24,7 @@ RENEWALS_PER_CALL = 500
 
 
 class LeaseRenewer(BackgroundThread):
-    """Manages a process's leases on one store. It holds ``lock`` while it renews them.
+    """Manages a process's leases on one store.
 
     Attributes:
         is_shutting_down: Is polled if the process itself gets no signal.
@@ -39,7 +41,25 @@ class LeaseRenewer(BackgroundThread):
         self._flush_at = 0.0
         self.is_shutting_down: Callable[[], bool] | None = None
         self.also: Callable[[], float] = self._save_pending
-        self.lock = threading.Lock()
+        self._lock, self._substitute_lock = threading.Lock(), threading.Lock()
+
+    def run(self) -> None:
+        for tracker, schedule in zip(self._trackers, self._schedules, strict=True):
+            if tracker.source.maintained is not None:  # An HTTP client's threads share connections.
+                tracker.renew_if_late = partial(self._renew_if_late, schedule)
+        super().run()
+
+    def _renew_if_late(self, schedule: RenewalSchedule) -> None:
+        """Renew in another thread, whose connection still works if the server accepts no more."""
+        if schedule.late_at <= time.monotonic() and not self._substitute_lock.locked():
+            with self._substitute_lock:
+                schedule.renew()
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Keep every thread from renewing during the block."""
+        with self._lock, self._substitute_lock:
+            yield
 
     def record_shutdown(self) -> None:
         """Mark the leases from the next tick on, because the worker may be killed soon."""
@@ -55,7 +75,7 @@ class LeaseRenewer(BackgroundThread):
                 self.record_shutdown()
         due += [marks.update() for marks in self._marks]
         for schedule in self._schedules:
-            with self.lock:
+            with self._lock:
                 due.append(schedule.renew_if_due())
         return min(*due, self.also())
 
@@ -78,22 +98,32 @@ class RenewalSchedule:
 
     It skips leases that are younger than half of that interval, so short jobs are never renewed.
     Every lease is still renewed by the time half of it has elapsed.
+
+    Attributes:
+        late_at: When another thread should call :meth:`renew`, unless a renewal succeeds first.
     """
 
     def __init__(self, tracker: LeaseTracker) -> None:
         self._tracker = tracker
         self._interval = tracker.config.lease_seconds / 3
         self._due = time.monotonic() + self._interval if tracker.config.heartbeat else math.inf
+        self.late_at = self._due + self._interval / 4
+        self._borrows = False
         self._outage = Outage(
             f"renewing leases for queue {tracker.name}", tracker.log_extra, logging.WARNING
         )
 
     def renew_if_due(self) -> float:
         """Renew leases if it is time, and return when to call this again."""
+        if self._due <= time.monotonic():
+            # After a failure, try the connections of the worker's executors in turn with our own.
+            with self._tracker.store_connections() if self._borrows else nullcontext():
+                self._borrows = not self.renew() and not self._borrows
+        return self._due
+
+    def renew(self) -> bool:
+        """Renew the leases now. After an error, log it and return False."""
         now = time.monotonic()
-        if now < self._due:
-            return self._due
-        self._due = now + self._interval
         leases = [
             lease
             for lease in self._tracker.held()
@@ -107,11 +137,14 @@ class RenewalSchedule:
                 self._renew(batch, now)
         except BaseException as exc:  # noqa: BLE001 - other queues still need their renewals
             pause = self._outage.failed(exc)
-            self._due = time.monotonic() + min(pause, self._interval / 3)
-        else:
-            if leases:
-                self._outage.recovered()
-        return self._due
+            if self._due <= now:  # Another thread must not postpone the renewer's next attempt.
+                self._due = time.monotonic() + min(pause, self._interval / 3)
+            return False
+        if leases:
+            self._outage.recovered()
+        self._due = now + self._interval
+        self.late_at = self._due + self._interval / 4
+        return True
 
     def _renew(self, leases: Sequence[Lease], now: float) -> None:
         self._tracker.hooks.before_store()

@@ -117,6 +117,9 @@ class JobSource(ABC):
         """Lease or reclaim, after giving other workers time to recover from a possible outage."""
         return operation() if self.contact is None else self.contact.call(self.config, operation)
 
+    def release_unreceived(self, prefix: str) -> None:  # noqa: B027 - it is optional
+        """Release the leases with this token prefix, which a call took before it lost its reply."""
+
     def step_store(self) -> StepStore | None:
         """Return where resumable jobs save their steps, or None if they cannot."""
         return None

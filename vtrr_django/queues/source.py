@@ -23,7 +23,7 @@ from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.successors import FAN_OUT_OPTION, is_fan_out
-from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
+from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.leasing.contact import Contact
 from vtrr_django.domain.leasing.listener import Listener
@@ -199,6 +199,11 @@ class LocalSource(JobSource):
     @repeatable()
     def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
         self.queue.engine.mark_stopping(leases, stopping)
+
+    def release_unreceived(self, prefix: str) -> None:
+        release = partial(Outcome, kind=OutcomeKind.RELEASE, runtime=0.0)
+        if leases := self.queue.engine.leases_with_prefix(prefix):
+            self.finish([release(job_id=job_id, token=token) for token, job_id in leases.items()])
 
     def resolve_job(self, job: LeasedJob) -> Runnable | None:
         """Return what runs a job, or None. Django's tasks are imported instead of registered."""

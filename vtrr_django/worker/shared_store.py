@@ -114,7 +114,8 @@ class SharedStore:
             if self._waiting:
                 self._waiting.pop(0).reply.put(shared)
                 return
-            self._free.append(shared)
+            # On a server that accepts no more connections, the open ones must come first.
+            self._free.insert(0 if shared.could_not_connect else len(self._free), shared)
             if self._closed:
                 shared.close()
 

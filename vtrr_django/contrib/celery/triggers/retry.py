@@ -216,7 +216,7 @@ def _extend_lease(attempt: Attempt, delay: float) -> None:
     lease.tracker.drop(lease, "retried")
     try:
         lease.tracker.hooks.before_store()
-        with get_consumer(queue).renewer.lock:  # A concurrent renewal would shorten the lease.
+        with get_consumer(queue).renewer.paused():  # A concurrent renewal would shorten the lease.
             [extended] = queue.source.renew_many(
                 [Renewal(job_id=job.id, token=job.token)], delay + grace
             )
