@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 
+from vtrr_django.domain.leasing.suspects import (
+    is_last_attempt,
+)
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import Outage, logger
@@ -46,3 +50,22 @@ class ShutdownMarks:
         if stopping:
             tracker.before_mark(leases)
         tracker.source.mark_stopping({lease.job.token: lease.job.id for lease in leases}, stopping)
+
+
+@contextmanager
+def uncounted_wait(lease: Lease) -> Iterator[None]:
+    """Use the same mark while a suspect waits for other jobs, if their crash would fail it."""
+    tracker, job = lease.tracker, lease.job
+
+    def mark(stopping: bool) -> None:
+        if tracker.is_stopping() or not is_last_attempt(job, tracker.config):
+            return
+        try:
+            with tracker.store_connections():
+                tracker.source.mark_stopping({job.token: job.id}, stopping)
+        except Exception as error:  # noqa: BLE001 - the job can run anyway
+            tracker.outage.failed(error)
+
+    mark(True)
+    yield
+    mark(False)

@@ -10,6 +10,9 @@ from typing import Any
 
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Expiry, LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.leasing.suspects import (
+    is_last_attempt,
+)
 from vtrr_django.execution.logs import Outage, job_label, logger
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.threads import RETRY_SECONDS
@@ -54,16 +57,23 @@ class QueueRecovery:
     def hand_over(self, job: LeasedJob, prefix: str) -> None:
         """Give a lease to the process with this token prefix, which has not started yet."""
         queue = self._queues[job.queue]
-        _try_to_renew(queue, _transfer(job, prefix), queue.config.lease_seconds + STARTUP_SECONDS)
+        # Another job may kill the whole worker before this one starts, which must not fail it.
+        seconds, mark = (
+            queue.config.lease_seconds + STARTUP_SECONDS,
+            is_last_attempt(job, queue.config),
+        )
+        _try_to_renew(queue, _transfer(job, prefix), seconds, mark=mark)
 
     def adopt(self, job: LeasedJob, prefix: str) -> JobSource:
         """Return a source that has only the job from :meth:`hand_over`."""
         return _OneJob(self._queues[job.queue], job, prefix)
 
 
-def _try_to_renew(queue: Queue, renewal: Renewal, seconds: float) -> None:
+def _try_to_renew(queue: Queue, renewal: Renewal, seconds: float, *, mark: bool = False) -> None:
     try:
         queue.source.renew_many([renewal], seconds)
+        if mark:
+            queue.source.mark_stopping({renewal.new_token or "": renewal.job_id})
     except Exception as error:  # noqa: BLE001 - the lease may last long enough anyway
         message = "Could not renew the lease of job %s: %s"
         logger.warning(message, renewal.job_id, error, extra={"queue": queue.name})
@@ -114,7 +124,10 @@ class _OneJob(LocalSource):
         if outcomes or not self._jobs:
             return super().finish_and_lease(outcomes, 0, worker_id=worker_id)
         [renewed] = self.renew_many([self._renewal])
-        job = replace(self._jobs.pop(), token=self._renewal.new_token or "")
+        job = replace(self._jobs[0], token=self._renewal.new_token or "")
+        if is_last_attempt(job, self.config):
+            self.mark_stopping({job.token: job.id}, stopping=False)
+        self._jobs.clear()
         if not renewed:
             return [], []
         self.queue.recorder.adopt_lease(job, worker_id, self.config.lease_seconds)

@@ -39,6 +39,8 @@ class Assignment:
         stopped: It only ends the leases of dead processes.
         on_hold: It leases no jobs until it receives "begin".
         may_drain: The parent understands the message "draining".
+        may_pause: The parent understands the message "suspect".
+        exclusive: Its job waits for the worker's other jobs.
     """
 
     prefix: str
@@ -49,6 +51,8 @@ class Assignment:
     stopped: bool = False
     on_hold: bool = False
     may_drain: bool = False
+    may_pause: bool = False
+    exclusive: bool = False
 
 
 class Channel:

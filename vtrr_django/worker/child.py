@@ -18,7 +18,12 @@ from typing import Any, Protocol
 
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob, OutcomeKind, Renewal
-from vtrr_django.domain.leasing.suspects import ALONE, group_of, is_suspect
+from vtrr_django.domain.leasing.suspects import (
+    ALONE,
+    group_of,
+    is_last_attempt,
+    is_suspect,
+)
 from vtrr_django.domain.leasing.tokens import new_prefix
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable, TaskContext
@@ -78,6 +83,7 @@ class ParentLink:
         self._max_memory: int | None = None
         self._too_large = self._draining = False
         self._handed_over = 0
+        self.is_paused = False
         self._hold_ended = threading.Event()
         self.ledger = Ledger(threads, ledger)
         self.suspects: frozenset[str | int] = frozenset()
@@ -126,7 +132,7 @@ class ParentLink:
         self._trackers = trackers
         self.ledger.beat()
         self._send("ready", min(tracker.config.lease_seconds for tracker in trackers))
-        if self.assignment.on_hold:
+        if self.assignment.on_hold or self.assignment.exclusive:
             self._hold_ended.wait()
         return _RecordingRunner(self, watchdog)
 
@@ -148,8 +154,12 @@ class ParentLink:
         """Give a job to a new process, or postpone it. Return False if processes cannot start."""
         job, tracker, prefix = lease.job, lease.tracker, new_prefix()
         pickled = pickle.dumps((job, tracker.worker_id))
+        request = pickled, (job.id, group_of(job)), prefix
         with self._asking:
-            self._send("isolate", pickled, (job.id, group_of(job)), prefix)
+            if self.assignment.may_pause and is_suspect(job, tracker.config):
+                self._send("suspect", *request, is_last_attempt(job, tracker.config))
+            else:
+                self._send("isolate", *request)
             delay = self._replies.get()
             self._handed_over += delay is not None
         if delay is None:
@@ -200,11 +210,14 @@ class ParentLink:
         is_spent = max_jobs is not None and sum(self.ledger.started) + self._handed_over >= max_jobs
         return (self._too_large or is_spent) and 0 < len(self.ledger.running()) < worker.concurrency
 
-    def _handle(self, messages: list[tuple[Any, ...]]) -> None:
+    def _handle(self, messages: list[tuple[Any, ...]]) -> None:  # noqa: C901 - one case for each
         for message in messages:
             match message:
                 case ("suspects", suspects):
                     self.suspects = suspects
+                case ("pause", paused):
+                    self.is_paused = paused
+                    self._worker.wake()
                 case ("reply", delay):
                     self._replies.put(delay)
                 case ("stop",):

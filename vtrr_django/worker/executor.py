@@ -7,7 +7,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from typing import Protocol
 
 from vtrr_django.domain.job import LeasedJob
@@ -17,6 +17,7 @@ from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker, count_released, drain
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner
+from vtrr_django.execution.shutdown_marks import uncounted_wait
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.fetcher import ExecutorState, Fetcher, Turn
 from vtrr_django.worker.shared_store import SharedStore
@@ -34,6 +35,7 @@ class ParentLink(Protocol):
     """The link to a process that watches this one. ``prefix`` starts this one's lease tokens."""
 
     prefix: str
+    is_paused: bool
 
     def start(self, trackers: Sequence[LeaseTracker], watchdog: Watchdog) -> Runner: ...
     def is_suspect(self, job: LeasedJob, config: QueueConfig) -> bool: ...
@@ -183,7 +185,9 @@ class Executor(threading.Thread):
         lease.tracker.defer(batch)
         with lease.tracker.store_connections():
             lease.tracker.flush()
-        with self._fetcher.alone(released=count_released(batch)) as may_run:
+        with ExitStack() as stack:
+            with uncounted_wait(lease):
+                may_run = stack.enter_context(self._fetcher.alone(released=count_released(batch)))
             if may_run:
                 self._runner.run(lease)
             else:

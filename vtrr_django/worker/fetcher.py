@@ -18,7 +18,7 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -136,6 +136,7 @@ class Fetcher:
         self._final_epoch = -1
         self._background_calls = 0
         self._alone = False
+        self.is_paused: Callable[[], bool] = lambda: False
         self.stopping = False
         for queue in self._queues:
             queue.tracker.on_wait = partial(self._on_wait, queue)
@@ -151,7 +152,7 @@ class Fetcher:
             while True:
                 finished = self._is_finished()
                 now = time.monotonic()
-                paused = finished or self._budget <= 0 or self._alone
+                paused = finished or self._budget <= 0 or self._alone or self.is_paused()
                 queue = None if paused else self._choose(executor, now)
                 if (
                     executor.has_outcomes
@@ -382,7 +383,7 @@ class Fetcher:
 
     def _wait(self, now: float) -> None:
         due = min((queue.due_at for queue in self._queues if not queue.polling), default=math.inf)
-        if self._budget <= 0 or self._alone or due >= self._timer_at:
+        if self._budget <= 0 or self._alone or self.is_paused() or due >= self._timer_at:
             self._changed.wait()
             return
         self._timer_at, timer = due, object()

@@ -24,6 +24,7 @@ from vtrr_django.execution.summary import WorkerSummary
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.channel import Assignment, Death
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
+from vtrr_django.worker.isolation import Isolation
 from vtrr_django.worker.places import CRASHING, MAX_CRASHES, Place
 from vtrr_django.worker.signals import Signals
 from vtrr_django.worker.watched import Launch, WatchedProcess, describe_exit
@@ -70,6 +71,7 @@ class Parent:
         self._places[0].start_at = 0.0  # The others wait, so that errors are reported once.
         self._processes: dict[int, WatchedProcess] = {}
         self._suspects = Suspects()
+        self._isolation = Isolation()
         self._deaths: list[Death] = []
         self._signals = Signals(self._stop, self._forward, options.shutdown_timeout)
         self._counts: Counter[str] = Counter()
@@ -125,6 +127,7 @@ class Parent:
             self._fill(place)
         will_start = any(place.start_at < math.inf for place in self._places)
         self._end_hold()
+        self._isolation.update(self._processes.values())
         self._tell_processes()
         self._assign_leases(will_start=will_start)
         if self._processes or will_start:
@@ -152,6 +155,7 @@ class Parent:
             is_only=len(self._places) == 1,
             on_hold=self._on_hold,
             may_drain=True,
+            may_pause=True,
         )
         try:
             process = WatchedProcess(assignment, self._options.concurrency, self._launch)
@@ -271,8 +275,24 @@ class Parent:
             if replace or (place.number and not self._options.burst):
                 place.start_at = 0.0
 
+    def _on_suspect(
+        self, process: WatchedProcess, job: bytes, alone: tuple[str, int], prefix: str, last: bool
+    ) -> None:
+        """Isolate a job whose leases have expired, possibly in another worker."""
+        unexplained = self._isolation.is_unexplained(alone[0])
+        self._on_isolate(
+            process, job, alone, prefix, unexplained=unexplained, exclusive=unexplained and last
+        )
+
     def _on_isolate(
-        self, process: WatchedProcess, job: bytes, alone: tuple[str, int], prefix: str
+        self,
+        process: WatchedProcess,
+        job: bytes,
+        alone: tuple[str, int],
+        prefix: str,
+        *,
+        unexplained: bool = False,
+        exclusive: bool = False,
     ) -> None:
         """Start a process for one job, or reply with a delay. Each group gets one at a time."""
         now, delay, started = time.monotonic(), 0.0, None
@@ -281,12 +301,14 @@ class Parent:
         if now < self._alone_from:
             process.channel.send("reply", None)
             return
-        if has_room and not self._stopping:
-            started = self._start(prefix=prefix, job=job)
+        if has_room and not (self._stopping or (unexplained and self._isolation.is_busy)):
+            started = self._start(prefix=prefix, job=job, exclusive=exclusive)
         if started is None:
             delay = self._suspects.postpone(alone[1], now)
         else:
             started.alone = alone
+            if unexplained:
+                self._isolation.on_start(started)
         self._revisit_at = max(self._revisit_at or 0.0, now + delay)
         process.channel.send("reply", delay)
 
@@ -307,6 +329,7 @@ class Parent:
     def _on_exit(self, process: WatchedProcess, status: int) -> None:
         self._read(process)
         self._counts.update(process.counts)
+        self._isolation.on_exit(process)
         if not process.assignment.stopped:
             self._deaths += process.deaths
         if process.done and process.abandoned_at == math.inf:

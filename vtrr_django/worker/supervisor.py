@@ -75,6 +75,7 @@ class Supervisor:
         hooks = trackers[0].hooks
         for tracker in trackers:
             tracker.slots, tracker.is_stopping = concurrency, lambda: fetcher.stopping
+        fetcher.is_paused = lambda: parent is not None and parent.is_paused
         watchdog = Watchdog(self._on_overdue, hooks, self._worker_id)
         runner = Runner(watchdog) if parent is None else parent.start(trackers, watchdog)
         self._stores = group_by_store(trackers)

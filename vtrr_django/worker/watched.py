@@ -41,6 +41,7 @@ class WatchedProcess:
         ready: It has loaded the project, and may hold leases.
         draining: It has reached --max-memory or --max-jobs, and is finishing its running jobs.
         replaced: It was told that another process writes its heartbeat file.
+        paused: It was told to lease no jobs, because a suspect needs the whole worker.
         done: Its worker has stopped in an orderly way.
         abandoned_at: When it stopped without waiting for all of its jobs, or infinity.
         stop_level: 1 if it was told to stop, and 2 if it was told to abort.
@@ -52,7 +53,7 @@ class WatchedProcess:
 
     def __init__(self, assignment: Assignment, threads: int, launch: Launch) -> None:
         self.assignment = assignment
-        self.ready = self.draining = self.replaced = self.done = False
+        self.ready = self.draining = self.replaced = self.paused = self.done = False
         self.abandoned_at = math.inf
         self.stop_level = 0
         self.lease_seconds = math.inf

@@ -15,6 +15,8 @@ app.autodiscover_tasks()
 if os.environ["VTRR_TEST_RUNNER"] == "fair":
     make_fair(app, queues={"celery": next(iter(settings.VTRR["QUEUES"]))})
     app.task(name="wait", bind=True, acks_late=True)(jobs.wait)
+    app.task(name="healthy", bind=True, acks_late=True)(jobs.healthy)
+    app.task(name="exhaust memory", bind=True, acks_late=True)(jobs.exhaust_memory)
     app.task(name="plain", bind=True)(jobs.wait)
 
 if __name__ == "__main__":

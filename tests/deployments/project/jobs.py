@@ -5,6 +5,7 @@ import logging
 import os
 import signal
 import sys
+import time
 from pathlib import Path
 
 from tests.races.waiting import until
@@ -24,6 +25,18 @@ def wait(self):
 
 def crash(self):
     os.kill(os.getpid(), signal.SIGKILL)
+
+
+def healthy(self):
+    record("started")
+    time.sleep(3)
+
+
+def exhaust_memory(self):
+    """The test plays the part of the kernel."""
+    time.sleep(0.5)
+    record("out of memory")
+    until((FOLDER / "go").exists, "the kill")
 
 
 if __name__ == "__main__":

@@ -13,6 +13,8 @@ queue = get_queue(*settings.VTRR["QUEUES"])
 if os.environ["VTRR_TEST_RUNNER"] != "fair":
     queue.task(name="wait")(jobs.wait)
     queue.task(name="crash")(jobs.crash)
+    queue.task(name="healthy")(jobs.healthy)
+    queue.task(name="exhaust memory")(jobs.exhaust_memory)
 if os.environ["VTRR_TEST_RUNNER"] == "worker" and queue.config.engine == "orm":
     queue.task(name="atomic", atomic=True)(jobs.wait)
 

@@ -12,14 +12,16 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from vtrr_django.contrib.celery.pool import is_green, is_shutting_down
-from vtrr_django.domain.leasing.suspects import ALONE, is_suspect
+from vtrr_django.contrib.celery.pool import is_green, is_prefork, is_shutting_down
+from vtrr_django.domain.leasing.suspects import (
+    ALONE,
+    LONG_JOB_SECONDS,
+    is_suspect,
+)
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import postpone
-
-LONG_JOB_SECONDS: Final = 300.0
-"""A job that has run this long may never end, so it no longer makes other jobs wait."""
+from vtrr_django.execution.shutdown_marks import uncounted_wait
 
 POLL_SECONDS: Final = 0.2
 
@@ -84,8 +86,8 @@ class Gate:
         suspect = is_suspect(lease.job, lease.tracker.config)
         return not suspect or self.isolate(slot, lease, max_wait)
 
-    def isolate(self, slot: Slot, lease: Lease, max_wait: Callable[[], float]) -> bool:
-        """Do what :meth:`admit` does for a suspect."""
+    def claim(self, slot: Slot, lease: Lease) -> bool:
+        """Close the gate for a suspect. If another has it, set the outcome and return False."""
         with self._changed:
             if self._suspect is not None and not self._suspect.is_overdue:
                 # If the gate is open, the next trigger would lease a released job again at once.
@@ -93,6 +95,12 @@ class Gate:
                 lease.outcome = lease.release_outcome() if closed else postpone(lease, ALONE)
                 return False
             self._suspect = slot
+            return True
+
+    def isolate(self, slot: Slot, lease: Lease, max_wait: Callable[[], float]) -> bool:
+        """Do what :meth:`admit` does for a suspect."""
+        if not self.claim(slot, lease):
+            return False
         logger.info(
             "Job %s will run alone in this process, because it may have crashed a worker.",
             label(lease.job),
@@ -100,7 +108,8 @@ class Gate:
         )
         admitted = False
         try:
-            admitted = self._wait_for_others(slot, slot.started_at + max_wait())
+            with uncounted_wait(lease):
+                admitted = self._wait_for_others(slot, slot.started_at + max_wait())
         finally:
             if not admitted:  # It hasn't started, so its lease must not expire.
                 lease.outcome = lease.release_outcome()
@@ -118,8 +127,9 @@ class Gate:
 
 
 def longest_wait(time_limit: float | None) -> float:
-    """Return how long a suspect may wait. A greenlet's time limit is already running."""
-    return min(LONG_JOB_SECONDS, time_limit / 10) if time_limit and is_green() else LONG_JOB_SECONDS
+    """Return how long a suspect may wait. Except in threads, its time limit is already running."""
+    is_running = is_green() or is_prefork()
+    return min(LONG_JOB_SECONDS, time_limit / 10) if time_limit and is_running else LONG_JOB_SECONDS
 
 
 gate: Final = Gate()

@@ -42,6 +42,9 @@ class SoftTimeLimitExceeded(
 _shutting_down = mmap.mmap(-1, 1)
 """One byte that the pool's processes share with their worker."""
 
+shared_file: int | None = None
+"""A file that the pool's processes share. In a spawned pool, it starts with that byte."""
+
 _INHERITED: Final = "vtrr_inherited"
 
 _worker_limits: tuple[float | None, float | None] = (None, None)
@@ -49,7 +52,7 @@ _worker_limits: tuple[float | None, float | None] = (None, None)
 
 def _on_worker_init(sender: Any = None, **kwargs: Any) -> None:
     """Record the worker's default time limits before the pool is forked."""
-    global _worker_limits, _shutting_down  # noqa: PLW0603 - a process has one worker
+    global _worker_limits, _shutting_down, shared_file  # noqa: PLW0603 - a process has one worker
     _worker_limits = (getattr(sender, "time_limit", None), getattr(sender, "soft_time_limit", None))
     _shutting_down[0] = 0
     methods = {getattr(sender, "pool_start_method", "fork"), get_start_method()}
@@ -61,15 +64,17 @@ def _on_worker_init(sender: Any = None, **kwargs: Any) -> None:
         _shutting_down = mmap.mmap(flag.fileno(), 1)
         queues = list(sender.app.amqp.queues.consume_from)
         sender.app.conf[_INHERITED] = _worker_limits, queues, flag.name
+    elif shared_file is None and hasattr(os, "memfd_create"):  # A container may be read-only.
+        shared_file = os.memfd_create("vtrr-pool")
 
 
 def _on_process_init(**kwargs: Any) -> None:
-    global _worker_limits, _shutting_down  # noqa: PLW0603
+    global _worker_limits, _shutting_down, shared_file  # noqa: PLW0603
     if inherited := (app := current_app()).conf.get(_INHERITED):
         _worker_limits, queues, path = inherited
         app.amqp.queues.select(queues)
-        with open(path, "r+b") as file:
-            _shutting_down = mmap.mmap(file.fileno(), 1)
+        shared_file = os.open(path, os.O_RDWR)
+        _shutting_down = mmap.mmap(shared_file, 1)
 
 
 def _on_shutting_down(**kwargs: Any) -> None:

@@ -18,6 +18,12 @@ QUARANTINE_SECONDS = 600.0
 CLEAN_RUNS = 3
 """A quarantine ends after this many jobs in a row have run without a crash."""
 
+DRAIN_SECONDS = 45.0
+"""How long a suspect that needs the whole worker waits for the jobs in its other processes."""
+
+LONG_JOB_SECONDS = 300.0
+"""A job that has run this long may never end, so it no longer makes other jobs wait."""
+
 SPACING, MAX_DELAY = 0.5, 30.0
 """A group's postponed jobs are spread out, so that a large backlog isn't leased in a busy loop."""
 
@@ -28,6 +34,11 @@ def is_suspect(job: LeasedJob, config: QueueConfig) -> bool:
     One expired lease may be due to a lost host, unless the next one would fail the job.
     """
     return job.timeouts > 1 or (job.timeouts == 1 and config.max_timeouts == 2)
+
+
+def is_last_attempt(job: LeasedJob, config: QueueConfig) -> bool:
+    """Return whether one more expired lease would fail a job."""
+    return config.max_timeouts is not None and job.timeouts + 1 >= config.max_timeouts
 
 
 def group_of(job: LeasedJob) -> int:

@@ -18,7 +18,11 @@ from vtrr_django.contrib.celery.fair.order import QueueOrder
 from vtrr_django.contrib.celery.fair.slots import Slots
 from vtrr_django.contrib.celery.fair.way_back import forward
 from vtrr_django.contrib.celery.gate import gate
+from vtrr_django.contrib.celery.pool import has_processes
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind
+from vtrr_django.domain.leasing.suspects import (
+    DRAIN_SECONDS,
+)
 from vtrr_django.execution.leases import Lease, drain
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import fail, postpone
@@ -42,6 +46,8 @@ class Feeder(BackgroundThread):
         self.order: QueueOrder | None = None
         self._fair = fair
         self._wanted = 0
+        self._has_processes = False
+        self._suspect: Delivery | None = None
         self._feeds: dict[str, Feed] = {}
         self._leftovers = Leftovers(fair, self.hooks)
         self._threads: list[StoreThreads] = []
@@ -52,6 +58,7 @@ class Feeder(BackgroundThread):
         self._collect()
         self._wanted, consumed = 0, self._consumed(consumer)
         if consumed and not (was_closed or self.slots.is_stopped):
+            self._has_processes = has_processes(consumer.pool)
             self.slots.size = internals.pool_size(consumer)
             for feed in self._feeds.values():
                 feed.tracker.slots = self.slots.size if feed in consumed.values() else 0
@@ -63,6 +70,7 @@ class Feeder(BackgroundThread):
         now = time.monotonic()
         turns = consumed.values() if order is None else order.serve(consumed, self)
         self._take_turns([feed for feed in turns if max(feed.poll_at, feed.paused_until) <= now])
+        self._start_suspect()
         self.slots.notify()
         if was_closed and not gate.is_closed:
             return now
@@ -162,13 +170,37 @@ class Feeder(BackgroundThread):
                     lease.outcome = failure
                 elif self._fair.needs_broker(job.task_name):  # Its sender didn't know the task.
                     lease.outcome = forward(lease, message, self._fair.app)
-                else:
-                    self.slots.add(Delivery(lease, message, self._fair, self.slots))
+                elif self._add(lease, message):
                     return True
             except (AttributeError, KeyError, TypeError, ValueError) as error:
                 lease.outcome = fail(lease, error)
         lease.tracker.defer([lease])
         return False
+
+    def _add(self, lease: Lease, message: HeldMessage) -> bool:
+        """Hold a prefork pool's suspect back, because a container's processes are killed together.
+
+        Other pools apply the gate in the task's own thread.
+        """
+        delivery = Delivery(lease, message, self._fair, self.slots)
+        if not (
+            self._has_processes and self._fair.is_suspect(lease.job, message.starts(lease.job))
+        ):
+            self.slots.add(delivery)
+        elif gate.claim(delivery.slot, lease):
+            self._suspect = delivery
+        else:
+            return False
+        return True
+
+    def _start_suspect(self) -> None:
+        """Pass the suspect to the pool once the other tasks have ended and are saved."""
+        if (suspect := self._suspect) is None:
+            return
+        has_waited = time.monotonic() > suspect.lease.received_at + DRAIN_SECONDS
+        if has_waited or not (self.slots.load() or self.slots.ended):
+            self._suspect = None
+            self.slots.add(suspect)
 
     def _collect(self) -> None:
         """Queue the outcomes of ended deliveries for the next call to their store."""

@@ -13,8 +13,9 @@ from celery.exceptions import Retry as CeleryRetry
 from vtrr_django.connections import borrowed_connections
 from vtrr_django.contrib.celery import pool
 from vtrr_django.contrib.celery.failures import safe_exception, short_exception, substitute
-from vtrr_django.contrib.celery.gate import Slot, gate, longest_wait
+from vtrr_django.contrib.celery.gate import Gate, Slot, gate, longest_wait
 from vtrr_django.contrib.celery.internals import is_terminating
+from vtrr_django.contrib.celery.prefork_gate import PreforkGate
 from vtrr_django.contrib.celery.triggers.consumer import Consumer, get_consumer
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.retry import postpone_message, resume_lease
@@ -38,9 +39,9 @@ def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
     consumer = get_consumer(task.vtrr_queue)
     if not eager:  # An eager trigger runs in its caller's thread and leaves no threads behind.
         consumer.start()
-    if prefork := pool.is_prefork():
+    if pool.is_prefork():
         pool.soft_limit.install()
-    slot = None if eager or prefork else Slot()
+    slot, pool_gate = Slot(), None if eager else _pool_gate()
     signal_state = pool.soft_limit.enter()
     tokens = TASK.set(task), RUNNING.set(None)
     try:
@@ -48,17 +49,30 @@ def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
             if eager:
                 stack.enter_context(borrowed_connections())
                 stack.callback(consumer.call_back)  # There is no maintenance thread.
-            _Trigger(consumer, task, eager, slot).run(retried)
+            _Trigger(consumer, task, eager, pool_gate, slot).run(retried)
     finally:
-        if slot is not None:
-            gate.leave(slot)
+        if pool_gate is not None:
+            pool_gate.leave(slot)
         TASK.reset(tokens[0])
         RUNNING.reset(tokens[1])
         pool.soft_limit.leave(signal_state)
 
 
+def _pool_gate() -> Gate | PreforkGate | None:
+    if not pool.is_prefork():
+        return gate
+    return None if pool.shared_file is None else PreforkGate(pool.shared_file)
+
+
 class _Trigger:
-    def __init__(self, consumer: Consumer, task: Any, eager: bool, slot: Slot | None) -> None:
+    def __init__(
+        self,
+        consumer: Consumer,
+        task: Any,
+        eager: bool,
+        gate: Gate | PreforkGate | None,
+        slot: Slot,
+    ) -> None:
         self._consumer = consumer
         self._tracker = consumer.tracker
         self._sender: TriggerSender = task.vtrr_queue.dispatcher
@@ -66,7 +80,7 @@ class _Trigger:
         self._shared: bool = task.is_shared_trigger
         self._runner = consumer.shared_runner if self._shared else consumer.runner
         self._eager = eager
-        self._slot = slot  # None unless jobs share this process.
+        self._gate, self._slot = gate, slot
         drain = self._tracker.config.options.get("DRAIN_SECONDS") or 0.0
         self._clean_request = _copy_request(vars(task.request)) if eager or drain else None
         self._drain_until = time.monotonic() + drain
@@ -84,7 +98,7 @@ class _Trigger:
                     foreign, lease = lease, None
                     self._release(foreign)
                 with self._switch_to(task, lease):
-                    if self._slot is None or gate.admit(self._slot, lease, self._max_wait):
+                    if self._gate is None or self._gate.admit(self._slot, lease, self._max_wait):
                         self._runner.run(lease)
                     attempt, outcome = RUNNING.get(), lease.outcome
                     wants_more = self._can_continue(outcome)
@@ -134,8 +148,8 @@ class _Trigger:
         raise Ignore
 
     def _first_lease(self, retried: Mapping[str, Any] | None) -> Lease | None:
-        if self._slot is not None and not gate.enter(self._slot):
-            self._pass_on(retried)
+        if self._gate is not None and not self._gate.enter(self._slot):
+            self._pass_on(self._gate, retried)
             return None
         if retried is None:
             is_wakeup, lease = wakeup_of(self._task.request) is not None, self._lease()
@@ -149,8 +163,8 @@ class _Trigger:
         if not self._sender.send_next():
             self._consumer.maintenance.resend_trigger()
 
-    def _pass_on(self, retried: Mapping[str, Any] | None) -> None:
-        """Return this message to the broker, because a suspect has the process to itself.
+    def _pass_on(self, gate: Gate | PreforkGate, retried: Mapping[str, Any] | None) -> None:
+        """Return this message to the broker, because a suspect has the worker to itself.
 
         Waiting until it ends would keep the trigger from other workers, and this thread from other
         Celery tasks. In a greenlet pool, it would also use up the next job's time limit.
@@ -201,7 +215,7 @@ class _Trigger:
             outcome.kind is OutcomeKind.ACK
             and time.monotonic() < self._drain_until
             and not pool.is_shutting_down()
-            and not gate.is_closed
+            and not (self._gate is not None and self._gate.is_closed)
         )
 
     def _finish(self, lease: Lease, attempt: Attempt | None, count: int) -> Lease | None:
