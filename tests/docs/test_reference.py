@@ -53,7 +53,7 @@ def test_the_api_reference_has_every_exported_name():
 
 
 def test_the_changelog_starts_with_this_version():
-    assert re.search(r"^## (.*)", read("CHANGELOG"), re.MULTILINE)[1] == __version__
+    assert re.search(r"^## (\d.*)", read("CHANGELOG"), re.MULTILINE)[1] == __version__
     assert f"vtrr_django-{__version__}-" in read("reference/installation")
 
 
