@@ -22,6 +22,7 @@ import tests.races.child  # noqa: F401 - It calls django.setup().
 from tests.chaos.celery_run import CeleryRun
 from tests.chaos.conftest import choose_seed
 from tests.chaos.network_run import NetworkRun
+from tests.chaos.pooler_run import PoolerRun
 from tests.chaos.resume_run import ResumeRun
 from tests.chaos.run import Run
 from tests.chaos.scenarios import SCENARIOS
@@ -58,6 +59,7 @@ def run_scenario(name, arguments, seed):
     folder = Path(tempfile.mkdtemp(prefix=f"vtrr-chaos-{name}-"))
     run_class = CeleryRun if scenario.celery else NetworkRun if scenario.network else Run
     run_class = ResumeRun if scenario.resumes else run_class
+    run_class = PoolerRun if scenario.pooled else run_class
     try:
         row, problems = run_class(scenario, folder, f"{seed}-{name}").execute(
             jobs=scenario.jobs if arguments.jobs is None else arguments.jobs,

@@ -70,8 +70,7 @@ class NetworkRun(Run):
     def _apply_load(self, jobs, kills, faults):
         producer = self._start(workload.produce_evenly)
         for _ in range(faults):
-            for fault in self.rng.sample([self._freeze, self._silence, self._drop_reply], 3):
-                fault(self.rng.choice([*self._workers]))
+            self._inject_round()
             self.faults += 1
         self.group.join(self._start(workload.enqueue_long_jobs, count=LONG_JOBS))
         self._long_jobs = set(self.group.journal.first_words("long jobs")[0])
@@ -82,6 +81,10 @@ class NetworkRun(Run):
         self._wait_for_jobs(jobs)
         self.group.flag("enough")
         self.group.join(producer)
+
+    def _inject_round(self):
+        for fault in self.rng.sample([self._freeze, self._silence, self._drop_reply], 3):
+            fault(self.rng.choice([*self._workers]))
 
     def _pause(self, seconds):
         end = time.monotonic() + seconds

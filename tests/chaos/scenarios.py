@@ -8,6 +8,7 @@ from functools import partial
 
 from tests.chaos.databases import MariaDB, PostgreSQL, find_program
 from tests.own_redis import PROGRAM, OwnRedis
+from tests.pgbouncer import pgbouncer
 from tests.races.waiting import PATIENCE
 from tests.redis_setups import ClusterSetup, SentinelSetup
 from tests.settings import SQLITE
@@ -37,6 +38,7 @@ class Scenario:
     are then reported, but they don't fail the run. With ``celery``, Celery's workers run the jobs,
     and the faults affect the broker instead of the store. With ``network``, they affect the
     workers' connections, and each kill is a deployment. With ``resumes``, there is one long job.
+    With ``pooled``, the network's faults include pauses of a pooler.
     """
 
     title: str
@@ -49,6 +51,7 @@ class Scenario:
     keeps_leases: bool = True
     celery: bool = False
     network: bool = False
+    pooled: bool = False
     resumes: bool = False
 
     def missing_programs(self):
@@ -82,6 +85,17 @@ def sqlite(folder):
 def database(server_class, folder):
     with server_class() as server:
         yield Store(server.settings(), partial(_restart, server))
+
+
+@contextmanager
+def pooled_postgres(folder):
+    with PostgreSQL() as server, pgbouncer(server.settings(), folder) as pooler:
+
+        def pause(outage):
+            with pooler.paused():
+                outage()
+
+        yield Store(server.settings() | {"PORT": pooler.port}, pause)
 
 
 @contextmanager
@@ -136,6 +150,13 @@ SCENARIOS |= {
     f"network-{name}": replace(SCENARIOS[name], network=True, kills=6, jobs=5000)
     for name in ("postgres", "mariadb", "redis")
 }
+SCENARIOS["network-pgbouncer"] = replace(
+    SCENARIOS["network-postgres"],
+    title="PgBouncer",
+    setup=pooled_postgres,
+    programs=("initdb", "postgres", "pgbouncer"),
+    pooled=True,
+)
 SCENARIOS |= {
     f"resume-{name}": replace(SCENARIOS[name], resumes=True, kills=20)
     for name in ("sqlite", "postgres", "mariadb", "redis")

@@ -7,11 +7,12 @@ import time
 
 from django.conf import settings
 from django.core.management import call_command
-from django.db import connections
+from django.db import Error, connection, connections
 from django.test import override_settings
 
 from tests import services
 from tests.chaos.journaled_queue import JournaledQueue
+from tests.races.waiting import until
 from vtrr_django import StoreUnavailable, get_queue
 from vtrr_django.models import CompletedJob, FailedJob
 
@@ -59,7 +60,7 @@ def register_task(part, *, overrun=False):
             time.sleep(0.01)
 
     @part.queue.task
-    def run(self, seconds):
+    def run(self, seconds, write_after=None):
         job, worker_id = self.request.vtrr_job, self.request.hostname
         part.say("started", worker_id, job.id, job.token)
         if part.sees(f"overrun-{job.id}"):
@@ -68,6 +69,8 @@ def register_task(part, *, overrun=False):
         elif overrun and job.priority and not part.sees("enough"):
             part.flag(f"overrun-{job.id}")
             wait_for(f"restarted-{job.id}")
+        if write_after:
+            _write(part, job.id, write_after)
         while seconds is None and not part.sees("enough"):
             time.sleep(0.1)
         time.sleep(seconds or 0)
@@ -111,6 +114,33 @@ def produce_evenly(part):
 def enqueue_long_jobs(part, *, count):
     jobs = [{"args": [None], "parent_id": f"long-{number}"} for number in range(count)]
     part.say("long jobs", _enqueue(part, register_task(part), "long", jobs))
+
+
+def enqueue_writers(part, *, count, flag):
+    """Enqueue jobs that connect, wait for a flag, and then send one slow INSERT."""
+    with connection.cursor() as cursor:
+        cursor.execute("CREATE TABLE IF NOT EXISTS writes (job_id text)")
+    jobs = [{"args": [0, flag], "parent_id": f"{flag}-{number}"} for number in range(count)]
+    part.say("writers", _enqueue(part, register_task(part), "writer", jobs))
+
+
+def _write(part, job_id, flag):
+    try:
+        with connection.cursor() as cursor:
+            part.say("connected", job_id)
+            until(lambda: part.sees(flag), flag)
+            cursor.execute("INSERT INTO writes SELECT %s FROM pg_sleep(3)", [job_id])
+    except Error as error:
+        part.say("query failed", str(error))
+        raise
+
+
+def count_writes(part, *, ids):
+    until(lambda: not any(map(part.queue.engine.job, ids)), "the writers to end")
+    with connection.cursor() as cursor:
+        for job_id in ids:
+            cursor.execute("SELECT count(*) FROM writes WHERE job_id = %s", [job_id])
+            part.say("writes", job_id, cursor.fetchone()[0])
 
 
 def _enqueue(part, task, tenant, jobs):

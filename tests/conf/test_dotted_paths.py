@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.management.project import Project
+from tests.management.shop import Project
 from tests.settings import SQLITE
 
 TASKS = """

@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Iterator
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from django.db import ProgrammingError, connections
@@ -63,9 +65,25 @@ def _mysql_counter(driver):
 
 
 @contextlib.contextmanager
+def notices(driver, receive):
+    """Pass the text of PostgreSQL's notices to a function, with either driver."""
+    if hasattr(driver, "notices"):
+        receiver = SimpleNamespace(append=lambda text: receive(text.partition(":")[2].strip()))
+        before, driver.notices = driver.notices, receiver
+        remove = partial(setattr, driver, "notices", before)
+    else:
+        driver.add_notice_handler(handler := lambda notice: receive(notice.message_primary))
+        remove = partial(driver.remove_notice_handler, handler)
+    try:
+        yield
+    finally:
+        remove()
+
+
+@contextlib.contextmanager
 def _explained(connection, found):
     def note(notice):
-        explained = json.loads(notice.message_primary.partition("plan:")[2])
+        explained = json.JSONDecoder().raw_decode(notice, notice.index("{"))[0]
         found.append((_rows_in(explained["Plan"]), explained["Query Text"]))
 
     options = {"min_duration": 0, "analyze": "on", "timing": "off", "format": "json"}
@@ -77,11 +95,10 @@ def _explained(connection, found):
             pytest.skip(f"This needs auto_explain: {error}")
         for name, value in (options | {"level": "notice"}).items():
             cursor.execute(f"SET auto_explain.log_{name} = '{value}'")
-        connection.connection.add_notice_handler(note)
         try:
-            yield
+            with notices(connection.connection, note):
+                yield
         finally:
-            connection.connection.remove_notice_handler(note)
             cursor.execute("RESET auto_explain.log_min_duration")
 
 

@@ -13,6 +13,7 @@ import pytest
 from django.db import connections
 
 from tests.contract.jobs import ack_all, job, put, take
+from tests.contract.rows_read import notices
 from tests.contract.stores import SQL_STORES, OrmStore
 from vtrr_django.db.store import Store as Database
 from vtrr_django.domain.job.states import State
@@ -168,7 +169,7 @@ def test_only_what_can_be_found_out_again_is_committed_without_the_disk(store, r
     if path == "portable":
         request.getfixturevalue("portable")
     engine, connection = store.engine(), connections[store.alias]
-    writes = set()
+    seen = set()
     with closing(connection), connection.cursor() as cursor:
         cursor.execute(RECORD_WRITES)
         for table in (JOB, PARTITION, QUEUE, COMPLETED):
@@ -176,12 +177,11 @@ def test_only_what_can_be_found_out_again_is_committed_without_the_disk(store, r
                 f"CREATE TRIGGER record AFTER INSERT OR UPDATE OR DELETE ON {table} "
                 "FOR EACH ROW EXECUTE FUNCTION pg_temp.record()"
             )
-        connection.connection.add_notice_handler(lambda one: writes.add(one.message_primary))
         try:
-            put(engine, "a", "b", "a")
-            ack_all(engine, take(engine, 2))
-            put(engine, "c", msg_id="m")
-            seen = writes.copy()
+            with notices(connection.connection, seen.add):
+                put(engine, "a", "b", "a")
+                ack_all(engine, take(engine, 2))
+                put(engine, "c", msg_id="m")
         finally:
             cursor.execute("DROP FUNCTION pg_temp.record CASCADE")
     assert {f"{JOB} on", f"{COMPLETED} on"} <= seen

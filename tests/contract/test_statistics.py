@@ -77,7 +77,7 @@ def insert_copies(store, row, unique):
         if not field.primary_key
     }
     rows = [list((values | {unique: f"idle {n}"}).values()) for n in range(FLOOD)]
-    table = Table(row._meta.db_table, list(values))
+    table = Table(row._meta.db_table, list(values), key=", ".join(row._meta.constraints[0].fields))
     Store(store.alias).transact(lambda cursor: insert_rows(cursor, [table], rows))
 
 
@@ -225,12 +225,14 @@ def test_the_callers_planner_settings_are_kept(store):
     with connections[store.alias].cursor() as cursor:
         put(engine, "a", "a")
         drain(engine)
-        assert cursor.execute(show).fetchone()[:2] == ("on", "on")
+        cursor.execute(show)
+        assert cursor.fetchone()[:2] == ("on", "on")
         with transaction.atomic(using=store.alias):
             cursor.execute("SET LOCAL enable_sort TO off; SET LOCAL jit TO on")
             [job_id] = put(engine, "a", msg_id="m")
             assert engine.find(job_id)
-            assert cursor.execute(show).fetchone() == ("on", "off", "on")
+            cursor.execute(show)
+            assert cursor.fetchone() == ("on", "off", "on")
 
 
 @pytest.mark.parametrize("statistics", ["empty table", "full table"])

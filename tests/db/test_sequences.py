@@ -11,7 +11,7 @@ from vtrr_django import StoreUnavailable
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.models import BatchMember
 
-pytestmark = [pytest.mark.stores("postgres"), pytest.mark.all_versions]
+pytestmark = [pytest.mark.stores("postgres"), pytest.mark.all_versions, pytest.mark.psycopg2]
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 
 from tests import services
 from tests.chaos.databases import PostgreSQL, find_program
-from tests.management.project import Project
+from tests.management.shop import Project
 from tests.pgbouncer import pgbouncer
 from tests.races.waiting import until
 

@@ -29,6 +29,7 @@ from vtrr_django.models.tables import JOB, PARTITION, QUEUE
 pytestmark = [
     pytest.mark.stores("postgres"),
     pytest.mark.all_versions,
+    pytest.mark.psycopg2,
     pytest.mark.server_side_binding,
 ]
 

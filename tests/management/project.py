@@ -1,25 +1,33 @@
-"""A small project in a temporary folder, whose commands run as they do from a shell."""
+"""Apps and jobs for the workers that these tests start."""
 
-from tests import launcher
+import textwrap
+
+from tests.app import tasks
+from vtrr_django import get_queue
 
 
-class Project:
-    """Has one app, "shop". The keyword arguments are settings."""
+def install(folder, **modules):
+    """Write an app, and return the environment that installs it."""
+    app = folder / "own_app"
+    app.mkdir()
+    for name, source in {"__init__": "", **modules}.items():
+        head = "from vtrr_django import get_queue\n" if name == "tasks" else ""
+        (app / name).parent.mkdir(parents=True, exist_ok=True)
+        (app / f"{name}.py").write_text(head + textwrap.dedent(source))
+    return {"VTRR_TEST_EXTRA_APP": app.name, "PYTHONPATH": str(folder), "FOLDER": str(folder)}
 
-    def __init__(self, folder, modules, **settings):
-        self.folder = folder
-        settings = {"SECRET_KEY": "x", "INSTALLED_APPS": ["vtrr_django", "shop"], **settings}
-        source = "".join(f"{name} = {value!r}\n" for name, value in settings.items())
-        (folder / "shop").mkdir(exist_ok=True)
-        for name, text in {"__init__": "", "settings": source, **modules}.items():
-            (folder / "shop" / f"{name}.py").write_text(text)
 
-    def start(self, *arguments):
-        env = {"DJANGO_SETTINGS_MODULE": "shop.settings", "PYTHONPATH": self.folder}
-        return launcher.start("-m", "django", *arguments, env=env, cwd=self.folder)
+def enqueue(task, count=1):
+    get_queue().put_all([{"task": f"own_app.tasks.{task}"}] * count)
 
-    def manage(self, *arguments, status=0):
-        with self.start(*arguments) as process:
-            ended = process.end()
-        assert ended.status == status, ended.err
-        return ended.out + ended.err
+
+def occupy(worker, folder, *names):
+    """Run a job for each name until ``folder / "go"`` exists. Return their process ids."""
+    for name in names:
+        tasks.wait.enqueue(str(folder / name), str(folder / "go"), partition_key="acme")
+    return [int(worker.wait_for_file(folder / name)) for name in names]
+
+
+def counts(*names):
+    stats = get_queue().stats()
+    return [stats[name] for name in names]

@@ -47,6 +47,7 @@ def test_a_job_keeps_its_connection_after_the_worker_has_lost_one(site, login, d
     assert (job.delivery_count, job.timeouts) == (0, 0)
 
 
+@pytest.mark.psycopg2
 def test_a_restricted_login_tells_a_slow_statement_from_a_lost_one(site, login):
     with site.another_connection(HOST="127.0.0.1", PORT=site.relay.port, **login.settings):
         assert site.queue.engine.store.read(SLEEP[site.store.name].format(3))

@@ -135,7 +135,7 @@ class Enqueuer:
         """Insert jobs and return how many were stored. ``new_only`` skips conflicting rows."""
         dialect = cursor.dialect
         begin = dialect.insert_new if new_only else "INSERT INTO"
-        key = "queue, id" if jobs[0].msg_id is None else "queue, msg_id"
+        key = "queue, msg_id" if new_only and any(job.msg_id for job in jobs) else "queue, id"
         end = dialect.ignore_conflict.format(key=key) if new_only else ""
         if dialect.clock_is_parameter:
             # On SQLite, executemany() with one prepared statement is by far the fastest.
