@@ -26,6 +26,12 @@ class Login:
             mysql="ALTER USER {0} WITH MAX_USER_CONNECTIONS 1",
         )
 
+    def accept_new_connections(self):
+        self.execute(
+            postgresql="ALTER ROLE {0} CONNECTION LIMIT -1",
+            mysql="ALTER USER {0} WITH MAX_USER_CONNECTIONS 100",
+        )
+
 
 @contextmanager
 def new_login(alias):

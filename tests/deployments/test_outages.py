@@ -60,9 +60,13 @@ def test_a_call_that_hung_reclaims_nothing(make_site, store):
 
 @pytest.mark.stores("postgres", slow=["mariadb"])
 @runners("worker", "fair", slow=["command", "triggers"])
-def test_leases_are_renewed_while_the_server_accepts_no_more_connections(make_site, store, runner):
+@pytest.mark.parametrize("max_age", [0, 4])
+def test_leases_are_renewed_while_the_server_accepts_no_more_connections(
+    make_site, store, runner, max_age
+):
     site = make_site(runner, LEASE_SECONDS=LEASE_SECONDS)
     with new_login(store.alias) as login:
+        login.settings["CONN_MAX_AGE"] = max_age
         job_id = site.enqueue()
         site.start_worker(login=login, slots=2)
         site.wait_for_starts(1)
@@ -70,4 +74,6 @@ def test_leases_are_renewed_while_the_server_accepts_no_more_connections(make_si
         for _ in range(2):
             outlast(site, site.queue.engine.job(job_id))
             assert site.queue.reclaim() == 0
+        if max_age:  # The connections that save outcomes have been closed for their age.
+            login.accept_new_connections()
         assert_runs_once(site, job_id)

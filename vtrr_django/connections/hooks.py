@@ -125,11 +125,17 @@ class DjangoHooks(NoHooks):
     def before_store(self) -> None:
         """Replace connections that are broken or older than ``CONN_MAX_AGE``."""
         prepare_thread()
-        is_store_thread = isinstance(threading.current_thread(), StoreThread)
+        thread = threading.current_thread()
+        is_store_thread = isinstance(thread, StoreThread)
+        ignores_age = isinstance(thread, StoreThread) and thread.needs_its_connections()
         for connection in _own_connections():
             if is_store_thread:
                 connection.queries_log.clear()
-            if connection.connection is not None and not connection.in_atomic_block:
+            if connection.connection is None or connection.in_atomic_block:
+                continue
+            if ignores_age and not failover.is_expired(connection):
+                _schedule_health_check(connection)
+            else:
                 _refresh(connection)
 
     def thread_exit(self) -> None:

@@ -184,6 +184,9 @@ class MaintenanceThread(BackgroundThread):
         self.final_steps: Sequence[str] = ()
         self.ready, self.ready_after = threading.Event(), "fire"
 
+    def needs_its_connections(self) -> bool:
+        return any(tracker.held() for tracker in self._trackers)  # It may have to renew them.
+
     def run_now(self, *names: str) -> None:
         """Run these steps in the calling thread, and log any errors."""
         for step in self.steps(names):

@@ -21,6 +21,10 @@ RETRY_SECONDS = 1.0
 class StoreThread(threading.Thread):
     """A thread that uses the store and runs no jobs. It must never wait for a job's connection."""
 
+    def needs_its_connections(self) -> bool:
+        """Return whether to ignore ``CONN_MAX_AGE`` now. The server may refuse a new connection."""
+        return False
+
 
 class BackgroundThread(StoreThread, ABC):
     """Calls :meth:`tick` whenever work is due, until it is stopped.
