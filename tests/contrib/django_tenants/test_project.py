@@ -123,7 +123,7 @@ class TestCommands:
         assert "vtrr.E023" in self.manage(env, "vtrr_worker", "--burst")
 
         self.manage(env, "migrate_schemas", "--skip-checks")
-        [sql] = [one for one in blocks("reference/upgrading", "sql") if "pg_tables" in one]
+        [sql] = [one for one in blocks("reference/upgrading", "postgresql") if "pg_tables" in one]
         self.execute(env, sql)
         assert "(vtrr." not in self.manage(env, "migrate_schemas")
         assert read_reports(self.manage(env, "vtrr_worker", "--burst")) == self.REPORTS
