@@ -142,7 +142,7 @@ def _age(probe: Probe, depth: QueueStats) -> Finding | None:
     paused = "The queue is paused. " if depth.paused else ""
     if wait > limit and not paused:
         tenants = [tenant for tenant in probe.waiting if not tenant.paused]
-        wait = max(map(probe.wait_seconds, tenants), default=0.0)
+        wait = max((probe.wait_seconds(tenant, limit) for tenant in tenants), default=0.0)
     message = (
         f"{paused}The oldest ready job has waited {duration(wait)}, excluding paused tenants "
         f"and rate limits. HEALTH_MAX_WAIT is {duration(limit)}."

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Hashable, Sequence
+from dataclasses import replace
 from datetime import datetime
 from functools import cached_property, partial
 from typing import Final, TypeVar
@@ -17,7 +18,7 @@ from vtrr_django.domain.job import Due, JobInfo, PartitionStats, QueueStats
 from vtrr_django.domain.settings.stores import StoreKey
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
-from vtrr_django.health import beat_schedule
+from vtrr_django.health import beat_schedule, yields
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, depths, store_key
 from vtrr_django.reports.overview import has_waiting_jobs, with_rate
@@ -199,9 +200,42 @@ class Probe:
         tenants = self.tenants(limit=min(count, MAX_TENANTS)) if count else []
         return [tenant for tenant in tenants if tenant.ready]
 
-    def wait_seconds(self, tenant: PartitionStats) -> float:
+    def ready_seconds(self, tenant: PartitionStats) -> float:
         """Return how long a tenant's next job has waited since rates and throttles allowed it."""
         return 0.0 if self.limits is None else startable_seconds(self.limits, tenant)
+
+    def wait_seconds(self, tenant: PartitionStats, limit: float) -> float:
+        """Return the same, but if it exceeds ``limit``, count from each job's last yield."""
+        wait = self.ready_seconds(tenant)
+        if wait > limit and (since := self.waiting_since.get(tenant.partition_key)):
+            return min(wait, self.ready_seconds(replace(tenant, oldest_ready_at=since)))
+        return wait
+
+    @cached_property
+    def waiting_since(self) -> dict[str, datetime]:
+        """When the longest wait began, for the tenants whose oldest job may have yielded."""
+        if not (saves := self._last_saves("partition_key")):
+            return {}
+        tenants = [
+            (tenant, oldest)
+            for tenant in self.waiting
+            if (oldest := tenant.oldest_ready_at)
+            and oldest < saves.get(tenant.partition_key, oldest)
+        ]
+        since = {tenant.partition_key: saves[tenant.partition_key] for tenant, _ in tenants}
+        # A tenant's last save is most likely to hide a wait if it has several jobs.
+        tenants.sort(key=lambda one: (one[0].paused, one[0].ready + one[0].leased == 1, one[1]))
+        for tenant, oldest in tenants[: yields.MAX_PAGES]:
+            key = tenant.partition_key
+            query = partial(self.queue.jobs, partition_key=key, limit=yields.PAGE_SIZE)
+            if (page := self.query_store(query, "listing ready jobs")) and page.jobs:
+                by_job = self._last_saves("id", id__in=[job.id for job in page.jobs])
+                since[key] = yields.waiting_since(oldest, page, by_job)
+        return since
+
+    def _last_saves(self, field: str, **filters: object) -> dict[str, datetime]:
+        query = partial(yields.last_saves, self.queue, field, **filters)
+        return self.query_database(query, "reading saved steps") or {}
 
     def tenants(self, key: str | None = None, *, limit: int) -> list[PartitionStats]:
         """Return the result of ``Queue.partitions()``."""

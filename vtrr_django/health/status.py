@@ -55,7 +55,7 @@ def queue_state(source: Overview | Probe) -> str:
         return "unavailable"
     if stats.paused:
         return "paused"
-    if _needs_worker(source.queue, stats, due) and source.worker_count == 0:
+    if source.worker_count == 0 and _needs_worker(source.queue, stats, due):
         return "no_workers"
     if due.rate_limited:
         return "rate_limited"

@@ -23,10 +23,12 @@ def starving_finding(probe: Probe, depth: QueueStats) -> Finding | None:
     engine = probe.queue.engine
     if depth.oldest_wait_seconds < STARVING_SECONDS or depth.paused or not engine.transaction_alias:
         return None
-    late = [t for t in probe.waiting if t.may_run and probe.wait_seconds(t) >= STARVING_SECONDS]
+    late = [t for t in probe.waiting if t.may_run and probe.ready_seconds(t) >= STARVING_SECONDS]
     keys = [tenant.partition_key for tenant in sorted(late, key=lambda one: one.virtual_time)]
     query = partial(engine.stuck_partitions, keys[:_MAX_CHECKED])
-    if not (stuck := probe.query_store(query, "checking tenants for locks")):
+    locked = probe.query_store(query, "checking tenants for locks") or []
+    waits = {t.partition_key: probe.wait_seconds(t, 0.0) for t in late if t.partition_key in locked}
+    if not (stuck := [key for key in locked if waits[key] >= STARVING_SECONDS]):
         return None
     message = (
         f"An open database transaction has locked these tenants, so their jobs cannot start: "

@@ -91,7 +91,7 @@ def _unknown_task(probe: Probe, totals: Totals) -> tuple[Status, str]:
 
 def _no_workers(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status, str]:
     missing = f"No worker was seen in the last {duration(ALIVE.total_seconds())}"
-    if within_max_wait(probe.queue, depth):
+    if within_max_wait(probe.queue, depth, probe):
         return "ok", f"{missing}. No job has waited longer than HEALTH_MAX_WAIT."
     runnable = runnable_waits(probe, totals)
     waits = [wait for tenant, wait in runnable if not _was_just_limited(probe, depth, tenant)]
@@ -118,7 +118,7 @@ def _was_just_limited(probe: Probe, depth: QueueStats, tenant: PartitionStats) -
 
     A Celery process is not seen until it gets a trigger, which can take until the next reclaim.
     """
-    config, wait = probe.queue.config, probe.wait_seconds(tenant)
+    config, wait = probe.queue.config, probe.ready_seconds(tenant)
     grace = max(config.health_max_wait or 0.0, STALL_SECONDS if config.celery_queue else 0.0)
     if depth.now is None or tenant.oldest_ready_at is None:
         return False
@@ -222,10 +222,18 @@ def idle_seconds(worker: SeenWorker, now: datetime) -> float:
 def runnable_waits(probe: Probe, totals: Totals) -> list[tuple[PartitionStats, float]]:
     """Return each tenant whose next job can run, and the seconds for which it could have."""
     tenants = [tenant for tenant in probe.waiting if tenant.may_run and not _is_limited(probe)]
-    return [(tenant, since_resume(probe.wait_seconds(tenant), totals)) for tenant in tenants]
+    return [(one, since_resume(probe.wait_seconds(one, STALL_SECONDS), totals)) for one in tenants]
 
 
-def within_max_wait(queue: Queue, depth: QueueStats) -> bool:
+def within_max_wait(queue: Queue, depth: QueueStats, probe: Probe | None = None) -> bool:
     """Return whether HEALTH_MAX_WAIT allows the ready jobs to wait without a worker."""
-    limit = queue.config.health_max_wait
-    return limit is not None and startable_seconds(depth) <= limit
+    if (limit := queue.config.health_max_wait) is None:
+        return False
+    if startable_seconds(depth) <= limit:
+        return True
+    if probe is None:
+        probe = Probe(queue, ProbeSession())
+        probe.stats = probe.limits = depth
+    return bool(probe.waiting_since) and all(
+        tenant.paused or probe.wait_seconds(tenant, limit) <= limit for tenant in probe.waiting
+    )
