@@ -237,3 +237,51 @@ def test_other_programs_files_are_not_changed(tmp_path, name, message):
         Liteworks(tmp_path, name)
 
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
+
+
+def test_resumable_jobs_work_in_a_local_file(programs):
+    code = """
+        queue = Liteworks("data")
+
+        @queue.task
+        def resumable(self):
+            self.step("first", print, "step")
+            for number in self.iterate("numbers", range(2)):
+                print(number)
+                queue.queue.pause("a")
+                worker.stop()
+
+        @queue.task
+        async def asynchronous(self):
+            await self.astep("first", print, "async")
+
+        ids = [task.enqueue(partition_key="a") for task in (resumable, asynchronous)]
+        for _ in range(3):
+            queue.queue.resume("a")
+            worker = queue.worker(burst=True)
+            worker.run()
+        print(*(queue.queue.find(job_id).status for job_id in ids))
+    """
+    assert programs.output(code) == ["step", "0", "1", "async", "completed completed"]
+
+
+def test_any_call_can_be_a_threads_first_use_of_a_local_file(programs):
+    code = """
+        from concurrent.futures import ThreadPoolExecutor
+        queue = Liteworks("data").queue
+        with queue.batch(partition_key="a") as batch:
+            job_id = queue.publish(SendEmail("ann"))
+        job = queue.find(job_id)
+        for call in (
+            lambda: job.progress,
+            lambda: queue.find_batch(batch.id),
+            queue.batches,
+            lambda: queue.batch_failures(batch.id),
+            lambda: queue.cancel_batch(batch.id),
+            queue.finish_batches,
+            queue.prune,
+        ):
+            with ThreadPoolExecutor() as thread:
+                print(thread.submit(call).exception())
+    """
+    assert programs.output(code) == ["None"] * 7

@@ -60,6 +60,9 @@ _lock_timeout: ContextVar[float | None] = ContextVar("vtrr_lock_timeout", defaul
 _locked: set[str] = set()
 """The aliases of databases that timed out and have not been written to since."""
 
+CONNECTORS: dict[str, Callable[[], None]] = {}
+"""For aliases that are not in ``DATABASES``, the functions that give a thread its connection."""
+
 
 class Conflict(Exception):
     """Rows changed between reading and writing them, so the transaction must be retried."""
@@ -89,6 +92,9 @@ class Store:
         try:
             return connections[self.alias]
         except ConnectionDoesNotExist as error:
+            if (connect := CONNECTORS.get(self.alias)) is not None:
+                connect()
+                return connections[self.alias]
             raise ConfigurationError(
                 f"DATABASE must be an alias in DATABASES ({', '.join(connections)}), not "
                 f"{self.alias!r}."

@@ -11,7 +11,7 @@ from typing import Any, Final
 from django.apps import apps
 from django.conf import ENVIRONMENT_VARIABLE, settings
 
-from vtrr_django.db.store import Store
+from vtrr_django.db.store import CONNECTORS, Store
 from vtrr_django.domain.forks import fork_safe_lock
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import check_queue_name
@@ -39,6 +39,7 @@ class FileQueue(Queue):
         self._path = _path(data_dir, name)
         super().__init__(name, replace(config, database=alias_for(self._path)))
         check_file(self._path)
+        CONNECTORS[alias_for(self._path)] = self._open
         with _setup_lock:
             if not settings.configured and not os.environ.get(ENVIRONMENT_VARIABLE):
                 setup_django()
