@@ -4,6 +4,7 @@ import pytest
 
 from tests.admin.helpers import get_page, job_url, logged, post_forms, queue_url, submit
 from tests.batches.helpers import Tasks
+from tests.steps.test_state import recording, run_slice
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.testing import run_jobs
 
@@ -79,3 +80,11 @@ def test_a_batch_has_a_name(queue, staff):
         job_url(queue, job_id),
     ]
     assert [TEXT in get_page(viewer, url).text for url in urls] == [True] * 3
+
+
+def test_a_job_that_has_yielded_can_be_stopped(queue, root):
+    url = job_url(queue, queue.task(recording([])).enqueue(partition_key="a"))
+    run_slice(queue)
+    submit(root, get_page(root, url), "stop")
+    assert badges(get_page(root, url)) == ["Stopped"]
+    assert "Stopped 1 job" in logged()[0]

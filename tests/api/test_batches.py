@@ -5,6 +5,7 @@ from unittest import mock
 import pytest
 
 from tests.batches.helpers import Tasks, summary
+from tests.steps.test_state import recording, run_slice
 from vtrr_django import StoreUnavailable
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -41,3 +42,10 @@ def test_a_worker_reports_progress_and_learns_that_it_should_stop(api, queue):
     assert [job["progress"][name] for name in ("done", "total", "text")] == [1, None, "private"]
     with mock.patch("vtrr_django.core.running_jobs.read_progress", side_effect=StoreUnavailable):
         assert api.get(f"jobs/{running}").body == job | {"progress": None}
+
+
+def test_a_job_that_has_yielded_stops_at_once(api, queue):
+    job_id = queue.task(recording([])).enqueue(partition_key="a")
+    run_slice(queue)
+    assert api.post("stop", {"id": job_id}).body == {"result": "requested"}
+    assert api.get(f"jobs/{job_id}").body["stopped"]

@@ -86,6 +86,10 @@ with override_settings(TASKS={"default": FAIR | {"QUEUES": []}, "immediate": IMM
         return {"set": {1}, "nan": float("nan"), "key": {1: 2}, "large": "x" * 200}[how]
 
     @task
+    def resumable():
+        current_job().step("first", str)
+
+    @task
     def report():
         current_job().progress(1, 4)
         get_queue(current_job().queue).stop(current_job().id)

@@ -13,6 +13,7 @@ from tests.backend.tasks import framework
 from tests.batches.helpers import summary
 from tests.contract.stores import STORES
 from tests.races.waiting import until
+from tests.steps.test_state import run_slice
 from vtrr_django import Discard, JobStopped, SoftTimeLimitExceeded, ValidationError
 from vtrr_django.backend import FairBackend
 from vtrr_django.models import Job
@@ -224,3 +225,12 @@ def test_djangos_tasks_are_members_and_callbacks_and_can_be_stopped(queue):
     assert (results[1].status, results[1].errors[-1].exception_class) == ("FAILED", JobStopped)
     assert queue.find(results[1].id).progress.done == 2
     assert get_result(batch.id).return_value == [[summary(batch.id, completed=1, failed=1)], {}]
+
+
+def test_stopping_a_task_that_has_yielded_sends_task_finished(queue, connect):
+    finished = []
+    connect("task_finished", lambda task_result, **_: finished.append(task_result.status))
+    result = on(queue, tasks.resumable).enqueue()
+    run_slice(queue)
+    queue.stop(result.id)
+    assert finished == ["FAILED"]

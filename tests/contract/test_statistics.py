@@ -113,6 +113,7 @@ def take_turns(engine, leased):
     assert engine.standings([leased.partition_key, "large"], leased).own
     engine.advance(leased.partition_key, 0.001)
     engine.reset_timeouts(leased.id, leased.token)
+    assert engine.fail_ready(put(engine, "c")[0], "reason", "error")
 
 
 def use(store, engine):

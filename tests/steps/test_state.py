@@ -68,7 +68,7 @@ def test_a_job_that_is_stopped_between_slices_can_be_requeued(store, queue):
     job_id = queue.task(recording(done)).enqueue(partition_key="a")
     run_slice(queue)
     assert queue.stop(job_id) == "requested"
-    assert (run_jobs(queue).failed, queue.find(job_id).stopped, done) == (1, True, ["1"])
+    assert (queue.find(job_id).stopped, run_jobs(queue).failed, done) == (True, 0, ["1"])
     queue.requeue(job_id)
     assert (run_jobs(queue).succeeded, done) == (1, ["1", "2"])
 

@@ -18,7 +18,7 @@ from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import read_metadata
 
-__all__ = ["DjangoTarget", "TaskRun", "has_own_limits", "send_enqueued", "send_timed_out"]
+__all__ = ["DjangoTarget", "TaskRun", "has_own_limits", "send_enqueued", "send_failed"]
 
 
 def has_own_limits(job: LeasedJob) -> bool:
@@ -37,8 +37,8 @@ def send_enqueued(queue: str, job: NewJob, metadata: dict[str, Any]) -> None:
     _send("task_enqueued", new_result(task, job.id, body["args"], body["kwargs"], enqueued_at))
 
 
-def send_timed_out(job: JobStatus | None) -> None:
-    """Send ``task_finished`` if a job that has failed at ``MAX_TIMEOUTS`` is a Django task's."""
+def send_failed(job: JobStatus | None) -> None:
+    """Send ``task_finished`` if a job that has failed without a worker is a Django task's."""
     if job and job.status == "failed" and (metadata := read_metadata(job.payload)):
         task = load_task(job.queue, job, metadata, metadata["backend"])
         enqueued_at = datetime.fromisoformat(metadata["enqueued_at"])

@@ -24,6 +24,7 @@ from vtrr_django.domain.job import (
     OutcomeKind,
     Reclaimed,
 )
+from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.domain.payloads.payload import read_metadata
 from vtrr_django.engines.base import Engine
 from vtrr_django.execution.logs import logger as worker_logger
@@ -146,9 +147,31 @@ def reclaimed(queue: TaskRegistry, engine: Engine, jobs: Sequence[Reclaimed]) ->
                 runtime=None,
                 weight=job.weight,
             )
-            if get_settings().django_tasks:
-                with _logging_errors("task_finished", queue, job.job_id):
-                    integrations.django_tasks().send_timed_out(engine.find(job.job_id))
+            _django_task_failed(queue, engine, job.job_id)
+
+
+def stopped(queue: TaskRegistry, engine: Engine, job: JobInfo, reason: str) -> None:
+    """Send ``job_finished`` for a job that was stopped after it had yielded."""
+    _send(
+        signals.job_finished,
+        queue,
+        job_id=job.id,
+        task_name=job.task_name,
+        partition_key=job.partition_key,
+        status="failed",
+        reason=reason,
+        error_class=STOPPED,
+        worker_id="",
+        runtime=0.0,
+        weight=job.weight,
+    )
+    _django_task_failed(queue, engine, job.id)
+
+
+def _django_task_failed(queue: TaskRegistry, engine: Engine, job_id: str) -> None:
+    if get_settings().django_tasks:
+        with _logging_errors("task_finished", queue, job_id):
+            integrations.django_tasks().send_failed(engine.find(job_id))
 
 
 @contextmanager

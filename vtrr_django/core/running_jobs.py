@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -79,24 +79,27 @@ class RunningJobs:
 
         self.store.transact(write, durable=False)
 
-    def stop(self, job_id: str) -> None:
+    def stop(self, job_id: str, on_yielded: Callable[[JobInfo], None] | None = None) -> None:
         """Ask a job to stop, or cancel it if its lease has just ended.
 
         This waits for the caller's commit, because a lock on the job would block its worker.
+        A job that has yielded is marked, and then passed to ``on_yielded``.
         """
         if self.store.in_transaction:
-            after_commit(self.store.alias, lambda: self._stop(job_id))
+            after_commit(self.store.alias, lambda: self._stop(job_id, on_yielded))
         else:
-            self._stop(job_id)
+            self._stop(job_id, on_yielded)
 
-    def _stop(self, job_id: str) -> None:
+    def _stop(self, job_id: str, on_yielded: Callable[[JobInfo], None] | None = None) -> None:
         while (job := self.engine.job(job_id)) is not None:
             if job.state is State.LEASED:
                 is_done = self._request(job)
+            elif has_yielded(job):
+                is_done = self._mark(job)
+                if is_done and on_yielded is not None:
+                    on_yielded(job)
             else:
-                is_done = (
-                    self._mark(job) if has_yielded(job) else bool(self.engine.cancel([job_id]))
-                )
+                is_done = bool(self.engine.cancel([job_id]))
             if is_done:
                 return
 

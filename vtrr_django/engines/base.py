@@ -247,6 +247,13 @@ class Engine(ABC):
         """Set a leased job's count of expired leases to 0, unless the token is outdated."""
         self._unsupported("resumable jobs")
 
+    def fail_ready(self, job_id: str, reason: str, error_class: str) -> bool:
+        """Fail a ready job without leasing it, even if it is paused. Return whether it was ready.
+
+        The default returns False, so a stopped job that has yielded fails at its next lease.
+        """
+        return False
+
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         """Reclaim these leases now, and skip those with outdated tokens.
 

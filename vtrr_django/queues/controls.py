@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Iterable
 from decimal import Decimal
 from functools import partial
@@ -9,18 +10,21 @@ from typing import Literal
 
 from asgiref.sync import sync_to_async
 
+from vtrr_django.core import events
 from vtrr_django.core.enqueue import Exempt, store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.calls.all_tenants import ALL_TENANTS, changed_tenant
+from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.domain.job.merging import has_yielded
-from vtrr_django.domain.job.progress import LISTENERS
+from vtrr_django.domain.job.progress import LISTENERS, STOPPED
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import UNSET, Unset
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import JobStopped, StoreUnavailable, ValidationError
+from vtrr_django.execution import error_text
 from vtrr_django.limits.throttles import check_throttle
 from vtrr_django.queues.batches import BatchingQueue
 from vtrr_django.queues.estimates import forecast
@@ -35,6 +39,9 @@ class ControlledQueue(BatchingQueue):
     """The part of ``Queue`` that operators and tenants use to control jobs."""
 
     source: LocalSource
+
+    @abstractmethod
+    def measure(self) -> None: ...
 
     # Limits
 
@@ -134,7 +141,7 @@ class ControlledQueue(BatchingQueue):
         """Cancel a waiting job, or ask a running one to stop. Return None if it is neither.
 
         A job that stops fails with ``JobStopped``. If it completes first, it stays completed. A
-        resumable job that has yielded counts as running, and fails when it is next leased.
+        resumable job that has yielded fails at once and keeps its steps. That returns "requested".
 
         Raises:
             ValidationError: The id is invalid, or the job is a running task of ``make_fair()``.
@@ -149,8 +156,22 @@ class ControlledQueue(BatchingQueue):
             return self.stop(other) if other != job_id and self.engine.live_ids([other]) else None
         if self.holds_for:
             raise ValidationError("job_id", "Celery is running this task. Use Celery's revoke().")
-        self.source.running_jobs().stop(job_id)
+        self.source.running_jobs().stop(job_id, self._fail_yielded)
         return "requested"
+
+    def _fail_yielded(self, job: JobInfo) -> None:
+        """Fail a stopped job now. If a worker has just leased it, that worker fails it instead."""
+        engine, reason = self.engine, error_text.reason(JobStopped())
+        if not engine.fail_ready(job.id, reason, STOPPED):
+            return
+        self.recorder.failed(job.partition_key, job.task_name)
+        events.stopped(self, engine, job, reason)
+        try:  # This process may not be a worker, which would do these regularly.
+            engine.archive()
+            self._finish_changed_batches()
+            self.measure()
+        except StoreUnavailable as error:
+            engine.on_left_undone(error)
 
     def requeue(
         self,

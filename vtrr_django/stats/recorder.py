@@ -205,6 +205,12 @@ class Recorder:
                     lost = Attempt(job.job_id, now, "", LEASE_TIMEOUT, "The lease expired.")
                     counted.attempts.append(lost)
 
+    def failed(self, partition_key: str, task_name: str) -> None:
+        """Count a job that has failed without a lease."""
+        with self._lock:
+            tenant = self._counted.tenant(partition_key)
+            _count_outcome(OutcomeKind.FAIL, self._counted, tenant, task_name, None)
+
     def record_reclaim(self) -> None:
         """Record that reclaim ran."""
         with self._lock:

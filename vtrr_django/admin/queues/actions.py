@@ -264,6 +264,8 @@ class ActionView(ButtonView):
             self.notify(gettext("The job had already ended."))
         elif result == "cancelled":
             self.changed(gettext("Cancelled 1 job."), ids=[job_id])
+        elif (job := self.queue.find(job_id)) and job.stopped:
+            self.changed(gettext("Stopped 1 job."), ids=[job_id])
         else:
             detail = gettext("A job that doesn't check for this runs until it ends.")
             self.changed(gettext("Asked a job to stop."), detail, [job_id])

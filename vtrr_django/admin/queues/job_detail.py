@@ -31,6 +31,7 @@ from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.batch_status import BATCH_OPTION
+from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
@@ -90,6 +91,7 @@ class JobDetailView(QueueView):
         if isinstance(job, JobInfo):
             state, fields = job.state.name.lower(), _unfinished_fields(job, now)
             context["list_url"] = self.links.jobs(name, state, key)
+            context["has_yielded"] = has_yielded(job)
         else:
             state = "failed" if isinstance(job, FailedJob) else "completed"
             fields = outcome_fields(job, now)

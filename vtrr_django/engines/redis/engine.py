@@ -252,6 +252,9 @@ class RedisEngine(Engine):
     def reset_timeouts(self, job_id: str, token: str) -> None:
         self.commands.run("reset_timeouts", job_id, token)
 
+    def fail_ready(self, job_id: str, reason: str, error_class: str) -> bool:
+        return bool(self.commands.run("fail_ready", job_id, reason, error_class))
+
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         reclaimed: list[Reclaimed] = []
         with count_progress(lambda: len(reclaimed)):

@@ -45,7 +45,7 @@ from vtrr_django.engines.sql.erase import erase_history, erase_partition
 from vtrr_django.engines.sql.exchange import Exchange
 from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher
-from vtrr_django.engines.sql.history import EndedJob, History, requeue_in_batches
+from vtrr_django.engines.sql.history import EndedJob, Failure, History, requeue_in_batches
 from vtrr_django.engines.sql.lease import Leaser, Request
 from vtrr_django.engines.sql.lookups import update_by_id
 from vtrr_django.engines.sql.notify import Notifier, open_listener
@@ -228,6 +228,14 @@ class SQLEngine(Engine):
     def reset_timeouts(self, job_id: str, token: str) -> None:
         update, params = update_by_id(self.store.dialect, self.name, job_id, "timeouts = 0")
         self.store.write(f"{update} AND token = %s", [*params, token])
+
+    def fail_ready(self, job_id: str, reason: str, error_class: str) -> bool:
+        failure = Failure(reason, error_class, "")
+        job = self.store.transact(lambda cursor: self._finisher.fail_ready(cursor, job_id, failure))
+        if job is not None:
+            with self._report_errors(done=True):
+                self._update_partitions({job.partition_key})
+        return job is not None
 
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         if not expiries:

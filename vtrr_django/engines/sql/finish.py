@@ -121,6 +121,14 @@ class Finisher:
         self.history.record(cursor, list(accepted.values()))
         return accepted
 
+    def fail_ready(self, cursor: Cursor, job_id: str, failure: Failure) -> EndedJob | None:
+        """Fail a job and return it, or return None if it is not ready."""
+        if job := self._lock(cursor, [job_id], ENDED_COLUMNS, READY).get(job_id):
+            job.claimed_at, job.failure = job.ended_at, failure
+            delete_jobs(cursor, [job.seq])
+            self.history.record(cursor, [job])
+        return job
+
     def _delete(self, cursor: Cursor, outcomes: Sequence[Outcome]) -> list[EndedJob]:
         dialect = cursor.dialect
         tokens = {outcome.token for outcome in outcomes}
@@ -141,13 +149,17 @@ class Finisher:
         return jobs + ours
 
     def _lock(
-        self, cursor: Cursor, ids: Iterable[str], columns: str = _WITHOUT_PAYLOAD
+        self,
+        cursor: Cursor,
+        ids: Iterable[str],
+        columns: str = _WITHOUT_PAYLOAD,
+        state: int = LEASED,
     ) -> dict[str, EndedJob]:
-        """Lock the jobs that are leased, and return them by id."""
+        """Lock the jobs that are in this state, and return them by id."""
         dialect = cursor.dialect
         columns = f"{columns}, {dialect.clock}"
-        leased = Lookup(JOB, "id", columns, f" AND state + 0 = {LEASED}", lock=dialect.lock_wait)
-        rows = leased.rows(cursor, self.name, ids, dialect.clock_params())
+        lookup = Lookup(JOB, "id", columns, f" AND state + 0 = {state}", lock=dialect.lock_wait)
+        rows = lookup.rows(cursor, self.name, ids, dialect.clock_params())
         return {job.id: job for job in starmap(EndedJob, rows)}
 
     def _reschedule(
