@@ -10,7 +10,7 @@ from typing import Any, Final, cast
 
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.payloads.payload import load_options, load_payload, load_result
-from vtrr_django.domain.steps.state import Saved
+from vtrr_django.domain.steps.state import BATCH_PREFIX, CALL_PREFIX, Saved
 from vtrr_django.domain.values import pluralize
 
 logger = logging.getLogger("vtrr_django.redact")
@@ -108,8 +108,14 @@ def steps_for_people(task_name: str, steps: Mapping[str, Saved], indent: str = "
     ``REDACT`` receives each step's value as it does a result, and then by its name in ``kwargs``.
     """
     lines = []
-    for name, saved in steps.items():
-        if saved.done is None:
+    for key, saved in steps.items():
+        name = key
+        if key.startswith(CALL_PREFIX) and (saved.error or saved.inner):
+            name = key.removeprefix(CALL_PREFIX).partition(" ")[2]
+            text = f"raised {saved.error.details['class']}" if saved.error else "not finished"
+        elif key.startswith((CALL_PREFIX, BATCH_PREFIX)):
+            continue
+        elif saved.done is None:
             value = redact_result(task_name, load_result(saved.value)["value"])
             named = HIDDEN if value is HIDDEN else redact_result(task_name, {name: value})
             text = HIDDEN if named is HIDDEN else _indented(cast("dict[str, Any]", named).get(name))

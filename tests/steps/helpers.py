@@ -35,3 +35,22 @@ def working(queue, **options):
     finally:
         running.worker.stop()
         running.end()
+
+
+def collect(queue, items, *, is_async=False, **options):
+    """Return the items of a job. Its function gets called on every run."""
+    seen = []
+
+    def task(self):
+        for item in self.iterate("items", items(), **options):
+            seen.append(item)
+
+    async def async_task(self):
+        async for item in self.aiterate("items", items(), **options):
+            seen.append(item)
+
+    job = run(queue, async_task if is_async else task)
+    assert job.status == "completed", job.traceback
+    count = sum(map(len, seen)) if options else len(seen)
+    assert (job.progress.done, job.progress.total) == (count, count)
+    return seen

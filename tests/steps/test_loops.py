@@ -10,9 +10,10 @@ import pytest
 from django.contrib.auth.models import Group, Permission, User
 from django.db import connection, models
 from django.db.models import Count
+from django.db.models.functions import Abs
 from django.test.utils import isolate_apps
 
-from tests.steps.helpers import fails, run
+from tests.steps.helpers import collect, fails, run
 from vtrr_django import Snooze
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
@@ -22,24 +23,6 @@ pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 def users(store):
     User.objects.bulk_create(User(username=name) for name in "cabd")
     return User.objects.all()
-
-
-def collect(queue, items, *, is_async=False):
-    """Return the items of a job. Its function gets called on every run."""
-    seen = []
-
-    def task(self):
-        for item in self.iterate("items", items()):
-            seen.append(item)
-
-    async def async_task(self):
-        async for item in self.aiterate("items", items()):
-            seen.append(item)
-
-    job = run(queue, async_task if is_async else task)
-    assert job.status == "completed", job.traceback
-    assert (job.progress.done, job.progress.total) == (len(seen), len(seen))
-    return seen
 
 
 def page_of(cursor):
@@ -90,7 +73,7 @@ def test_other_keys_and_a_default_ordering(queue, kind, monkeypatch):
     tables, name = [Row], "pk"
     if kind == "inherited":
         tables, name = [Row, type("Child", (Row,), {"__module__": "tests.app.models"})], "key"
-    monkeypatch.setattr("vtrr_django.domain.steps.items.FIRST_CHUNK", 2)
+    monkeypatch.setattr("vtrr_django.db.steps_readers.FIRST_CHUNK", 2)
     with connection.schema_editor() as editor:
         for table in tables:
             editor.create_model(table)
@@ -108,7 +91,7 @@ def test_other_keys_and_a_default_ordering(queue, kind, monkeypatch):
 
 @pytest.mark.parametrize("interrupt", [False, True])
 def test_changing_the_rows_skips_none_that_remain(queue, users, interrupt, monkeypatch):
-    monkeypatch.setattr("vtrr_django.domain.steps.items.FIRST_CHUNK", 1)
+    monkeypatch.setattr("vtrr_django.db.steps_readers.FIRST_CHUNK", 1)
     seen = []
 
     def task(self):
@@ -251,13 +234,9 @@ def members():
 @pytest.mark.parametrize(
     ("items", "problem"),
     [
-        (lambda: {1}, "not a set"),
-        (lambda: iter([1]), "must be a queryset"),
-        (lambda: User.objects.raw("SELECT 1"), "not a RawQuerySet"),
-        (lambda: User.objects.all()[:2], "cannot be sliced"),
-        (lambda: User.objects.order_by("username"), "in the order of its primary key"),
-        (lambda: User.objects.union(User.objects.all()), "combined"),
-        (lambda: User.objects.values("username"), "must include the primary key"),
+        (lambda: {object(), object()}, "this set in another order"),
+        (lambda: 5, "must be an iterable"),
+        (lambda: lambda cursor: (yield), "Call the generator function"),
         (members, "Add distinct()"),
         (lambda: lambda cursor: [1, 2], "must return a tuple"),
         (lambda: lambda cursor: (1, {2}), "Cannot store a set"),
@@ -321,10 +300,11 @@ def test_a_stop_request_ends_the_loop_and_a_requeue_resumes_it(queue):
         pytest.param(10**6, marks=[pytest.mark.slow, pytest.mark.timeout(1200)]),
     ],
 )
-def test_memory_is_constant_and_no_item_makes_a_query(make_queue, count, monkeypatch):
+@pytest.mark.parametrize("order", ["pk", Abs("pk")], ids=["cursor", "keys"])
+def test_memory_is_constant_and_no_item_makes_a_query(make_queue, count, order, monkeypatch):
     queue, queries = make_queue(LEASE_SECONDS=3600, TIME_SLICE=None), itertools.count()
     monkeypatch.setattr("vtrr_django.execution.slices.MAX_INTERVAL", 3600)
-    monkeypatch.setattr("vtrr_django.domain.steps.items.CHUNK_SECONDS", 3600)
+    monkeypatch.setattr("vtrr_django.db.steps_readers.CHUNK_SECONDS", 3600)
     with connection.cursor() as cursor:
         cursor.execute(
             "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < %s) "
@@ -339,17 +319,18 @@ def test_memory_is_constant_and_no_item_makes_a_query(make_queue, count, monkeyp
     def task(self):
         total, peaks = 0, []
         with connection.execute_wrapper(counting):
-            for group in self.iterate("groups", Group.objects.all()):
+            for group in self.iterate("groups", Group.objects.order_by(order)):
                 total += 1
                 if group.pk in (5000, count - 1):
                     peaks.append(tracemalloc.get_traced_memory()[1])
-        return total, peaks[1] - peaks[0]
+        return total, peaks
 
     tracemalloc.start()
     try:
-        total, growth = run(queue, task, interrupt=False).result
+        total, peaks = run(queue, task, interrupt=False).result
     finally:
         tracemalloc.stop()
     assert total == count
-    assert next(queries) <= count / 1000 + 100
-    assert growth < 200_000
+    assert next(queries) <= count / (1000 if order == "pk" else 300) + 100
+    assert peaks[1] - peaks[0] < 200_000
+    assert peaks[0] < 3_000_000

@@ -24,8 +24,14 @@ from vtrr_django.core.enqueue import Exempt, Insertion, must_wait
 from vtrr_django.db.transactions import pending_callbacks
 from vtrr_django.domain import chunks
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
+from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import LeasedJob, NewJob
+from vtrr_django.domain.payloads.payload import load_payload
+from vtrr_django.domain.steps.blocks import BlockRecord
+from vtrr_django.domain.steps.calls import RESUMABLE
+from vtrr_django.domain.steps.run import Steps
+from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.backlog import check_backlog
 from vtrr_django.limits.drafts import duplicates
@@ -43,11 +49,17 @@ class _Commit:
         self.has_run = True
 
 
+def _steps_opener() -> Callable[[], Steps] | None:
+    """Return what reads the running job's steps, if an earlier run has saved any."""
+    job = current_job()
+    return RESUMABLE.get(job.token) if job and STEPS_OPTION in (job.options or {}) else None
+
+
 class BatchBlock:
     """The context manager that ``Queue.batch()`` returns. ``async with`` works too.
 
     Attributes:
-        id: The batch's id.
+        record: What a resumable job saves about the block.
         on_saved: Functions to call once the jobs are stored.
     """
 
@@ -60,7 +72,9 @@ class BatchBlock:
         *,
         then: object = None,
     ) -> None:
-        self.id = batch_id
+        self._id = batch_id
+        self.record = BlockRecord(str(fields and (fields["partition_key"], fields.get("callback"))))
+        self._outside_steps: list[NewJob] = []
         self.is_open = False
         self.left_out: set[str] = set()
         self.others = OtherResults()
@@ -75,9 +89,18 @@ class BatchBlock:
         self._depths: dict[str, int] | None = None
         self._stack = ExitStack()
 
+    @property
+    def id(self) -> str:
+        """The batch's id."""
+        return self.record.earlier_id or self._id
+
     def __enter__(self) -> Self:
+        return self._open(opener() if (opener := _steps_opener()) else None)
+
+    def _open(self, steps: Steps | None) -> Self:
         if self._depths is not None:
             raise RuntimeError("A batch has one with block. Its members can call extend_batch().")
+        self.record.open(steps)
         opened = connections.all(initialized_only=True)
         self._depths = {connection.alias: len(connection.atomic_blocks) for connection in opened}
         if self._fields is not None:
@@ -93,7 +116,7 @@ class BatchBlock:
             self._save()
 
     async def __aenter__(self) -> Self:
-        return self.__enter__()
+        return self._open(await sync_to_async(opener)() if (opener := _steps_opener()) else None)
 
     async def __aexit__(self, kind: type[BaseException] | None, *details: object) -> None:
         self._close()
@@ -118,6 +141,8 @@ class BatchBlock:
         for alias in (DEFAULT_DB_ALIAS, queue.config.database):
             if len(connections[alias].atomic_blocks) > (self._depths or {}).get(alias, 0):
                 commit = _Commit(connections[alias])
+        if not self.record.is_in_step():
+            self._outside_steps += jobs
         self._calls.append((queue, jobs, commit))
         return ids
 
@@ -143,9 +168,21 @@ class BatchBlock:
                 kept[queue] += jobs
         return kept
 
+    def _is_stored(self) -> bool:
+        """Return whether a resumable job has only repeated a block of an earlier run."""
+        jobs, self._outside_steps = self._outside_steps, []
+        calls = (f"{job.task_name} {job.partition_key} {load_payload(job.payload)}" for job in jobs)
+        if self.record.close(calls, has_new_work=self._count > len(jobs) or bool(self._outcomes)):
+            return True
+        self.on_saved.insert(0, partial(self.record.save, self._id))
+        return False
+
     def _save(self) -> None:
         from vtrr_django.batches import saving  # noqa: PLC0415 - it imports models
 
+        if self._is_stored():
+            self._store(self._calls.clear)
+            return
         insertions = []
         for queue, jobs in self._kept_jobs().items():
             check_backlog(queue.engine, jobs)

@@ -24,7 +24,7 @@ from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.job import LeasedJob, QueueStats
 from vtrr_django.domain.job.merging import Change
 from vtrr_django.domain.leasing.turns import Standing, Standings, next_turn
-from vtrr_django.domain.steps.state import STEPS_OPTION, Saved, dump_saved, load_saved
+from vtrr_django.domain.steps.state import KEYS_PREFIX, STEPS_OPTION, Saved, dump_saved, load_saved
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob, JobStep, YieldClaim
 
@@ -55,6 +55,12 @@ class StepRows:
     def load(self, job: LeasedJob) -> dict[str, Saved]:
         """Return a job's steps and loops by name."""
         return read_steps(self._store, job.queue, job.id, job.options or {})
+
+    def load_one(self, job: LeasedJob, name: str) -> Saved | None:
+        """Return a page of a queryset's keys, which :meth:`load` omits."""
+        rows = self._rows().filter(id=job.id, name=name).values_list("state", flat=True)
+        found = self._store.with_retries(lambda: list(rows.all()))
+        return load_saved(found[0]) if found else None
 
     def save(self, changes: Sequence[tuple[LeasedJob, Mapping[str, Saved]]]) -> set[str]:
         """Save the steps of the jobs that still have their lease, and return their tokens."""
@@ -167,6 +173,6 @@ def read_steps(
     if (began_at := _began_at(options)) is None:
         return {}
     rows = JobStep.objects.using(store.alias).filter(queue=queue, id=job_id)
-    rows = rows.filter(enqueued_at=to_microseconds(began_at))
+    rows = rows.filter(enqueued_at=to_microseconds(began_at)).exclude(name__startswith=KEYS_PREFIX)
     found = store.with_retries(lambda: list(rows.values_list("updated_at", "seq", "name", "state")))
     return {name: load_saved(state) for _, _, name, state in sorted(found)}

@@ -19,7 +19,7 @@ from vtrr_django.domain.job.batch_status import owners
 from vtrr_django.domain.leasing.demand import DEMAND, Demand
 from vtrr_django.domain.leasing.tokens import PREFIX, new_prefix
 from vtrr_django.domain.leasing.waits import Wait, wait_of
-from vtrr_django.domain.steps.calls import Steps
+from vtrr_django.domain.steps.run import Steps
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage, job_extra, label, logger

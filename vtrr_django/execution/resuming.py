@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import count
 from typing import Any, Final, NoReturn, TypeVar
 
 from vtrr_django.db.transactions import after_commit, open_transactions
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
+from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.job.progress import Values
-from vtrr_django.domain.steps.calls import Steps
 from vtrr_django.domain.steps.keeper import Keeper
-from vtrr_django.domain.steps.state import STEPS_OPTION, State
+from vtrr_django.domain.steps.run import Steps
+from vtrr_django.domain.steps.scopes import JobScope, Scope
+from vtrr_django.domain.steps.state import STEPS_OPTION, Saved
 from vtrr_django.exceptions import JobStopped, JobYielded, StoreUnavailable, ValidationError
 from vtrr_django.execution.context import Runnable
 from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.slices import Run, Slices
 
 T = TypeVar("T")
@@ -24,6 +27,8 @@ T = TypeVar("T")
 _LOST: Final = "It has lost its lease."
 _TEST: Final = "A test interrupted it."
 _TURN: Final = "It is another tenant's turn."
+_LIMIT: Final = "It has used half of its time limit."
+_PAUSED: Final = "Its tenant or queue is paused."
 _RETRY_SECONDS: Final = 0.2
 
 
@@ -55,6 +60,8 @@ def _open_blocks() -> list[Callable[[Callable[[], None]], None]]:
 class Slice(Keeper):
     """Runs in the job's threads. It takes no lock, because a time limit can interrupt it."""
 
+    saves = True
+
     def __init__(self, lease: Lease, runnable: Runnable, slices: Slices) -> None:
         self._lease, self._job, self._slices = lease, lease.job, slices
         self._tracker, self._monitor = lease.tracker, lease.tracker.monitor
@@ -64,7 +71,7 @@ class Slice(Keeper):
         self._limit = limit if self._length is not None else None
         self._turn_began = self._started_at
         self._not_before = 0.0
-        self._reason = ""
+        self._reason = self._obstacle = ""
         self._reported: Values | None = None
 
     def open(self) -> Steps:
@@ -72,7 +79,7 @@ class Slice(Keeper):
         job, store = self._job, self._slices.store
         has_state = STEPS_OPTION in (job.options or {})
         saved = self._call_patiently(partial(store.load, job)) if has_state else {}
-        self._run = Run(job, Steps(self, State(saved, self._tracker.config.max_result_bytes)))
+        self._run = Run(job, Steps(self, JobScope(saved, self._tracker.config.max_result_bytes)))
         return self._slices.add(self._run).steps
 
     def _call(self, function: Callable[[], T]) -> T:
@@ -100,6 +107,23 @@ class Slice(Keeper):
     def save(self) -> None:
         self._call_patiently(self._save)
 
+    def save_keys(self, pages: Mapping[str, Saved]) -> None:
+        self._call_patiently(partial(self._slices.store.save, [(self._job, pages)]))
+
+    def load_keys(self, name: str) -> Saved | None:
+        return self._call_patiently(partial(self._slices.store.load_one, self._job, name))
+
+    def has_job_context(self) -> bool:
+        return (job := CURRENT_JOB.get()) is not None and job.token == self._job.token
+
+    def reach(self, scope: Scope, name: str) -> None:
+        if (batch := OPEN_BATCH.get()) is not None and batch.is_open:
+            batch.record.reach(scope, name)
+
+    def extend_turn(self, seconds: float) -> None:
+        self._turn_began += seconds
+        self._limit = self._limit and self._limit + seconds
+
     def after_commit(self, callback: Callable[[], None]) -> None:
         blocks = _open_blocks()
         remaining = count(len(blocks) - 1, -1)
@@ -120,7 +144,7 @@ class Slice(Keeper):
         if self._reason:
             raise JobYielded(self._reason)
 
-    def before_work(self, *, may_yield: bool) -> None:
+    def before_work(self, scope: Scope) -> None:
         if self._monitor.report(self._job, None):
             raise JobStopped
         if self._run.is_lost or self._lease.lost or self._lease.overdue:
@@ -131,23 +155,33 @@ class Slice(Keeper):
         if now < self._not_before or not (reason := self._why_yield(now)):
             return
         try:
-            if self._can_yield(may_yield) and (reason != _TURN or self._loses_turn(now)):
+            if self._can_yield(scope, reason) and (reason != _TURN or self._loses_turn(now)):
+                self._run.steps.state.touch()  # Health checks count the wait from the last save.
                 self._call(self._save)
+                if reason == _PAUSED:  # A recent stop request would wait for the end of the pause.
+                    self._call(self._monitor.poll)
                 self._yield(reason)
         except StoreUnavailable as error:  # It keeps its slot, so that no item repeats.
             self._not_before = now + self._monitor.outage.failed(error)
 
-    def after_work(self, *, may_yield: bool) -> None:
+    def after_work(self, scope: Scope) -> None:
         if self._run.is_lost:
             self._yield(_LOST)
-        if self._tracker.interrupts and self._can_yield(may_yield):
+        if self._tracker.interrupts and self._can_yield(scope, _TEST):
             self._yield(_TEST)
 
-    def _can_yield(self, may_yield: bool) -> bool:
+    def _can_yield(self, scope: Scope, reason: str) -> bool:
         steps = self._run.steps
-        return (
-            may_yield and steps.state.has_progressed and not _open_blocks() and steps.can_resume()
-        )
+        if not steps.state.has_progressed or _open_blocks() or not steps.is_idle(scope):
+            return False
+        steps.settle()
+        if reason == _LIMIT or not (obstacle := steps.obstacle(scope)):
+            return True  # At its time limit, the job would run again in any case.
+        if obstacle != self._obstacle:
+            self._obstacle = obstacle
+            message = "Job %s keeps its slot, because resuming could change its result. %s"
+            logger.warning(message, label(self._job), obstacle, extra=self._lease.log_extra)
+        return False
 
     def _why_yield(self, now: float) -> str:
         if self._tracker.interrupts:
@@ -155,9 +189,9 @@ class Slice(Keeper):
         if self._tracker.is_stopping():
             return "Its worker is shutting down."
         if self._job.partition_key in self._slices.latest.paused:
-            return "Its tenant or queue is paused."
+            return _PAUSED
         if self._limit and now > self._started_at + self._limit / 2:
-            return "It has used half of its time limit."
+            return _LIMIT
         return _TURN if self._has_rivals(now) else ""
 
     def _has_rivals(self, now: float) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 import threading
 import time
 from contextvars import copy_context
@@ -175,7 +176,8 @@ class Runner:
             outcome = lease.tracker.source.call_in_scope(lease, complete, atomic=runnable.atomic)
         finally:
             if lease.steps is not None:
-                lease.steps.close(has_returned=outcome is not None)
+                has_failed = outcome is None and not _is_interruption(sys.exception())
+                lease.steps.close(has_returned=outcome is not None, has_failed=has_failed)
         return outcome
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
@@ -321,6 +323,11 @@ def is_fatal(exc: BaseException) -> bool:
     if isinstance(exc, BaseExceptionGroup):
         return exc.subgroup(FATAL_EXCEPTIONS) is not None
     return isinstance(exc, FATAL_EXCEPTIONS)
+
+
+def _is_interruption(exc: BaseException | None) -> bool:
+    """Return whether a run has ended through a yield, a stop request or a crash."""
+    return exc is not None and (is_yield(exc) or isinstance(exc, JobStopped) or is_fatal(exc))
 
 
 def _requested_outcome(lease: Lease, exc: Any, runnable: Runnable) -> Outcome | None:

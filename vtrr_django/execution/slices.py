@@ -11,7 +11,7 @@ from typing import Final, Protocol
 
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.leasing.turns import Standings
-from vtrr_django.domain.steps.calls import Steps
+from vtrr_django.domain.steps.run import Steps
 from vtrr_django.domain.steps.state import Saved
 from vtrr_django.exceptions import DataRejected
 
@@ -23,6 +23,7 @@ class StepStore(Protocol):
     """Where a queue keeps steps. ``core.steps.StepRows`` describes the methods."""
 
     def load(self, job: LeasedJob) -> dict[str, Saved]: ...
+    def load_one(self, job: LeasedJob, name: str) -> Saved | None: ...
     def save(self, changes: Sequence[tuple[LeasedJob, Mapping[str, Saved]]]) -> set[str]: ...
     def record_progress(self, job: LeasedJob) -> None: ...
     def standings(self, keys: Collection[str]) -> Standings: ...

@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from typing import Any, Protocol
 
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.steps.blocks import BlockRecord
 
 logger = logging.getLogger("vtrr_django.queue")
 
@@ -18,12 +19,14 @@ class OpenBatch(Protocol):
     ``others`` collects the Django tasks that other backends receive.
     """
 
-    id: str
     is_open: bool
     left_out: set[str]
     others: Any
     on_saved: list[Callable[[], None]]
+    record: BlockRecord
 
+    @property
+    def id(self) -> str: ...
     def add(self, queue: Any, jobs: Sequence[NewJob]) -> list[str]: ...
 
 

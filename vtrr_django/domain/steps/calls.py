@@ -1,21 +1,25 @@
-"""The methods ``step()`` and ``iterate()``, which a job and a task's ``self`` both have."""
+"""``step()``, ``iterate()`` and ``state()``, which a job and a task's ``self`` both have."""
 
 from __future__ import annotations
 
 import asyncio
 import inspect
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from typing import Any, Final, ParamSpec, TypeVar, overload
 
 from asgiref.sync import iscoroutinefunction, sync_to_async
 
+from vtrr_django.domain.chunks import MAX_ITEMS
+from vtrr_django.domain.steps.exits import caller_of
+from vtrr_django.domain.steps.iterators import AsyncItems, Items, LazyLoop
 from vtrr_django.domain.steps.keeper import Keeper
-from vtrr_django.domain.steps.loops import AsyncItems, Items, Loop, current_scope
-from vtrr_django.domain.steps.state import Saved, Scope, State, load_value
-from vtrr_django.domain.values import check_task_name, describe_kind
+from vtrr_django.domain.steps.loops import Loop
+from vtrr_django.domain.steps.run import Steps
+from vtrr_django.domain.steps.scopes import JobScope
+from vtrr_django.domain.steps.step import Step
+from vtrr_django.domain.steps.variables import Variable
+from vtrr_django.domain.values import check_integer, check_task_name
 from vtrr_django.exceptions import ValidationError
 
 P = ParamSpec("P")
@@ -25,100 +29,33 @@ RESUMABLE: Final[dict[str, Callable[[], Steps]]] = {}
 """What returns a running job's steps, by lease token. Its first call reads the saved state."""
 
 
-@dataclass(eq=False)
-class _Step:
-    scope: Scope
-    name: str
-    saved: Saved | None
-    is_running: bool = False
-
-
-class Steps:
-    """The steps and loops of one run of a job.
-
-    Attributes:
-        broken: Loops that were left with ``break``. If the job asks for a retry next, they resume.
-        open_loops: Those that have begun and not ended, outermost first.
-    """
-
-    def __init__(self, keeper: Keeper, state: State) -> None:
-        self.keeper, self.state = keeper, state
-        self.broken: list[Loop] = []
-        self.open_loops: list[Loop] = []
-        self._calls: set[_Step] = set()
-
-    @property
-    def _is_idle(self) -> bool:
-        """Whether yielding would interrupt no step, such as one in another asyncio task."""
-        return not any(step.is_running for step in self._calls.copy())
-
-    def before_work(self) -> None:
-        self.keeper.check()
-        while self.broken:
-            self.broken.pop().finish()
-        self.keeper.before_work(may_yield=self._is_idle)
-
-    def after_work(self) -> None:
-        self.keeper.after_work(may_yield=self._is_idle)
-
-    def can_resume(self) -> bool:
-        """Return whether a later run would continue every unfinished item."""
-        return all(loop.can_resume() for loop in self.open_loops[:])
-
-    def close(self, *, has_returned: bool) -> None:
-        """End the run, before its outcome is saved."""
-        for loop in self.open_loops[::-1]:
-            loop.close()
-        self.keeper.close(has_returned=has_returned)
-
-    @contextmanager
-    def call(self, name: str, function: object) -> Iterator[_Step]:
-        """Surround a step. After an exception, the job can try it again under the same name."""
-        if not callable(function):
-            problem = f"Pass a function and its arguments, not {describe_kind(function)}."
-            raise ValidationError(f"step {name!r}", problem)
-        scope = current_scope(self.state)
-        step = _Step(scope, name, scope.claim(name, is_loop=False))
-        try:
-            self._calls.add(step)
-            yield step
-        finally:
-            self._calls.discard(step)
-            if step.saved is None:
-                scope.names.discard(name)
-
-    def begin(self, step: _Step) -> None:
-        self.before_work()
-        step.is_running = True
-
-    def finish(self, step: _Step, value: object) -> Saved:
-        if inspect.iscoroutine(value):
-            value.close()
-            problem = "The function is async. Use await astep() instead."
-            raise ValidationError(f"step {step.name!r}", problem)
-        step.saved = saved = Saved(self.state.dump_value(step.name, value), finished=True)
-
-        def publish() -> None:
-            step.scope.put(step.name, saved)
-            self.state.has_progressed = True
-            self.keeper.save()
-
-        self.keeper.after_commit(publish)
-        step.is_running = False
-        self.after_work()
-        return saved
-
-
 def _steps_of(token: str) -> Steps:
     if (opener := RESUMABLE.get(token)) is None:
-        return Steps(Keeper(), State({}, sys.maxsize))
+        return Steps(Keeper(), JobScope({}, sys.maxsize))
     try:
         asyncio.get_running_loop()
     except RuntimeError:
         pass
     else:
-        raise ValidationError("step", "Async code must use astep() and aiterate().")
+        raise ValidationError("step", "Async code must use astep(), aiterate() and astate().")
     return opener()
+
+
+def _lazy_loop(token: str, name: str, items: object, chunk: int | None) -> LazyLoop:
+    name = check_task_name(name, "name")
+    size = None if chunk is None else check_integer(chunk, "chunk", 1, MAX_ITEMS)
+    return LazyLoop(lambda: Loop(_steps_of(token), name, items, size))
+
+
+def _state(token: str, name: str, default: object) -> Any:
+    steps, name = _steps_of(token), check_task_name(name, "name")
+    scope, _ = steps.current_scope(name)
+    if name in scope.variables:
+        problem = "This name has already been used. Pass its value to the code that needs it."
+        raise ValidationError(f"state {name!r}", problem)
+    variable = Variable(name, len(scope.outer), default, scope.saved, steps.state.check_state_size)
+    scope.variables[name] = variable
+    return variable.value
 
 
 class StepMethods:
@@ -134,8 +71,8 @@ class StepMethods:
         """Call a function and save its result. Later runs of this job only get that result.
 
         Args:
-            name: Identifies the step within the job, or within one item of :meth:`iterate`.
-            function: Its result can have the same types as a job's argument.
+            name: Identifies the step within the job, an item of :meth:`iterate` or another step.
+            function: Its result can have the types of a job's argument, and model instances.
             args: The function's positional arguments.
             kwargs: Its keyword arguments.
 
@@ -143,12 +80,15 @@ class StepMethods:
             ValidationError: The name has been used, or the result cannot be saved.
             JobStopped: The job has been asked to stop.
         """
-        steps = _steps_of(self._vtrr_token())
-        with steps.call(check_task_name(name, "name"), function) as step:
-            if (saved := step.saved) is None:
-                steps.begin(step)
-                saved = steps.finish(step, function(*args, **kwargs))
-        return load_value(saved.value)  # type: ignore[no-any-return]
+        steps, name = _steps_of(self._vtrr_token()), check_task_name(name, "name")
+        step = Step(steps, name, function, [*args, *kwargs.values()], caller_of(sys._getframe()))
+        try:
+            if step.begin():
+                step.finish(function(*args, **kwargs))
+            return step.result()  # type: ignore[no-any-return]
+        except BaseException as error:
+            step.fail(error)
+            raise
 
     async def astep(
         self,
@@ -159,39 +99,69 @@ class StepMethods:
         **kwargs: P.kwargs,
     ) -> T:
         """Asynchronous version of :meth:`step`. A function that isn't async runs in a thread."""
+        name, place = check_task_name(name, "name"), caller_of(sys._getframe())
         steps = await sync_to_async(_steps_of)(self._vtrr_token())
-        with steps.call(check_task_name(name, "name"), function) as step:
-            if (saved := step.saved) is None:
-                await sync_to_async(steps.begin)(step)
+        step = Step(steps, name, function, [*args, *kwargs.values()], place)
+        try:
+            if await sync_to_async(step.begin)():
                 if iscoroutinefunction(function):
                     value: object = function(*args, **kwargs)
                 else:
                     value = await sync_to_async(lambda: function(*args, **kwargs))()
                 value = await value if inspect.isawaitable(value) else value
-                saved = await sync_to_async(steps.finish)(step, value)
-        return load_value(saved.value)  # type: ignore[no-any-return]
+                await sync_to_async(step.finish)(value)
+            return await sync_to_async(step.result)()  # type: ignore[no-any-return]
+        except BaseException as error:
+            step.fail(error)
+            raise
 
     @overload
-    def iterate(self, name: str, items: Iterable[T]) -> Iterator[T]: ...
+    def iterate(
+        self, name: str, items: Iterable[T] | Callable[[Any], tuple[T, Any]], *, chunk: None = None
+    ) -> Iterator[T]: ...
     @overload
-    def iterate(self, name: str, items: Callable[[Any], tuple[T, Any]]) -> Iterator[T]: ...
-    def iterate(self, name: str, items: object) -> Iterator[Any]:
+    def iterate(
+        self, name: str, items: Iterable[T] | Callable[[Any], tuple[T, Any]], *, chunk: int
+    ) -> Iterator[list[T]]: ...
+    def iterate(self, name: str, items: object, *, chunk: int | None = None) -> Iterator[Any]:
         """Iterate over the items that earlier runs of this job have not finished.
 
         Args:
             name: Identifies the loop, as for :meth:`step`.
-            items: A queryset, a sequence, a range, or a function that takes a cursor and returns
+            items: A queryset, any other iterable, or a function that takes a cursor and returns
                 an item and the next cursor. The first and the last cursor are None.
+            chunk: Yield lists of up to this many items. It can differ between runs.
 
         Raises:
-            ValidationError: The name has been used, or the items cannot be resumed.
+            ValidationError: The name has been used, or the finished items have changed.
             JobStopped: The job has been asked to stop.
         """
-        return Items(Loop(_steps_of(self._vtrr_token()), check_task_name(name, "name"), items))
+        (lazy := _lazy_loop(self._vtrr_token(), name, items, chunk)).get()
+        return Items(lazy)
 
     def aiterate(
-        self, name: str, items: Iterable[Any] | Callable[[Any], Any]
+        self,
+        name: str,
+        items: Iterable[Any] | AsyncIterable[Any] | Callable[[Any], Any],
+        *,
+        chunk: int | None = None,
     ) -> AsyncIterator[Any]:
         """Asynchronous version of :meth:`iterate`, for ``async for``."""
-        token, name = self._vtrr_token(), check_task_name(name, "name")
-        return AsyncItems(lambda: Loop(_steps_of(token), name, items))
+        return AsyncItems(_lazy_loop(self._vtrr_token(), name, items, chunk))
+
+    def state(self, name: str, default: T) -> T:
+        """Return a value to change in place. It is saved with each finished item and step.
+
+        Args:
+            name: Identifies the value, as for :meth:`step`.
+            default: A dict, a list or a set. The first run gets a copy of it.
+
+        Raises:
+            ValidationError: The name has been used, or the value cannot be saved.
+        """
+        return _state(self._vtrr_token(), name, default)  # type: ignore[no-any-return]
+
+    async def astate(self, name: str, default: T) -> T:
+        """Asynchronous version of :meth:`state`."""
+        value: T = await sync_to_async(_state)(self._vtrr_token(), name, default)
+        return value

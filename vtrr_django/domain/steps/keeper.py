@@ -2,20 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+
+from vtrr_django.domain.steps.scopes import Scope
+from vtrr_django.domain.steps.state import Saved
 
 
 class Keeper:
     """Saves a job's state and interrupts the job. This base class is for direct calls."""
 
+    saves = False
+
+    def has_job_context(self) -> bool:
+        """Return False in a thread that was started without the job's context variables."""
+        return True
+
     def check(self) -> None:
         """Raise the exception that ends this run again, in case the job has caught it."""
 
-    def before_work(self, *, may_yield: bool) -> None:
+    def reach(self, scope: Scope, name: str) -> None:
+        """Tell the open block of a batch that it contains a step or a loop."""
+
+    def before_work(self, scope: Scope) -> None:
         """Raise an exception if the job should end before its next step or item."""
 
-    def after_work(self, *, may_yield: bool) -> None:
+    def after_work(self, scope: Scope) -> None:
         """Raise an exception if a test interrupts the job after a step or a loop."""
+
+    def extend_turn(self, seconds: float) -> None:
+        """Make up for the time that a loop took to find its position."""
 
     def after_commit(self, callback: Callable[[], None]) -> None:
         """Call a function once the job's open transactions and batch have committed, if they do."""
@@ -23,6 +38,13 @@ class Keeper:
 
     def save(self) -> None:
         """Wait until the state is saved."""
+
+    def save_keys(self, pages: Mapping[str, Saved]) -> None:
+        """Save rows with a queryset's keys, which are not kept in memory."""
+
+    def load_keys(self, name: str) -> Saved | None:
+        """Return one of those rows."""
+        return None
 
     def report(self, done: int, total: int | None, name: str) -> None:
         """Report a loop's progress."""

@@ -1,217 +1,229 @@
-"""The iterators that ``iterate()`` and ``aiterate()`` return."""
+"""One call of ``iterate()``. An item is finished when the next one is requested."""
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Callable
-from contextvars import ContextVar
+import time
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from opcode import opname
-from typing import Any, Protocol, Self
+from typing import Any
 
-from asgiref.sync import sync_to_async
-
-from vtrr_django.domain.steps.items import Item, reader_of
-from vtrr_django.domain.steps.keeper import Keeper
-from vtrr_django.domain.steps.state import Saved, Scope, State
-from vtrr_django.exceptions import ValidationError
-
-_ITEMS: ContextVar[tuple[tuple[State, Scope], ...]] = ContextVar("vtrr_items", default=())
-"""The items that this thread or asyncio task has entered. A direct call has its own state."""
+from vtrr_django.domain.steps.errors import Raised, load_error
+from vtrr_django.domain.steps.exits import Place, is_break
+from vtrr_django.domain.steps.items import Awaiting, LoopCall, reader_of
+from vtrr_django.domain.steps.orm import Orm
+from vtrr_django.domain.steps.run import Steps
+from vtrr_django.domain.steps.scopes import Scope
+from vtrr_django.domain.steps.state import Saved, Snapshots, refuse
+from vtrr_django.exceptions import JobStopped, JobYielded, ValidationError
 
 
-def current_scope(state: State) -> Scope:
-    """Return the innermost item of a job that is still open, or else the job."""
-    for own, scope in reversed(_ITEMS.get()):
-        if own is state and scope.is_open:
-            return scope
-    return state
+class Consumer:
+    """A ``for`` statement, or other code that requests a loop's items.
 
+    Attributes:
+        is_direct: Whether only the statement has the iterator, so that the loop sees it end.
+        fetched_at: The instruction that requested the last item.
+    """
 
-class Owner(Protocol):
-    """The run that a loop belongs to. See ``calls.Steps``."""
+    fetched_at: Place
 
-    state: State
-    keeper: Keeper
-    broken: list[Loop]
-    open_loops: list[Loop]
-
-    def before_work(self) -> None: ...
-    def after_work(self) -> None: ...
+    def __init__(self, *, is_direct: bool) -> None:
+        self.is_direct = is_direct
 
 
 class Loop:
-    """One call of ``iterate()``. An item is finished when the next one is requested."""
+    """A loop's position and its current item, which may be a chunk."""
 
-    def __init__(self, owner: Owner, name: str, items: object) -> None:
-        self._owner, self._keeper, self.name = owner, owner.keeper, name
-        self.reader = reader_of(name, items, owner.state)
-        self._scope = current_scope(owner.state)
-        self._saved = self._scope.claim(name, is_loop=True) or Saved(done=0)
-        self._item: Item | None = None
-        self._inner: Scope | None = None
-        self._has_begun = self._awaits_commit = self._has_progressed = False
-        self._can_resume: bool | None = None
-        self._is_closed = self._saved.finished
+    def __init__(self, steps: Steps, name: str, items: object, chunk: int | None) -> None:
+        self._steps, self._keeper, self.name, self._chunk = steps, steps.keeper, name, chunk
+        self._scope, self._is_adopted, self._loaded = steps.claim(name, is_loop=True)
+        self._parent = self._scope  # The items' outer scope, which a step may be.
+        self._saved = self._published = self._loaded or Saved(done=0)
+        call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper)
+        self._reader = Orm.installed.reader_of(call, items) or reader_of(call, items)
+        self._consumer: Consumer | None = None
+        self._item: Scope | None = None
+        self._states: Snapshots = {}
+        self._exit: tuple[Place, bool, Snapshots | ValidationError] | None = None
+        self._has_begun = self._has_ended = self._awaits_commit = self._has_progressed = False
+        self._can_resume = True
 
-    def fetch(self) -> list[Any]:
-        """Finish the current item. Return what the reader fetches next, or an empty list."""
-        try:
-            return [self.reader.fetch()] if self._advance() else []
-        except StopIteration as error:  # It must not look like the end of the items.
-            raise RuntimeError(f"The function of {self.name!r} raised StopIteration.") from error
-
-    def _advance(self) -> bool:
-        if self._is_closed:
-            return False
+    def advance(self, consumer: Consumer) -> Awaiting[list[Any]]:
+        """Finish the current item. Return a list with the next one, or an empty list."""
+        is_first = self._consumer is None
+        if consumer is not self._consumer:
+            self._change_consumer(consumer)
+        if is_first:
+            yield from self._begin()
+        if self._has_ended:
+            return []
         self._keeper.check()
-        if not self._has_begun:
-            self._begin()
         if self._item is not None:
-            cursor, done = self._item.cursor, (self._saved.done or 0) + 1
-            self._leave_item()
-            total = self._saved.total and max(self._saved.total, done)
-            self._has_progressed = True
-            self._record(Saved(cursor, done=done, total=total, end=self._saved.end))
-        if not self.reader.has_more():
-            self.close()
-            self.finish(self._saved.done)
+            self._finish_item(self._item)
+        self._steps.settle()
+        if (yield from self._reader.has_more()):
             self._report()
-            self._owner.after_work()
-            return False
+            self._keeper.before_work(self._parent)
+            self._item = item = Scope(self._parent, self._saved.inner, self._on_inner_change)
+            self._steps.enter(item, self, is_adopted=self._is_adopted)
+            if values := (yield from self._reader.read()):
+                return [values] if self._chunk else values
+            self._finish_item(item)
+        self._has_ended = self._has_progressed = True
+        done, states = self._saved.done, self._last_states(is_finished=True)
+        self._record(Saved(finished=True, done=done, total=done, states=states))
         self._report()
-        self._owner.before_work()
-        return True
+        self._keeper.after_work(self._parent)
+        return []
 
-    def _begin(self) -> None:
-        if current_scope(self._owner.state) is not self._scope:
-            raise ValidationError(
-                f"step {self.name!r}",
-                "Two loops cannot advance together, as in zip(). Iterate over a range of indexes.",
-            )
-        self._has_begun, self._saved = True, self.reader.start(self._saved)
-        self._owner.open_loops.append(self)
+    def _change_consumer(self, consumer: Consumer) -> None:
+        """A later run would give the rest of the items to the first consumer."""
+        if self._consumer is not None:
+            problem = "The items are read in two places. Give them to one for statement."
+            loaded = self._loaded
+            if loaded is not None and not (loaded.finished and loaded.total is not None):
+                refuse(self.name, f"{problem} Then restart the job.")
+            self._parent.obstacle = f"Loop {self.name!r} cannot resume. {problem}"
+        self._consumer, self._exit = consumer, None
 
-    def enter(self, fetched: object) -> Any:
-        """Begin the item that the reader has fetched, and return it."""
-        self._item = item = self.reader.item(fetched)
-        inner = self._saved.inner if item.key == self._saved.item else {}
-        self._inner = scope = Scope(inner, self._on_inner_change)
-        outer = [entered for entered in _ITEMS.get() if entered[1].is_open]
-        _ITEMS.set((*outer, (self._owner.state, scope)))
-        return item.value
+    def _begin(self) -> Awaiting[None]:
+        saved, started_at = self._saved, time.monotonic()
+        self._parent, self._is_adopted = self._steps.current_scope(self.name)
+        self._keeper.reach(self._scope, self.name)
+        if saved.finished or saved.error:
+            self._has_ended = True
+            yield from self._reader.pass_over()
+            self._parent.restore_states((saved.error or saved).states)
+            if saved.error:
+                raise load_error(self.name, saved.error)
+            return
+        if self._parent.item is not self._scope.item:
+            problem = "Two loops cannot advance together, as in zip(). Pass zip() to iterate()."
+            refuse(self.name, problem)
+        self._steps.settle()
+        self._parent.restore_states(saved.states)  # The items may be a part of a state,
+        yield from self._reader.start()
+        self._parent.restore_states(saved.states)  # or come from a generator that changes one.
+        if saved.done:
+            self._keeper.extend_turn(time.monotonic() - started_at)
+        position, self._has_begun = self._reader.position, True
+        self._states = self._parent.begin_states(is_new_work=not position.inner)
+        states = {**saved.states, **self._parent.passed_states(self._states)}
+        self._saved = self._published = replace(position, states=states)
 
-    def _on_inner_change(self, name: str) -> None:
-        if (item := self._item) is not None and (scope := self._inner) is not None:
-            inner = dict(scope.saved)
-            self._record(replace(self._saved, item=item.key, inner=inner))
+    def _finish_item(self, item: Scope) -> None:
+        states: Snapshots = {}
+        if self._states:
+            states = item.end_states(self._states, is_finished=True, is_last=False)
+            self._states = {**self._states, **states}
+            if self._saved.inner and self._loaded and self._saved.done == self._loaded.done:
+                self._states = self._parent.begin_states()  # New work follows the resumed item.
+        item.is_finished = self._has_progressed = self._can_resume = True
+        self._item = None
+        self._steps.exit(item)
+        self._reader.finish()
+        self._reader.position.states = states
+        self._record(self._reader.position)
 
-    def _leave_item(self) -> None:
-        if self._inner is not None:
-            self._inner.is_open = False
-        self._item = self._inner = self._can_resume = None
+    def _last_states(self, *, is_finished: bool) -> Snapshots:
+        """Return the states at the end of the loop."""
+        if (scope := self._item) is None:
+            scope = Scope(self._parent, {})
+            scope.is_concurrent = self._is_adopted or bool(self._steps.scopes_in(self._parent))
+        return scope.end_states(self._states, is_finished=is_finished, is_last=True)
+
+    def _unfinished(self, inner: Mapping[str, Saved]) -> Saved:
+        saved = self._saved
+        return replace(
+            self._reader.unfinished(), inner=inner, states=saved.states, error=saved.error
+        )
+
+    def _on_inner_change(self, inner: Mapping[str, Saved]) -> None:
+        self._update(self._unfinished(inner))
 
     def can_resume(self) -> bool:
-        """Return False if yielding would abandon the current item, because its row is gone."""
-        if self._item is not None and self._can_resume is not False:
-            self._can_resume = self.reader.can_resume(self._item)
-        return self._can_resume is not False
+        """Return False if the current item's row is gone, or the job may have left the loop."""
+        consumer = self._consumer
+        if consumer is None or not consumer.is_direct or consumer.fetched_at.is_in_generator:
+            return False
+        self._can_resume = self._can_resume and self._reader.can_resume()
+        return self._can_resume
 
-    def close(self, *, is_break: bool = False) -> None:
-        """End the loop in this run. After a break, it is finished once the job goes on."""
-        if (item := self._item) is not None:
-            if is_break:
-                self._owner.broken.append(self)
-            if item.key != self._saved.item:
-                self._record(replace(self._saved, item=item.key, inner={}))
-        if self in self._owner.open_loops:
-            self._owner.open_loops.remove(self)
-        self._is_closed = True
-        self._leave_item()
+    def close(self) -> None:
+        """Leave the current item unfinished."""
+        if (item := self._item) is not None and not item.was_left:
+            item.was_left = True
+            self._steps.open_scopes.pop(item, None)
+            saved = self._unfinished(self._saved.inner)
+            # Saving the same position again would count as progress.
+            self._record(saved if saved.item != self._saved.item else self._saved)
 
-    def finish(self, total: int | None = None) -> None:
-        """Make later runs skip the loop."""
-        self._has_progressed = True
-        self._record(Saved(finished=True, done=self._saved.done, total=total))
+    def fail(self, error: BaseException) -> None:
+        """End the loop, because requesting an item has raised an exception."""
+        self.close()
+        was_running, self._has_ended = not self._has_ended, True
+        if was_running and not isinstance(error, (ValidationError, JobStopped, JobYielded)):
+            self._record_error(error, self._last_states(is_finished=False))
+
+    def leave(self, consumer: Consumer, place: Place) -> None:
+        """Note where an iterator was dropped. This runs in ``__del__()``, so it must not raise."""
+        if consumer is self._consumer and self._item is not None and not self._item.was_left:
+            self.close()
+            finishes = is_break(consumer.fetched_at, place)
+            try:
+                self._exit = place, finishes, self._last_states(is_finished=finishes)
+            except ValidationError as error:
+                self._exit = place, finishes, error
+            self._steps.left_loops.append(self)
+
+    def settle(self, errors: Sequence[BaseException]) -> None:
+        """Decide what later runs do with a loop that was left, now that the job has gone on."""
+        if self._exit is None or self._item is None:
+            return
+        place, finishes, states = self._exit
+        if isinstance(states, ValidationError):
+            raise states
+        saved = self._unfinished(self._saved.inner)
+        if finishes:
+            self._item.is_finished = self._has_progressed = True
+            details = {"length": saved.details["length"]}
+            self._update(Saved(finished=True, done=saved.done, details=details, states=states))
+        elif causes := [error for error in errors if place.has_raised(error)]:
+            self._saved = saved
+            self._record_error(causes[0], states)
+        else:
+            self._parent.obstacle = (
+                f"Loop {self.name!r} was left without break, so a later run would repeat its last "
+                "item. Use break, or put the loop inside a step's function."
+            )
+
+    def _record_error(self, error: BaseException, states: Snapshots) -> None:
+        raised = Raised(self.name, error, states)
+        self._steps.raised.append((self._parent, raised))
+        if raised.saved.value:
+            self._update(replace(self._saved, error=raised.saved, is_legacy=False))
 
     def _record(self, saved: Saved) -> None:
+        """Change the position, once the transactions around the loop have committed."""
         self._saved = saved
         if not self._awaits_commit:
             self._awaits_commit = True
-            self._keeper.after_commit(self._publish)
+            self._steps.after_commit(self._parent, self._publish)
+
+    def _update(self, saved: Saved) -> None:
+        """Change the position, whichever transactions the job has opened since the last item."""
+        self._saved = saved
+        if not self._awaits_commit:
+            self._publish()
 
     def _publish(self) -> None:
         self._awaits_commit = False
-        self._scope.put(self.name, self._saved)
+        if (saved := self._saved) is not self._published:
+            self._published = saved
+            self._scope.put(self.name, saved)
         if self._has_progressed:
-            self._owner.state.has_progressed = True
+            self._steps.state.has_progressed = True
 
     def _report(self) -> None:
-        if self._scope is self._owner.state:
+        if self._scope.item is self._steps.state:
             self._keeper.report(self._saved.done or 0, self._saved.total, self.name)
-
-
-class _Iterator:
-    _loop: Loop | None = None
-
-    def __del__(self) -> None:
-        """Close the loop when the ``for`` statement discards its iterator.
-
-        Python doesn't tell an iterator why, but only ``break`` and ``return`` do it with an
-        instruction of their own. In any other case, the next run continues with the same item.
-        """
-        frame = sys._getframe().f_back
-        instruction = "" if frame is None else opname[frame.f_code.co_code[frame.f_lasti]]
-        if self._loop is not None:
-            self._loop.close(is_break=instruction in ("POP_TOP", "POP_ITER"))
-
-
-class Items(_Iterator):
-    """The items of ``iterate()``."""
-
-    _loop: Loop
-
-    def __init__(self, loop: Loop) -> None:
-        self._loop = loop
-
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> Any:
-        loop = self._loop
-        try:
-            if found := loop.fetch():
-                return loop.enter(*found)
-        except BaseException:
-            loop.close()
-            raise
-        raise StopIteration
-
-    def __length_hint__(self) -> int:
-        """Refuse ``list()`` and ``sorted()``, which would finish items before their work."""
-        raise ValidationError(
-            f"step {self._loop.name!r}",
-            "An item counts as finished when the next one is requested. Use iterate() in a for "
-            "statement, instead of collecting its items.",
-        )
-
-
-class AsyncItems(_Iterator):
-    """The items of ``aiterate()``. Creating the loop may read the state, so that is deferred."""
-
-    def __init__(self, create: Callable[[], Loop]) -> None:
-        self._create = create
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> Any:
-        self._loop = loop = self._loop or await sync_to_async(self._create)()
-        try:
-            if found := await sync_to_async(loop.fetch)():
-                [fetched] = found
-                return loop.enter(await fetched if loop.reader.awaits(fetched) else fetched)
-        except BaseException:
-            loop.close()
-            raise
-        raise StopAsyncIteration

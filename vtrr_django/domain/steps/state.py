@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from hashlib import blake2b
+from typing import Any, Final, NoReturn
 
-from vtrr_django.domain.payloads.payload import dump_result, load_result
+from vtrr_django.domain.payloads.payload import load_result
 from vtrr_django.domain.payloads.typed_values import unpack
+from vtrr_django.domain.steps.codec import CODEC
+from vtrr_django.domain.values import MAX_TASK_NAME_LENGTH
 from vtrr_django.exceptions import ValidationError
 
 STEPS_OPTION: Final = "steps"
@@ -17,17 +20,65 @@ STEPS_OPTION: Final = "steps"
 The state has the same time, so it follows a requeued job, but not another job with the same id.
 """
 
+# The prefixes of internal names. No step's name has a control character, so 0.2.0 ignores these.
+CALL_PREFIX: Final = "\x1fcall "
+BATCH_PREFIX: Final = "\x1fbatch "
+KEYS_PREFIX: Final = "\x1fkeys "
 
-@dataclass(slots=True)
-class Saved:
-    """A finished step, or the position of a loop. An instance is never changed.
+
+def internal_name(prefix: str, name: str) -> str:
+    """Join a prefix and a step's name, so that the result fits the column."""
+    if len(joined := prefix + name) <= MAX_TASK_NAME_LENGTH:
+        return joined
+    return joined[: MAX_TASK_NAME_LENGTH - 16] + blake2b(name.encode(), digest_size=8).hexdigest()
+
+
+def refuse(name: str, problem: str) -> NoReturn:
+    """Fail the job without a retry, because of a step or a loop."""
+    raise ValidationError(f"step {name!r}", problem)
+
+
+@dataclass(slots=True, eq=False)
+class Snapshot:
+    """A value of ``state()`` at one point of a job. It is converted to or from text on first use.
 
     Attributes:
-        value: The step's result or the loop's cursor, from :func:`dump_value`.
+        version: The number of finished steps and items that have changed the value.
+    """
+
+    version: int
+    _value: Any = None
+    _text: str = ""
+
+    @property
+    def value(self) -> Any:
+        if self._value is None:
+            self._value = CODEC.load(self._text)
+        return self._value
+
+    @property
+    def text(self) -> str:
+        self._text = self._text or CODEC.dump(self._value)
+        return self._text
+
+
+Snapshots = Mapping[str, Snapshot]
+
+
+@dataclass(slots=True, eq=False)
+class Saved:
+    """A step, or the position of a loop. An instance is never changed once a scope has it.
+
+    Attributes:
+        value: The step's result or the loop's cursor, in the format of a task's result.
         done: The number of finished items, or None for a step.
         end: The key of a queryset's last row when the loop began.
         item: The key of its row that has begun, but is not finished.
-        inner: The steps and loops inside the first unfinished item.
+        inner: The steps and loops inside the unfinished item or call.
+        details: JSON values that depend on the kind of step or loop.
+        states: The values of ``state()`` after the step or the last finished item.
+        error: The exception that ended the call or loop, as its ``value`` and ``states``.
+        is_legacy: Whether 0.2.0 saved this, which has none of the last three.
         size: The bytes of the values, and of the names in ``inner``.
     """
 
@@ -38,11 +89,16 @@ class Saved:
     end: str = ""
     item: str = ""
     inner: Mapping[str, Saved] = field(default_factory=dict)
+    details: Mapping[str, Any] = field(default_factory=dict)
+    states: Snapshots = field(default_factory=dict)
+    error: Saved | None = None
+    is_legacy: bool = False
     size: int = field(init=False, default=0)
 
     def __post_init__(self) -> None:
-        inner = sum(len(name) + one.size for name, one in self.inner.items())
-        self.size = len(self.value.encode()) + inner
+        self.size = len(self.value.encode())
+        for name, one in self.inner.items():
+            self.size += len(name) + one.size
 
 
 _FIELDS: Final = ("value", "finished", "done", "total", "end", "item", "inner")
@@ -50,12 +106,14 @@ _FIELDS: Final = ("value", "finished", "done", "total", "end", "item", "inner")
 
 def dump_saved(saved: Saved) -> str:
     """Return the JSON text of a row."""
-    return json.dumps(
-        saved,
-        default=lambda one: {name: getattr(one, name) for name in _FIELDS},
-        ensure_ascii=False,
-        separators=(",", ":"),
-    )
+
+    def dump(one: Saved | Snapshot) -> object:
+        if isinstance(one, Snapshot):
+            return [one.version, one.text]
+        names = _FIELDS if one.is_legacy else (*_FIELDS, "details", "states", "error")
+        return {name: getattr(one, name) for name in names}
+
+    return json.dumps(saved, default=dump, ensure_ascii=False, separators=(",", ":"))
 
 
 def load_saved(text: str) -> Saved:
@@ -63,91 +121,18 @@ def load_saved(text: str) -> Saved:
 
     def load(data: dict[str, Any]) -> Saved:
         inner = {name: load(one) for name, one in data["inner"].items()}
-        return Saved(**{name: data[name] for name in _FIELDS} | {"inner": inner})
+        states = data.get("states", {}).items()
+        return Saved(
+            **{name: data[name] for name in _FIELDS} | {"inner": inner},
+            details=data.get("details", {}),
+            states={key: Snapshot(version, None, value) for key, (version, value) in states},
+            error=load(data["error"]) if data.get("error") else None,
+            is_legacy="details" not in data,
+        )
 
     return load(json.loads(text))
 
 
 def load_value(text: str) -> Any:
-    """Reverse :meth:`State.dump_value`."""
+    """Return the step's result or the cursor that a :attr:`Saved.value` has."""
     return unpack(load_result(text), "step")
-
-
-class Scope:
-    """The steps and loops of a job, or of one item of a loop.
-
-    Attributes:
-        names: Those that this run has reached.
-        is_open: False once the item has ended.
-    """
-
-    def __init__(self, saved: Mapping[str, Saved], on_change: Callable[[str], None]) -> None:
-        self.saved = dict(saved)
-        self.names: set[str] = set()
-        self.is_open = True
-        self._on_change = on_change
-
-    def claim(self, name: str, *, is_loop: bool) -> Saved | None:
-        """Use a name for the first time, and return what was saved under it."""
-        if name in self.names:
-            raise ValidationError(
-                f"step {name!r}",
-                "This name has already been used. Give each step its own name, or write the loop "
-                "with iterate(), in which each item has its own names.",
-            )
-        saved = self.saved.get(name)
-        if saved is not None and is_loop == (saved.done is None):
-            raise ValidationError(
-                f"step {name!r}",
-                f"This name was saved by {'step' if is_loop else 'iterate'}(). Use another name, "
-                "or restart the job.",
-            )
-        self.names.add(name)
-        return saved
-
-    def put(self, name: str, saved: Saved) -> None:
-        """Record progress."""
-        if self.is_open:
-            self.saved[name] = saved
-            self._on_change(name)
-
-
-class State(Scope):
-    """A job's outermost scope. Another thread may save it, and neither thread takes a lock."""
-
-    def __init__(self, saved: Mapping[str, Saved], max_bytes: int) -> None:
-        self._changed: set[str] = set()
-        super().__init__(saved, self._changed.add)
-        self._max_bytes = max_bytes
-        self._size = sum(len(name) + one.size for name, one in saved.items())
-        self.has_progressed = False
-
-    def put(self, name: str, saved: Saved) -> None:
-        before = self.saved.get(name)
-        self._size += saved.size - before.size if before else saved.size + len(name)
-        super().put(name, saved)
-
-    def dump_value(self, name: str, value: object, replaces: str = "") -> str:
-        """Return a step's result or a cursor as text, or raise ValidationError."""
-        room = self._max_bytes - self._size - len(name) + len(replaces)
-        try:
-            if len(text := dump_result(value, max_bytes=max(room, 1))) <= room:
-                return text
-        except ValidationError as error:
-            if "MAX_RESULT_BYTES" not in error.problem:
-                path = f"step {name!r}{error.path.removeprefix('result')}"
-                raise ValidationError(path, error.problem.replace(". Pass ", ". Return ")) from None
-        raise ValidationError(
-            f"step {name!r}",
-            f"The job's saved steps would exceed MAX_RESULT_BYTES ({self._max_bytes:,} bytes). "
-            "Store the data elsewhere and return its key.",
-        )
-
-    def take_changes(self) -> dict[str, Saved]:
-        """Return what has not been saved. Call :meth:`restore_changes` if saving it fails."""
-        names = self._changed.copy()
-        self._changed.difference_update(names)
-        return {name: self.saved[name] for name in names}
-
-    def restore_changes(self, changes: Mapping[str, Saved]) -> None:
-        self._changed.update(changes)

@@ -1,0 +1,144 @@
+"""Generate the source of resumable tasks, and run them without a queue."""
+
+import inspect
+import itertools
+import textwrap
+
+ITEMS = ["range({})", "list(range({}))", "(n for n in range({}))", "pages({})", "set(range({}))"]
+
+
+class Declined(Exception):
+    def __init__(self, *, code):
+        super().__init__(f"Declined with {code}")
+        self.code = code
+
+
+def pages(count):
+    return lambda cursor: (cursor or 0, (cursor or 0) + 1 if (cursor or 0) + 1 < count else None)
+
+
+class PlainJob:
+    """What the methods mean, in plain Python."""
+
+    def step(self, name, function, *args):
+        return function(*args)
+
+    def state(self, name, default):
+        return default
+
+    def iterate(self, name, items, chunk=None):
+        if callable(items):
+            page, cursor = items(None)
+            values = [page]
+            while cursor:
+                page, cursor = items(cursor)
+                values.append(page)
+        else:
+            values = list(items)
+        return [values[n : n + chunk] for n in range(0, len(values), chunk)] if chunk else values
+
+    async def astep(self, *args):
+        value = self.step(*args)
+        return await value if inspect.isawaitable(value) else value
+
+    async def astate(self, *args):
+        return self.state(*args)
+
+    async def aiterate(self, *args, **kwargs):
+        for item in self.iterate(*args, **kwargs):
+            yield item
+
+
+def indent(text):
+    return textwrap.indent(text, "    ")
+
+
+class Program:
+    """A task whose effects are all in steps, or in items that have no steps.
+
+    It calls ``work()`` and ``decline()``. A ``basic`` one has no states, chunks or iterators.
+    """
+
+    def __init__(self, rng, *, basic, is_async, retries):
+        self.rng, self.basic, self.retries = rng, basic, retries
+        self.numbers, self.functions = itertools.count(), []
+        self.wait, self.prefix, self.a = ("await ", "async ", "a") if is_async else ("", "", "")
+        body = f"at = []\n{self.state('s')}\n{self.block(3, ['at'], False, 4)}\nreturn s"
+        self.source = "\n".join([*self.functions, f"{self.prefix}def task(job):\n{indent(body)}"])
+
+    def name(self):
+        return f"n{next(self.numbers)}"
+
+    def call(self, function, *args):
+        return f"{self.wait}job.{self.a}step({', '.join([repr(self.name()), function, *args])})"
+
+    def state(self, name):
+        if self.basic:
+            return f"{name} = None"
+        return f"{name} = {self.wait}job.{self.a}state('{name}', {{'n': 0, 'seen': []}})\n" + (
+            self.call("int")  # Until then, a state has its newest value.
+        )
+
+    def condition(self, names):
+        return f"chance({next(self.numbers)}, s, {', '.join(names)})"
+
+    def block(self, depth, names, in_loop, most=3):
+        count = self.rng.randint(1, most)
+        return "\n".join(self.statement(depth, names, in_loop) for _ in range(count))
+
+    def statement(self, depth, names, in_loop):
+        kinds = [self.step, self.change, self.plain_loop, *[self.leave] * in_loop]
+        if depth:
+            kinds += [self.loop, self.loop, self.branch, self.catch, self.helper, self.helper]
+        return self.rng.choice(kinds)(depth - 1, names, in_loop)
+
+    def step(self, depth, names, in_loop):
+        return f"add(s, {self.call('work', 's', repr(self.name()), *names)})"
+
+    def change(self, depth, names, in_loop):
+        return f"add(s, {self.rng.randint(1, 9)})"
+
+    def leave(self, depth, names, in_loop):
+        ways = ["break", "break", "continue"]
+        ways += [] if self.retries else ["return", f"return {names[-1]}"]  # A retry repeats those.
+        return f"if {self.condition(names)}:\n    {self.rng.choice(ways)}"
+
+    def header(self, item):
+        items = self.rng.choice(ITEMS[:2] if self.basic else ITEMS).format(self.rng.randint(0, 3))
+        chunk = "" if self.basic or self.rng.random() < 0.7 else ", chunk=2"
+        items = f"job.{self.a}iterate('{item}', {items}{chunk})"
+        if self.rng.random() < 0.3:
+            return f"all_{item} = {items}\n{self.prefix}for {item} in all_{item}:\n"
+        return f"{self.prefix}for {item} in {items}:\n"
+
+    def plain_loop(self, depth, names, in_loop):
+        names = [*names, item := self.name()]
+        body = f"add(s, 1)\nwork(s, '{item}', {', '.join(names)})\n{self.leave(0, names, True)}"
+        return self.header(item) + indent(body)
+
+    def loop(self, depth, names, in_loop):
+        item = self.name()
+        return self.header(item) + indent(self.block(depth, [*names, item], True))
+
+    def branch(self, depth, names, in_loop):
+        first, second = (indent(self.block(depth, names, in_loop)) for _ in range(2))
+        return f"if {self.condition(names)}:\n{first}\nelse:\n{second}"
+
+    def catch(self, depth, names, in_loop):
+        body = self.call("decline", repr(self.name()), *names)
+        if self.rng.random() < 0.4:
+            body = self.header(self.name()) + indent(body)
+        body = "\n".join([body, self.block(depth, names, in_loop, 1)][:: self.rng.choice([1, -1])])
+        handler = self.rng.choice(["add(s, error.code)", self.block(depth, names, in_loop)])
+        return f"try:\n{indent(body)}\nexcept Declined as error:\n{indent(handler)}"
+
+    def helper(self, depth, names, in_loop):
+        name, at = self.name(), ", ".join(names)
+        body = self.block(depth, ["at"], False)
+        if self.rng.random() < 0.3:
+            body = f"{self.state(f's{name}')}\ns = s{name}\n{body}\nreturn s"
+        self.functions.append(f"{self.prefix}def {name}(job, s, at):\n{indent(body)}")
+        calls = [f"{self.wait}{name}(job, s, [{at}])"]
+        if self.rng.random() < 0.5:
+            calls = [self.call(name, "job", "s", f"[{number}, {at}]") for number in range(2)]
+        return "\n".join(self.call("work", "s", f"repr({call})") for call in calls)

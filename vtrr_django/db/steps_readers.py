@@ -1,0 +1,265 @@
+"""The three ways in which ``iterate()`` resumes a queryset: by cursor, by listed keys, or whole."""
+
+from __future__ import annotations
+
+import time
+import weakref
+from abc import abstractmethod
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import takewhile
+from tempfile import SpooledTemporaryFile
+from typing import Any, Final, NamedTuple
+from uuid import uuid4
+
+from vtrr_django.db.querysets import Rows
+from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.steps.codec import CODEC
+from vtrr_django.domain.steps.identity import identity
+from vtrr_django.domain.steps.items import Awaiting, Elements, LoopCall, Reader
+from vtrr_django.domain.steps.state import KEYS_PREFIX, Saved, load_value
+
+FIRST_CHUNK, MAX_CHUNK = 100, 1000
+
+CHUNK_SECONDS: Final = 1.0
+"""Queries only grow while their rows take less time, so that slow items are not read far ahead."""
+
+KEYS_PER_PAGE: Final = 1000
+"""A part of the stored format."""
+
+_PAGES_PER_SAVE: Final = 10
+_MAX_SPOOLED_BYTES: Final = 256 * 1024
+
+
+def queryset_reader(call: LoopCall, queryset: Any) -> Reader:
+    """Return a queryset's reader. A loop that has begun keeps its way, and so its order."""
+    rows, saved = Rows(queryset), call.saved
+    if not rows.is_divisible():
+        return _WholeRows(call, rows)
+    if "index" not in saved.details and (saved.end or (rows.direction and rows.has_serial_keys)):
+        return _RowsByCursor(call, rows)
+    return _RowsByKeys(call, rows)
+
+
+def _load_key(text: str) -> Any:
+    key = load_value(text)
+    return tuple(key) if isinstance(key, list) else key  # It is a composite key.
+
+
+class _Row(NamedTuple):
+    """A row, the number of listed keys up to it, and whether an earlier run has begun it."""
+
+    key: Any
+    value: Any
+    number: int = 0
+    has_begun: bool = False
+
+
+class _KeyedRows(Reader):
+    """Rows that are read a few at a time. Unfinished ones come first, even if they have changed."""
+
+    _items: Rows
+    _current: list[_Row]
+
+    def start(self) -> Awaiting[None]:
+        yield from ()
+        saved = self.position
+        if saved.done and not saved.end:
+            self._refuse_kind()
+        self._check_kind(f"table {self._items.table}")
+        self._size, self._read_at, self._is_last = FIRST_CHUNK, -CHUNK_SECONDS, False
+        begun = [_load_key(saved.item)] if saved.item else []
+        if saved.details.get("begun"):
+            begun = CODEC.load(saved.details["begun"])
+        found, number = self._reload(begun), saved.details.get("index", 0)
+        self._rows = deque(_Row(key, found[key], number, True) for key in begun if key in found)
+        exist = [key in found for key in begun[: self._length()]]
+        if saved.inner and not all(exist):
+            if any(exist):
+                self._refuse("Rows are gone from a chunk whose steps were saved. Restart the job.")
+            self.position = replace(self.position, inner={})
+        self._open(begun[-1] if begun else _load_key(saved.value))
+
+    @abstractmethod
+    def _open(self, last_key: object) -> None:
+        """Prepare to read the rows after a key. In the first run, find the loop's end."""
+
+    @abstractmethod
+    def _query(self, size: int) -> list[_Row]:
+        """Read up to this many rows, and set ``_is_last``."""
+
+    def _reload(self, keys: Sequence[Any]) -> dict[Any, Any]:
+        found = dict(self._items.read_keys(keys)) if keys else {}
+        if changed := [key for key in keys if key not in found]:
+            found.update(self._items.read_keys(changed, is_filtered=False))
+        return found
+
+    def _check_distinct(self, keys: Sequence[Any]) -> None:
+        if len(set(keys)) < len(keys):
+            self._refuse("The queryset returns some rows more than once. Add distinct().")
+
+    def _dump_key(self, key: object) -> str:
+        return str(key) if type(key) is int else self._call.job.dump_value(self._call.name, key)
+
+    def has_more(self) -> Awaiting[bool]:
+        yield from ()
+        length, rows = self._length(), self._rows
+        while len(rows) < length and not self._is_last:
+            if time.monotonic() < self._read_at + CHUNK_SECONDS:
+                self._size = min(MAX_CHUNK, 2 * self._size)
+            rows.extend(self._query(max(self._size, length - len(rows))))
+            self._read_at = time.monotonic()
+        self._current = [rows.popleft() for _ in range(min(length, len(rows)))]
+        return bool(self._current)
+
+    def read(self) -> Awaiting[list[Any]]:
+        yield from ()
+        return [row.value for row in self._current]
+
+    def can_resume(self) -> bool:
+        return len(self._reload([row.key for row in self._current])) == len(self._current)
+
+    def _details(self, unfinished: list[_Row]) -> dict[str, Any]:
+        begun = [
+            row.key for row in (*unfinished, *takewhile(lambda row: row.has_begun, self._rows))
+        ]
+        details = {**self.position.details, "length": len(unfinished)}
+        details["begun"] = CODEC.dump(begun) if begun else ""
+        if "index" in details:
+            details["index"] = self._current[-1].number
+        return details
+
+    def finish(self) -> None:
+        saved, done, cursor = self.position, self._done(), self._dump_key(self._current[-1].key)
+        total = saved.total and max(saved.total, done)
+        details = self._details([])
+        self.position = Saved(cursor, done=done, total=total, end=saved.end, details=details)
+
+    def unfinished(self) -> Saved:
+        item = self._dump_key(self._current[0].key)
+        return replace(self.position, item=item, details=self._details(self._current))
+
+
+class _RowsByCursor(_KeyedRows):
+    """Rows in the order of an increasing key, up to the key that was last when the loop began."""
+
+    def _open(self, last_key: object) -> None:
+        rows = self._items
+        self._direction = self.position.details.get("direction", rows.direction)
+        if rows.is_limited or not self._direction:
+            self._refuse_kind()
+        self.position = self._with_details(direction=self._direction)
+        if not self.position.end:
+            end = self._dump_key(rows.last_key(self._direction))
+            self.position = replace(self.position, total=rows.count(), end=end)
+        self._last, self._end = last_key, _load_key(self.position.end)
+        self._is_last = self._end is None
+
+    def _query(self, size: int) -> list[_Row]:
+        pairs = self._items.read_after(self._direction, self._last, self._end, size + 1)
+        self._check_distinct([key for key, _ in pairs])  # The extra row may repeat the last one.
+        rows = [_Row(key, value) for key, value in pairs[:size]]
+        self._last, self._is_last = rows[-1].key if rows else None, len(pairs) <= size
+        return rows
+
+
+class _RowsByKeys(_KeyedRows):
+    """Rows whose keys were listed when the loop began.
+
+    A short list is a part of the position, and a long one has its own rows. The first run reads it
+    from a temporary file, because it cannot be saved while the query or a transaction is open.
+    """
+
+    def _open(self, last_key: object) -> None:
+        self._offsets: list[int] = []
+        if "index" not in self.position.details:
+            self._list_keys()
+        self._index: int = self.position.details["index"]
+        self._keys: list[Any] = []
+        self._is_last = self._index >= (self.position.total or 0)
+
+    def _list_keys(self) -> None:
+        self._file = SpooledTemporaryFile(_MAX_SPOOLED_BYTES)  # noqa: SIM115
+        weakref.finalize(self, self._file.close)
+        total, end, text = 0, "null", ""
+        for keys in filter(None, self._items.keys(KEYS_PER_PAGE)):
+            total, end, text = total + len(keys), self._dump_key(keys[-1]), CODEC.dump(list(keys))
+            self._offsets.append(self._file.tell())
+            self._file.write(f"{text}\n".encode())
+        place = {"keys": text} if total <= FIRST_CHUNK else {"list": uuid4().hex}
+        self.position = replace(self._with_details(index=0, **place), total=total, end=end)
+        if "list" in place:
+            self._call.keeper.after_commit(self._save_keys)
+
+    def _save_keys(self) -> None:
+        for numbers in batched(range(len(self._offsets)), _PAGES_PER_SAVE):
+            pages = {self._page_name(n): Saved(details={"keys": self._page(n)}) for n in numbers}
+            self._call.keeper.save_keys(pages)
+
+    def _page_name(self, number: int) -> str:
+        return f"{KEYS_PREFIX}{self.position.details['list']} {number}"
+
+    def _page(self, number: int) -> str:
+        if self._offsets:
+            self._file.seek(self._offsets[number])
+            return self._file.readline().decode().rstrip()
+        is_short = "keys" in self.position.details
+        page = self.position if is_short else self._call.keeper.load_keys(self._page_name(number))
+        if page is None:
+            self._refuse("The list of its rows was not saved. Restart the job.")
+        return str(page.details["keys"])
+
+    def _query(self, size: int) -> list[_Row]:
+        if not self._keys:
+            number, offset = divmod(self._index, KEYS_PER_PAGE)
+            self._keys = CODEC.load(self._page(number))[offset:]
+        keys, self._keys = self._keys[:size], self._keys[size:]
+        pairs = self._items.read_keys(keys)
+        self._check_distinct([key for key, _ in pairs])
+        found, numbered = dict(pairs), enumerate(keys, self._index + 1)
+        self._index += len(keys)
+        self._is_last = self._index >= (self.position.total or 0)
+        return [_Row(key, found[key], number) for number, key in numbered if key in found]
+
+
+class _WholeRows(Elements):
+    """Rows that depend on each other, as with a window function. They resume like a list.
+
+    Their position also has the cursor by which 0.2.0 reads them.
+    """
+
+    def __init__(self, call: LoopCall, rows: Rows) -> None:
+        super().__init__(call, ())
+        self._rows, self._key_of = rows, rows.key_of
+
+    def start(self) -> Awaiting[None]:
+        self._items = self._rows.read_all()
+        self._end = self._cursor(self._items[-1:])
+        yield from super().start()
+
+    def _cursor(self, rows: Sequence[Any]) -> str:
+        key = self._key_of(rows[-1]) if rows and self._key_of else None
+        return self._call.job.dump_value(self._call.name, key)
+
+    def _check_saved(self) -> None:
+        self._check_kind("iterable")
+        saved = self.position
+        has_only_cursor = saved.end and "checksum" not in saved.details
+        if has_only_cursor and saved.value != self._cursor(self._items[: saved.done]):
+            self._refuse("The finished rows have changed. Restart the job.")
+
+    def _identity(self, item: object) -> str:
+        return identity(self._key_of(item) if self._key_of else item)
+
+    def has_more(self) -> Awaiting[bool]:
+        has_more = yield from super().has_more()
+        self._last = self._cursor(self._current)  # Deleting a row would clear its key.
+        return has_more
+
+    def finish(self) -> None:
+        super().finish()
+        self.position = replace(self.position, value=self._last, end=self._end)
+
+    def unfinished(self) -> Saved:
+        return replace(super().unfinished(), item=self._last, end=self._end)

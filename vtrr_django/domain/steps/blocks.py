@@ -1,0 +1,70 @@
+"""Recognize the ``with`` block of a batch that an earlier run of the job has already stored."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from vtrr_django.domain.steps.identity import digest
+from vtrr_django.domain.steps.run import Steps
+from vtrr_django.domain.steps.scopes import Scope, entered_scope
+from vtrr_django.domain.steps.state import BATCH_PREFIX, Saved, internal_name
+
+
+class BlockRecord:
+    """The record of a block that has steps or loops. It is named after the first of them.
+
+    Attributes:
+        earlier_id: The batch that an earlier run has probably stored for this block.
+    """
+
+    def __init__(self, label: str) -> None:
+        self._label, self._checksum = label, 0
+        self._entered: Scope | None = None
+        self._place: tuple[Scope, str] | None = None
+        self._saved: Saved | None = None
+        self._was_finished = False
+        self.earlier_id = ""
+
+    def open(self, steps: Steps | None) -> None:
+        """Find the next block with the same label, because the job may use the id at once."""
+        self._entered = entered_scope()
+        if steps is None:
+            return
+        scope, _ = steps.current_scope("batch")
+        for name, saved in scope.saved.copy().items():
+            if name not in scope.names and saved.details.get("label") == self._label:
+                self.earlier_id = saved.details["id"]
+                return
+
+    def reach(self, scope: Scope, name: str) -> None:
+        """Note a step or a loop in the block."""
+        if self._place is None:
+            key = internal_name(BATCH_PREFIX, name)
+            self._place, self._saved = (scope, key), scope.saved.get(key)
+            self._was_finished = name in scope.saved and scope.saved[name].finished
+            self.earlier_id = self._saved.details.get("id", "") if self._saved else ""
+            scope.names.add(key)
+
+    def is_in_step(self) -> bool:
+        """Return whether the caller is inside one of the block's steps or items."""
+        return entered_scope() is not self._entered
+
+    def close(self, calls: Iterable[str], *, has_new_work: bool) -> bool:
+        """Return whether an earlier run has stored the block, with these calls outside steps."""
+        if self._place is not None:
+            self._checksum = sum(map(digest, calls)) % 2**64
+        if self._saved is None:
+            is_same = self._was_finished and not self._checksum
+        else:
+            is_same = self._checksum in (0, self._saved.details.get("calls"))
+        if is_same and not has_new_work:
+            return True
+        self.earlier_id = ""
+        return False
+
+    def save(self, batch_id: str) -> None:
+        """Record that the block has been stored."""
+        if self._place is not None:
+            scope, key = self._place
+            details = {"label": self._label, "id": batch_id, "calls": self._checksum}
+            scope.put(key, Saved(finished=True, details=details))

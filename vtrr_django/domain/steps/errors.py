@@ -1,0 +1,186 @@
+"""Save an exception that a job has caught, so that a later run can raise an equal one."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from dataclasses import replace
+from enum import Enum
+from pkgutil import resolve_name
+from typing import Any, Final, NoReturn
+
+from vtrr_django.domain.steps.codec import Codec, Unsupported
+from vtrr_django.domain.steps.state import Saved, Snapshots, refuse
+from vtrr_django.domain.values import simplify
+
+MAX_LENGTH: Final = 100_000
+
+ERROR_HINT: Final = "Catch it inside the step's function or the item."
+
+
+class _StandIn:
+    """An object in an exception, such as a response. Only its text and its numbers were saved."""
+
+    def __init__(self, step: str, parts: dict[str, Any]) -> None:
+        vars(self).update(parts["numbers"], _step=step, _parts=parts)
+
+    def __repr__(self) -> str:
+        return str(self._parts["repr"])
+
+    def __str__(self) -> str:
+        return str(self._parts["str"])
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        self._refuse()
+
+    def _refuse(self, *args: object) -> NoReturn:
+        problem = "It raised an exception in an earlier run, whose objects could not be saved."
+        refuse(self._step, f"{problem} {ERROR_HINT}")
+
+    __bool__ = __call__ = __eq__ = __getitem__ = __hash__ = __iter__ = __len__ = _refuse
+
+
+class _ErrorCodec(Codec):
+    """Adds exceptions. Their own constructors aren't called, because few accept their ``args``.
+
+    Attributes:
+        replaced: The objects that became stand-ins, each with the attribute that contains it.
+    """
+
+    def __init__(self, step: str) -> None:
+        self._step, self._attribute = step, ""
+        self._errors: list[Exception] = []
+        self.replaced: list[tuple[str, object]] = []
+
+    def encode_other(self, value: Any) -> Any:
+        if isinstance(value, _StandIn):
+            return {"$object": value._parts}
+        if isinstance(value, Enum):
+            return {"$enum": [_path_of(type(value)), self.encode(value.value)]}
+        if isinstance(value, Exception):
+            is_self = bool(self._errors) and value is self._errors[-1]
+            return {"$self": None} if is_self else {"$error": self._encode_error(value)}
+        try:
+            return super().encode_other(simplify(value))
+        except Unsupported:
+            self.replaced.append((self._attribute, value))
+            return {"$object": {"repr": repr(value), "str": str(value), "numbers": _numbers(value)}}
+
+    def _encode_error(self, error: Exception) -> list[Any]:
+        _, args, *rest = _builtin(type(error)).__reduce__(error)
+        attributes: dict[str, Any] = {"args": error.args, **(rest[0] if rest else {})}
+        for name in getattr(type(error), "__slots__", ()):
+            attributes[name] = getattr(error, name)
+        self._errors.append(error)
+        for name, value in attributes.items():
+            self._attribute = name
+            attributes[name] = self.encode(value)
+        self._errors.pop()
+        self._attribute = "args"
+        return [_path_of(type(error)), self.encode(args), attributes]
+
+    def decode_other(self, kind: str, data: Any) -> Any:
+        match kind:
+            case "object":
+                return _StandIn(self._step, data)
+            case "enum":
+                return _find_class(data[0], Enum)(self.decode(data[1]))
+            case "self":
+                return self._errors[-1]
+            case "error":
+                return self._decode_error(*data)
+        return super().decode_other(kind, data)
+
+    def _decode_error(self, path: str, args: Any, attributes: dict[str, Any]) -> Exception:
+        kind, args = _find_class(path, Exception), self.decode(args)
+        error = _builtin(kind).__new__(kind, *args)
+        _builtin(kind).__init__(error, *args)
+        self._errors.append(error)
+        for name, value in attributes.items():
+            BaseException.__setattr__(error, name, self.decode(value))
+        return self._errors.pop()
+
+
+def _numbers(value: object) -> dict[str, Any]:
+    """Return attributes such as a status code. Others may have a request's credentials."""
+    attributes = getattr(value, "__dict__", {}).items()
+    return {name: one for name, one in attributes if type(one) in (int, float, bool)}
+
+
+def _builtin(kind: type) -> Any:
+    while kind.__module__ != "builtins":
+        kind = kind.__base__ or BaseException
+    return kind
+
+
+def _path_of(kind: type) -> str:
+    return f"{kind.__module__}:{kind.__qualname__}"
+
+
+def _find_class(path: str, base: type) -> Any:
+    if "<locals>" in path:  # A function defines it, so the newest one is in use.
+        return [kind for kind in _subclasses(base) if _path_of(kind) == path][-1]
+    if not issubclass(kind := resolve_name(path), base):
+        raise TypeError(f"{path} is not a subclass of {base.__name__}.")
+    return kind
+
+
+def _subclasses(base: type) -> Iterator[type]:
+    for kind in base.__subclasses__():
+        yield kind
+        yield from _subclasses(kind)
+
+
+class Raised:
+    """An exception that has ended a step or a loop in this run. ``saved`` is its record."""
+
+    def __init__(self, name: str, error: BaseException, states: Snapshots) -> None:
+        self.name, self.error, self._codec = name, error, _ErrorCodec(name)
+        details = {"class": type(error).__name__}
+        self.saved = Saved(self._dump(), details=details, states=states)
+
+    def _dump(self) -> str:
+        """Return the exception as text, or "" if that would not give an equal one."""
+        try:
+            copy = self._codec.load(text := self._codec.dump(self.error))
+            is_equal = type(copy) is type(self.error) and str(copy) == str(self.error)
+        except Exception:  # noqa: BLE001 - an exception's methods can raise anything
+            return ""
+        return text if is_equal and len(text) <= MAX_LENGTH else ""
+
+    def can_replay(self) -> bool:
+        """Return False if the function that has caught it names a part that was not saved."""
+        traceback = self.error.__traceback__
+        names = set(traceback.tb_frame.f_code.co_names if traceback else ())
+        return (
+            bool(self.saved.value)
+            and names.isdisjoint(("__cause__", "__context__"))
+            and all(_only_numbers(one, names) for key, one in self._codec.replaced if key in names)
+        )
+
+
+def _only_numbers(value: object, names: Collection[str]) -> bool:
+    used = set(dir(value)).intersection(names)
+    return bool(used) and used <= _numbers(value).keys()
+
+
+def load_error(name: str, saved: Saved) -> Exception:
+    """Return the exception of an earlier run, or raise ValidationError."""
+    try:
+        error: Exception = _ErrorCodec(name).load(saved.value)
+    except Exception:  # noqa: BLE001 - importing a class can raise anything
+        refuse(
+            name,
+            f"It raised {saved.details['class']} in an earlier run, which cannot be recreated. "
+            f"{ERROR_HINT} Requeue the job to try the step again.",
+        )
+    return error
+
+
+def without_errors(saved: Saved) -> Saved:
+    """Return a record in which whatever has raised an exception, and not finished, runs again."""
+    inner = {name: without_errors(one) for name, one in saved.inner.items()}
+    if saved.finished or (saved.error is None and inner == saved.inner):
+        return saved
+    return replace(saved, inner=inner, error=None)

@@ -1,0 +1,98 @@
+"""Find out how a ``for`` statement was left. Only the bytecode shows that to its iterator."""
+
+from __future__ import annotations
+
+import dis
+import inspect
+from functools import lru_cache
+from types import CodeType, FrameType
+from typing import Any, Final, NamedTuple
+
+_POPS: Final = ("POP_TOP", "POP_ITER")
+_JUMPS: Final = ("JUMP_FORWARD", "JUMP_BACKWARD")
+_ENDS: Final = ("RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE")
+_IGNORED: Final = (*_POPS, *_JUMPS, "END_FOR", "END_ASYNC_FOR", "EXTENDED_ARG", "NOP", "SWAP")
+
+
+class Place(NamedTuple):
+    """An instruction in one call of a function. A reference to the frame would keep its locals."""
+
+    frame_id: int
+    code: CodeType
+    offset: int
+
+    @property
+    def operation(self) -> str:
+        return dis.opname[self.code.co_code[self.offset]]
+
+    @property
+    def is_in_generator(self) -> bool:
+        return bool(self.code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR))
+
+    def has_raised(self, error: BaseException) -> bool:
+        """Return whether an exception came from this instruction."""
+        entry = error.__traceback__
+        while entry is not None:
+            if self == (id(entry.tb_frame), entry.tb_frame.f_code, entry.tb_lasti):
+                return True
+            entry = entry.tb_next
+        return False
+
+
+def caller_of(frame: FrameType) -> Place:
+    """Return the instruction that has called a function."""
+    caller = frame.f_back or frame
+    return Place(id(caller), caller.f_code, caller.f_lasti)
+
+
+def is_break(fetched_at: Place, dropped_at: Place) -> bool:
+    """Return whether a ``for`` statement has dropped its iterator, and goes on as at its end.
+
+    That is true for ``break``, and for a ``return`` that skips no code and gives no other value.
+    """
+    return (
+        fetched_at[:2] == dropped_at[:2]
+        and fetched_at.operation in ("FOR_ITER", "GET_ANEXT")
+        and dropped_at.operation in _POPS
+        and _joins_end(fetched_at.code, fetched_at.offset, dropped_at.offset)
+    )
+
+
+@lru_cache(256)
+def _joins_end(code: CodeType, head: int, pop: int) -> bool:
+    bytecode: Any = dis.Bytecode(code)
+    instructions: list[dis.Instruction] = list(bytecode)
+    indexes = {one.offset: index for index, one in enumerate(instructions)}
+    end = instructions[indexes[head]].argval
+    if end is None:  # An async loop ends in the handler of StopAsyncIteration.
+        end = next(one.target for one in bytecode.exception_entries if one.start <= head < one.end)
+    previous = instructions[indexes[pop] - 1]
+    if previous.opname.startswith("CALL") or (previous.opname, previous.offset) == ("END_FOR", end):
+        return False  # It drops the result of a call, or a wrapper such as zip() that has ended.
+
+    def follow(offset: int) -> dict[int, dis.Instruction]:
+        """Return the instructions that can run next, without entering the loop again."""
+        found, pending = {}, [indexes[offset]]
+        while pending:
+            one = instructions[index := pending.pop()]
+            if index not in found and one.offset != head:
+                found[index] = one
+                if one.opcode in dis.hasjrel:
+                    pending.append(indexes[one.argval])
+                if not one.opname.startswith((*_JUMPS, *_ENDS)):
+                    pending.append(index + 1)
+        return found
+
+    early, normal = follow(pop), follow(end)
+    # The compiler copies the end of a function, instead of jumping to it.
+    return not early.keys().isdisjoint(normal) or _effects(early) == _effects(normal)
+
+
+def _effects(instructions: dict[int, dis.Instruction]) -> list[tuple[str, str]]:
+    effects = []
+    for one in instructions.values():
+        if one.opname.startswith("LOAD_FAST"):  # Its variants depend on the code before it.
+            effects.append(("LOAD_FAST", one.argrepr))
+        elif not one.opname.startswith(_IGNORED):
+            effects.append((one.opname, "" if one.opcode in dis.hasjrel else repr(one.argval)))
+    return effects

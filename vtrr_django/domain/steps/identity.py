@@ -1,0 +1,90 @@
+"""Recognize an item in a later run, which may be in another process."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import re
+import tempfile
+from collections.abc import Mapping
+from enum import Enum
+from functools import cache
+from hashlib import blake2b
+from typing import Any, Final
+
+from vtrr_django.domain.payloads.typed_values import to_text
+
+_MAX_DEPTH: Final = 6
+_PLAIN: Final = frozenset((str, int, float, bool, bytes, type(None)))
+_KEYS: Final = ("pk", "id")
+
+
+def digest(text: str) -> int:
+    """Return a hash of 64 bits that is the same in every process."""
+    return int.from_bytes(blake2b(text.encode(errors="replace"), digest_size=8).digest())
+
+
+def identity(item: object) -> str:
+    """Describe an item by its key, because a loop often changes the rest, or else by its value."""
+    return _temporary_folder().sub("", _describe(item, 0, None))
+
+
+def contents(item: object) -> str | None:
+    """Describe all of an item, or return None if a part of it has no known value."""
+    unknown: list[object] = []
+    text = _describe(item, 0, unknown)
+    return None if unknown else text
+
+
+@cache
+def _temporary_folder() -> re.Pattern[str]:
+    """Each run that unpacks an archive gets another folder from ``tempfile``."""
+    return re.compile(re.escape(tempfile.gettempdir()) + r"/[\w.-]*\w{8}/")
+
+
+def _describe(item: Any, depth: int, unknown: list[object] | None) -> str:
+    """With a list for the ``unknown`` parts, also describe the fields beside a key."""
+    if type(item) in _PLAIN or (type(item) is list and _PLAIN.issuperset(map(type, item))):
+        return repr(item)
+    if depth <= _MAX_DEPTH:
+        if isinstance(item, (list, tuple)):
+            return f"[{', '.join(_describe(one, depth + 1, unknown) for one in item)}]"
+        if isinstance(item, (set, frozenset)):
+            return f"{{{', '.join(sorted(_describe(one, depth + 1, unknown) for one in item))}}}"
+        if (text := _text_of(item)) is not None:
+            return repr(text)
+        if (fields := _fields_of(item, only_key=unknown is None)) is not None:
+            pairs = (_describe(pair, depth, unknown) for pair in fields.items())
+            return f"{{{', '.join(sorted(pairs))}}}"
+    if unknown is not None:
+        unknown.append(item)
+    return "?"
+
+
+def _text_of(item: Any) -> object:
+    if isinstance(item, (str, int, float, Enum, range, bytearray)):
+        return str(item)
+    if isinstance(item, type):
+        return item.__name__
+    return os.fspath(item) if isinstance(item, os.PathLike) else to_text(item)
+
+
+def _fields_of(item: Any, *, only_key: bool) -> Mapping[Any, Any] | None:
+    """Return a mapping's or an object's fields, without running a property that may be slow."""
+    is_record = True
+    if isinstance(item, Mapping):
+        fields = item
+    elif dataclasses.is_dataclass(item):
+        names = [one.name for one in dataclasses.fields(item) if one.compare]
+        fields = {name: getattr(item, name, None) for name in names}
+    else:
+        fields = getattr(item, "__dict__", {})
+        if hasattr(fields.get("_state"), "adding"):  # An unsaved model may have a random key.
+            return None if item._state.adding else {"pk": item.pk}
+        # A class that defines equality, such as pydantic's, is a value.
+        has_equality = any("__eq__" in vars(kind) for kind in type(item).__mro__[:-1])
+        is_record = bool(fields) and (has_equality or not only_key)
+    for key in _KEYS if only_key else ():
+        if fields.get(key) not in (None, ""):
+            return {"pk": fields[key]}
+    return fields if is_record else None

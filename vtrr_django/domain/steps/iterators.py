@@ -1,0 +1,108 @@
+"""The objects that ``iterate()`` and ``aiterate()`` return.
+
+Each ``for`` statement gets its own iterator from them. It drops that iterator when it is left, even
+if a variable or a traceback keeps the first object.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Awaitable, Callable
+from typing import Any, Self
+
+from asgiref.sync import sync_to_async
+
+from vtrr_django.domain.steps.exits import Place, caller_of
+from vtrr_django.domain.steps.items import Awaiting
+from vtrr_django.domain.steps.loops import Consumer, Loop
+from vtrr_django.domain.steps.state import refuse
+
+
+class LazyLoop:
+    """Creates a loop once. That may read the job's steps, so async code must do it in a thread."""
+
+    def __init__(self, create: Callable[[], Loop]) -> None:
+        self._create = create
+        self.loop: Loop | None = None
+
+    def get(self) -> Loop:
+        self.loop = self.loop or self._create()
+        return self.loop
+
+
+class _Iterator:
+    def __init__(self, lazy: LazyLoop, created_at: Place | None = None) -> None:
+        self._lazy, self._is_first = lazy, created_at is None
+        operation = created_at.operation if created_at else ""
+        self._consumer = Consumer(is_direct=operation in ("GET_ITER", "GET_AITER"))
+
+    def _iterator(self) -> Self:
+        return type(self)(self._lazy, caller_of(sys._getframe(1))) if self._is_first else self
+
+    def __del__(self) -> None:
+        if self._lazy.loop is not None:
+            self._lazy.loop.leave(self._consumer, caller_of(sys._getframe()))
+
+
+def _resume(work: Awaiting[list[Any]], result: object) -> list[Any] | Awaitable[Any]:
+    try:
+        return work.send(result)
+    except StopIteration as end:
+        return end.value  # type: ignore[no-any-return]
+
+
+class Items(_Iterator):
+    """The items of ``iterate()``."""
+
+    def __iter__(self) -> Self:
+        return self._iterator()
+
+    def __next__(self) -> Any:
+        loop, self._consumer.fetched_at = self._lazy.get(), caller_of(sys._getframe())
+        try:
+            found = _resume(loop.advance(self._consumer), None)
+            if not isinstance(found, list):
+                if inspect.iscoroutine(found):
+                    found.close()
+                refuse(loop.name, "The items are async. Use aiterate() instead.")
+        except BaseException as error:
+            loop.fail(error)
+            raise
+        if not found:
+            raise StopIteration
+        return found[0]
+
+    def __length_hint__(self) -> int:
+        """Refuse ``list()`` and ``sorted()``, which would finish items before their work."""
+        refuse(
+            self._lazy.get().name,
+            "An item counts as finished when the next one is requested. Use iterate() in a for "
+            "statement, instead of collecting its items.",
+        )
+
+
+class AsyncItems(_Iterator):
+    """The items of ``aiterate()``."""
+
+    def __aiter__(self) -> Self:
+        return self._iterator()
+
+    def __anext__(self) -> Awaitable[Any]:
+        self._consumer.fetched_at = caller_of(sys._getframe())
+        return self._next()
+
+    async def _next(self) -> Any:
+        loop = self._lazy.loop or await sync_to_async(self._lazy.get)()
+        work, result = loop.advance(self._consumer), None
+        try:
+            while not isinstance(found := await sync_to_async(_resume)(work, result), list):
+                result = await found
+        except GeneratorExit:
+            raise
+        except BaseException as error:
+            await sync_to_async(loop.fail)(error)  # A cancellation doesn't stop the thread.
+            raise
+        if not found:
+            raise StopAsyncIteration
+        return found[0]

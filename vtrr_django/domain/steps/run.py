@@ -1,0 +1,146 @@
+"""One run of a resumable job: which scopes are open, and whether a later run could get here."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from vtrr_django.domain.steps.errors import ERROR_HINT, Raised, without_errors
+from vtrr_django.domain.steps.keeper import Keeper
+from vtrr_django.domain.steps.scopes import ENTERED, THREAD_HINT, JobScope, Scope, entered_scope
+from vtrr_django.domain.steps.state import Saved, refuse
+
+
+class BegunLoop(Protocol):
+    """A loop that has begun. ``loops.Loop`` describes the methods."""
+
+    def can_resume(self) -> bool: ...
+    def close(self) -> None: ...
+    def settle(self, errors: Sequence[BaseException]) -> None: ...
+
+
+class Steps:
+    """The steps and loops of one run of a job.
+
+    Attributes:
+        state: The job's own scope.
+        open_scopes: The running steps, and the running items with their loops.
+        left_loops: The loops that were left early since the last step or item.
+        raised: The exceptions of steps and loops since then.
+    """
+
+    def __init__(self, keeper: Keeper, state: JobScope) -> None:
+        self.keeper, self.state = keeper, state
+        self.open_scopes: dict[Scope, BegunLoop | None] = {}
+        self.left_loops: list[BegunLoop] = []
+        self.raised: list[tuple[Scope, Raised]] = []
+
+    def current_scope(self, name: str) -> tuple[Scope, bool]:
+        """Return the caller's scope, and whether the caller is a thread that had to adopt it."""
+        scope = entered_scope()
+        if scope is not None and scope.outer[-1] is self.state:
+            return scope, False
+        if self.keeper.has_job_context():
+            return self.state, False
+        scope, thread = self.state, threading.current_thread()
+        while inside := [
+            one
+            for one in self.scopes_in(scope)
+            if not one.is_adopted and (thread not in one.older_threads or self._has_item(one))
+        ]:
+            if len(inside) > 1:
+                refuse(name, f"This thread could belong to several items or steps. {THREAD_HINT}")
+            [scope] = inside
+        return scope, True
+
+    def _has_item(self, scope: Scope) -> bool:
+        return any(loop and scope in one.outer for one, loop in self.open_scopes.copy().items())
+
+    def scopes_in(self, parent: Scope) -> list[Scope]:
+        """Return the open scopes directly inside another."""
+        return [one for one in self.open_scopes.copy() if one.outer[0] is parent]
+
+    def claim(self, name: str, *, is_loop: bool) -> tuple[Scope, bool, Saved | None]:
+        """Use a name. Return :meth:`current_scope`, and what was saved under the name."""
+        scope, is_adopted = self.current_scope(name)
+        saved = scope.claim(name, is_loop=is_loop, is_adopted=is_adopted)
+        return scope, is_adopted, saved
+
+    def enter(self, scope: Scope, loop: BegunLoop | None, *, is_adopted: bool) -> None:
+        """Begin an item, or a step's function."""
+        scope.is_adopted = scope.is_concurrent = is_adopted
+        for other in self.scopes_in(scope.outer[0]) if self.open_scopes else ():
+            scope.is_concurrent = other.is_concurrent = True
+        self.open_scopes[scope], scope.entered_from = loop, entered_scope()
+        if self.keeper.saves:
+            ENTERED.set(scope)
+
+    def exit(self, scope: Scope) -> None:
+        """End an item or a step's function, and any loop that a variable keeps open inside it."""
+        self.open_scopes.pop(scope, None)
+        ENTERED.set(scope.entered_from)
+        for other, loop in self.open_scopes.copy().items():
+            if scope in other.outer and loop is not None:
+                loop.close()
+            elif scope in other.outer:
+                scope.outer[
+                    0
+                ].obstacle = (
+                    f"Step {other.step_name!r} has outlasted its item or step. Wait for it there."
+                )
+
+    def after_commit(self, scope: Scope, publish: Callable[[], None]) -> None:
+        """Call a function that records work, once that work can no longer be rolled back."""
+
+        def on_commit() -> None:
+            scope.uncommitted -= 1
+            publish()
+
+        scope.uncommitted += 1
+        self.keeper.after_commit(on_commit)
+
+    def settle(self) -> None:
+        """Record that the job has gone on after leaving loops or catching exceptions."""
+        self.keeper.check()
+        if not (self.left_loops or self.raised):
+            return
+        errors = [sys.exception(), *(one.error for _, one in self.raised)]
+        loops, self.left_loops = self.left_loops, []
+        for loop in loops:
+            loop.settle([error for error in errors if error is not None])
+        raised, self.raised = self.raised, []
+        for scope, one in raised:
+            if not one.can_replay():
+                kind = type(one.error).__name__
+                scope.obstacle = f"The {kind} of {one.name!r} cannot be saved. {ERROR_HINT}"
+        if any(not scope.is_finished for scope, _ in raised):
+            self.keeper.after_commit(self.keeper.save)  # A crash must not change the path either.
+
+    def is_idle(self, scope: Scope) -> bool:
+        """Return whether a yield in a scope would interrupt no step, and only items that resume."""
+        return all(
+            loop is not None and one in scope.chain and loop.can_resume()
+            for one, loop in self.open_scopes.copy().items()
+        )
+
+    def obstacle(self, scope: Scope) -> str:
+        """Return why a later run might not reach this point in the same way, or ""."""
+        for one in scope.chain:
+            if one.uncommitted:
+                return "A step or a loop was rolled back. Put the transaction inside it."
+            if one.obstacle:
+                return one.obstacle
+        return ""
+
+    def close(self, *, has_returned: bool, has_failed: bool) -> None:
+        """End the run, before its outcome is saved. After a failure, failed steps run again."""
+        for loop in reversed(self.open_scopes.copy().values()):
+            if loop is not None:
+                loop.close()
+        self.left_loops, self.raised = [], []
+        for name, saved in self.state.saved.copy().items() if has_failed else ():
+            if (cleared := without_errors(saved)) is not saved:
+                self.state.put(name, cleared)
+        self.keeper.close(has_returned=has_returned)

@@ -1,0 +1,221 @@
+"""The scopes in which steps have their names: a job, an item of a loop, or a step's function."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextvars import ContextVar
+from dataclasses import replace
+from typing import Any, Final
+
+from vtrr_django.domain.payloads.payload import dump_result
+from vtrr_django.domain.steps.state import Saved, Snapshots, refuse
+from vtrr_django.domain.steps.variables import Variable
+from vtrr_django.exceptions import ValidationError
+
+ENTERED: Final[ContextVar[Scope | None]] = ContextVar("vtrr_scope", default=None)
+"""The scope that this thread or asyncio task entered last."""
+
+THREAD_HINT: Final = "Call the thread's function through contextvars.copy_context().run."
+
+
+def entered_scope() -> Scope | None:
+    """Return the innermost item or step that this thread or asyncio task has not left."""
+    scope = ENTERED.get()
+    while scope is not None and scope.was_left:
+        scope = scope.entered_from
+    return scope
+
+
+class Scope:
+    """The steps, loops and states of a job, of an item, or of one call of a step's function.
+
+    Attributes:
+        outer: The scopes around it, innermost first.
+        names: The steps and loops that this run has reached.
+        failures: The calls of each step that have raised an exception.
+        step_name: The step whose function this is, if any.
+        older_threads: The threads that existed before that function was called.
+        is_adopted: A thread without the job's context has opened it.
+        is_concurrent: It is adopted, or another scope was open beside it.
+        is_finished: Its item or step has finished, so its own steps are no longer saved.
+        was_left: Its loop was left in the middle of the item.
+        obstacle: Why a later run could not take the same path through it.
+        uncommitted: The number of its steps and loops that await a commit, or were rolled back.
+    """
+
+    entered_from: Scope | None = None
+    step_name = obstacle = ""
+    older_threads: Collection[object] = ()
+    is_adopted = is_concurrent = is_finished = was_left = False
+    uncommitted = 0
+
+    def __init__(
+        self,
+        parent: Scope | None,
+        saved: Mapping[str, Saved],
+        on_change: Callable[[Mapping[str, Saved]], None] | None = None,
+    ) -> None:
+        self.outer: tuple[Scope, ...] = () if parent is None else parent.chain
+        self.saved = dict(saved)
+        self.names: set[str] = set()
+        self.failures: dict[str, list[Any]] = {}
+        self.variables: dict[str, Variable] = {}
+        self._on_change = on_change
+
+    @property
+    def chain(self) -> tuple[Scope, ...]:
+        """This scope and the outer ones."""
+        return (self, *self.outer)
+
+    @property
+    def item(self) -> Scope:
+        """The innermost scope that is an item or the job."""
+        return self.outer[0].item if self.step_name else self
+
+    def claim(self, name: str, *, is_loop: bool, is_adopted: bool) -> Saved | None:
+        """Use a name for the first time, and return what was saved under it."""
+        if name in self.names:
+            refuse(
+                name,
+                "This name has already been used. Give each step its own name, or write the loop "
+                "with iterate(), in which each item has its own names."
+                + (f" {THREAD_HINT}" if is_adopted else ""),
+            )
+        saved = self.saved.get(name) or self._take_legacy(name, is_adopted)
+        if saved is not None and is_loop == (saved.done is None):
+            other = "step" if is_loop else "iterate"
+            refuse(name, f"This name was saved by {other}(). Use another name, or restart the job.")
+        self.names.add(name)
+        return saved
+
+    def _take_legacy(self, name: str, is_adopted: bool) -> Saved | None:
+        """Version 0.2.0 saved a step's own steps beside it, and a thread's in the job's scope."""
+        for scope in (self.item, self.chain[-1]) if is_adopted else (self.item,):
+            saved = scope.saved.get(name)
+            if saved is not None and saved.is_legacy and name not in scope.names:
+                self.put(name, saved)
+                scope.put(name, replace(saved, is_legacy=False))
+                return saved
+        return None
+
+    def put(self, name: str, saved: Saved) -> None:
+        """Record progress."""
+        self.saved[name], reported = saved, None
+        # This repeats if another thread has put a step meanwhile.
+        while self._on_change and not self.is_finished and reported != self.saved:
+            self._on_change(reported := self.saved.copy())
+
+    def _visible_variables(self) -> Iterator[tuple[Variable, bool]]:
+        """Yield each state, and whether other work can change it at the same time."""
+        is_shared = False
+        for scope in self.chain:
+            for variable in list(scope.variables.values()):
+                yield variable, is_shared
+            is_shared = is_shared or scope.is_concurrent
+
+    def restore_states(self, states: Snapshots) -> None:
+        """Pass a step or a position that an earlier run has saved."""
+        for variable, _ in self._visible_variables():
+            if variable.key in states:
+                variable.restore(states[variable.key])
+
+    def begin_states(self, *, is_new_work: bool = True) -> Snapshots:
+        """Return the states before a step or a loop."""
+        return {
+            variable.key: variable.begin_work() if is_new_work else variable.snapshot()
+            for variable, _ in self._visible_variables()
+        }
+
+    def state_versions(self, earlier: Mapping[str, int]) -> dict[str, int]:
+        """Return the states' versions, which must not be lower than an earlier run had here."""
+        versions = {}
+        for variable, _ in self._visible_variables():
+            if variable.version < earlier.get(variable.key, 0):
+                variable.refuse(
+                    "This run has not reached a step or a loop that changed it earlier. Remove the "
+                    "condition around that, or decide it in a step."
+                )
+            versions[variable.key] = variable.passed
+        return versions
+
+    def passed_states(self, states: Snapshots) -> Snapshots:
+        """Return the snapshots that are right for this point of the task, and so can be saved."""
+        return {
+            one.key: states[one.key]
+            for one, is_shared in self._visible_variables()
+            if one.key in states and states[one.key].version <= one.passed and not is_shared
+        }
+
+    def end_states(self, before: Snapshots, *, is_finished: bool, is_last: bool) -> Snapshots:
+        """Return the states to save with this step or item, given those from its beginning.
+
+        ``is_last`` is false for an item after which its loop continues.
+        """
+        states = {}
+        for variable, is_shared in self._visible_variables():
+            if (old := before.get(variable.key)) is None:
+                continue
+            states[variable.key] = new = variable.snapshot(measures=is_last)
+            has_changed = new.value != old.value
+            if has_changed and is_shared:
+                variable.refuse(
+                    "It changed while steps or loops ran concurrently, so it cannot be saved with "
+                    "one of them. Collect their results first, and then change it."
+                )
+            if has_changed and is_finished:
+                variable.count_change(new)
+            if is_last:
+                variable.end_work(old)
+        return self.passed_states(states)
+
+
+class JobScope(Scope):
+    """A job's outermost scope. Another thread may save it, and neither thread takes a lock."""
+
+    def __init__(self, saved: Mapping[str, Saved], max_bytes: int) -> None:
+        super().__init__(None, saved)
+        self._changed: dict[str, None] = {}
+        self._max_bytes = max_bytes
+        self._size = sum(len(name) + one.size for name, one in saved.items())
+        self.has_progressed = False
+
+    def put(self, name: str, saved: Saved) -> None:
+        before = self.saved.get(name)
+        self._size += saved.size - before.size if before else saved.size + len(name)
+        self.saved[name], self._changed[name] = saved, None
+
+    def dump_value(self, name: str, value: object, replaces: str = "") -> str:
+        """Return a step's result or a cursor as text, or raise ValidationError."""
+        room = self._max_bytes - self._size - len(name) + len(replaces)
+        try:
+            if len(text := dump_result(value, max_bytes=max(room, 1))) <= room:
+                return text
+        except ValidationError as error:
+            if "MAX_RESULT_BYTES" not in error.problem:
+                path = f"step {name!r}{error.path.removeprefix('result')}"
+                raise ValidationError(path, error.problem.replace(". Pass ", ". Return ")) from None
+        raise ValidationError(
+            f"step {name!r}",
+            f"The job's saved steps would exceed MAX_RESULT_BYTES ({self._max_bytes:,} bytes). "
+            "Store the data elsewhere and return its key.",
+        )
+
+    def check_state_size(self, path: str, size: int) -> None:
+        if size > self._max_bytes:
+            limit = f"MAX_RESULT_BYTES ({self._max_bytes:,} bytes)"
+            raise ValidationError(path, f"It exceeds {limit}. Keep the data in your database.")
+
+    def touch(self) -> None:
+        """Make the next save write a row, even if nothing has changed."""
+        if self.saved and not self._changed:
+            self._changed[list(self.saved)[-1]] = None
+
+    def take_changes(self) -> dict[str, Saved]:
+        """Return what has not been saved. Call :meth:`restore_changes` if saving it fails."""
+        names = list(self._changed)
+        for name in names:
+            self._changed.pop(name, None)
+        return {name: self.saved[name] for name in names}
+
+    def restore_changes(self, changes: Mapping[str, Saved]) -> None:
+        self._changed.update(dict.fromkeys(changes))

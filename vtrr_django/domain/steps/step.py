@@ -1,0 +1,190 @@
+"""One call of ``step()``."""
+
+from __future__ import annotations
+
+import inspect
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from vtrr_django.domain.steps.errors import Raised, load_error
+from vtrr_django.domain.steps.exits import Place
+from vtrr_django.domain.steps.identity import contents, digest, identity
+from vtrr_django.domain.steps.orm import Orm
+from vtrr_django.domain.steps.run import Steps
+from vtrr_django.domain.steps.scopes import THREAD_HINT, Scope
+from vtrr_django.domain.steps.state import (
+    CALL_PREFIX,
+    Saved,
+    Snapshots,
+    internal_name,
+    load_value,
+    refuse,
+)
+from vtrr_django.domain.values import describe_kind
+from vtrr_django.exceptions import JobStopped, ValidationError, is_yield
+
+
+class Step:
+    """A step's result is saved under its name. Each call that has not returned has its own record.
+
+    That record has the call's exception, and the steps inside its function.
+    """
+
+    def __init__(
+        self, steps: Steps, name: str, function: object, arguments: Sequence[object], place: Place
+    ) -> None:
+        if not callable(function):
+            refuse(name, f"Pass a function and its arguments, not {describe_kind(function)}.")
+        self._steps, self._name = steps, name
+        self._scope, self._is_adopted, self._saved = steps.claim(name, is_loop=False)
+        self._inputs = [*_inputs_of(function), *arguments]
+        self._call = [place.code, place.offset, len(self._scope.names), *self._inputs]
+        self._failures = self._scope.failures.get(name, [])
+        self._key = self._call_name(len(self._failures))
+        self._inner: Scope | None = None
+        self._states: Snapshots = {}
+        self._versions: dict[str, int] = {}
+        self._is_cancelled = False
+
+    def _call_name(self, number: int) -> str:
+        return internal_name(CALL_PREFIX, f"{number} {self._name}")
+
+    def begin(self) -> bool:
+        """Return whether the function must be called, or raise its exception of an earlier run."""
+        steps, scope = self._steps, self._scope
+        record, self._owner = self._record(), self._possible_owner()
+        if self._saved is None or steps.left_loops:
+            steps.settle()
+        steps.keeper.reach(scope, self._name)
+        if record.error is not None:
+            scope.restore_states(record.error.states)
+            self._count_failure()
+            error = load_error(self._name, record.error)
+            steps.raised.append((scope, Raised(self._name, error, {})))
+            raise error
+        if self._saved is not None:
+            if self._owner and self._saved.details.get("owner", self._owner) != self._owner:
+                refuse(self._name, f"Another item or step has used this name. {THREAD_HINT}")
+            scope.restore_states(self._saved.states)
+            return False
+        self._versions = scope.state_versions(record.details.get("versions", {}))
+        steps.keeper.before_work(scope)
+        self._states = scope.begin_states(is_new_work=not record.inner)
+        self._inner = inner = Scope(scope, record.inner, self._on_inner_change)
+        inner.step_name, inner.older_threads = self._name, threading.enumerate()
+        steps.enter(inner, None, is_adopted=self._is_adopted)
+        if self._is_cancelled:  # An asyncio task no longer waits for this thread.
+            steps.exit(inner)
+        return True
+
+    def _possible_owner(self) -> str:
+        """Describe a step or an item that may have passed this call to an older thread or task."""
+        for other in self._steps.scopes_in(self._scope):
+            if not other.step_name:
+                return str(digest(identity(self._inputs)))
+            if self._is_adopted and not other.is_adopted:
+                return other.step_name
+        return ""
+
+    def _record(self) -> Saved:
+        return self._scope.saved.get(self._key) or Saved()
+
+    def _on_inner_change(self, inner: Mapping[str, Saved]) -> None:
+        self._update(inner=inner)
+
+    def _update(self, **changes: Any) -> None:
+        self._scope.put(self._key, replace(self._record(), is_legacy=False, **changes))
+
+    def _count_failure(self) -> None:
+        self._scope.failures[self._name] = [*self._failures, self._call]
+
+    def fail(self, error: BaseException) -> None:
+        """End the call after any exception. The job can try it again under the same name."""
+        steps, scope, self._is_cancelled = self._steps, self._scope, True
+        scope.names.discard(self._name)
+        if self._saved is None and any(self._versions.values()):
+            self._update(details={"versions": self._versions})
+        if (inner := self._inner) is None:
+            return
+        steps.exit(inner)
+        self._count_failure()
+        if not steps.keeper.saves or is_yield(error) or isinstance(error, JobStopped):
+            return
+        states = inner.end_states(self._states, is_finished=False, is_last=True)
+        steps.raised.append((scope, raised := Raised(self._name, error, states)))
+        if isinstance(error, Exception):  # It counts even if it rolls back a transaction.
+            self._update(error=raised.saved)
+
+    def finish(self, value: object) -> None:
+        """Save the function's result."""
+        steps, inner = self._steps, self._inner
+        assert inner is not None  # noqa: S101
+        text, details = self._dump(value)
+        states = inner.end_states(self._states, is_finished=True, is_last=True)
+        self._saved = saved = Saved(text, finished=True, details=details, states=states)
+        self._inner, inner.is_finished = None, True
+
+        def publish() -> None:
+            self._scope.put(self._name, saved)
+            self._close_records()
+            steps.state.has_progressed = True
+            steps.keeper.save()
+
+        try:
+            steps.after_commit(self._scope, publish)
+        finally:
+            steps.exit(inner)
+        steps.keeper.after_work(self._scope)
+
+    def _dump(self, value: object) -> tuple[str, dict[str, Any]]:
+        if inspect.iscoroutine(value):
+            value.close()
+            refuse(self._name, "The function is async. Use await astep() instead.")
+        details: dict[str, Any] = {"owner": self._owner} if self._owner else {}
+        try:
+            return self._steps.state.dump_value(self._name, value), details
+        except ValidationError:
+            value, details["instances"] = Orm.installed.dump_instances(self._name, value)
+            if not details["instances"]:
+                raise
+        return self._steps.state.dump_value(self._name, value), details
+
+    def _close_records(self) -> None:
+        """Keep the exceptions that led to this call, unless the job only tried the same again.
+
+        Raising those would make each later run wait between the attempts.
+        """
+        is_retry = all(_is_same_call(self._call, other) for other in self._failures)
+        for name in map(self._call_name, range(len(self._failures) + 1)):
+            if (record := self._scope.saved.get(name)) is not None:
+                error = record.error if record.error and record.error.value else None
+                self._scope.put(name, Saved(finished=True, error=None if is_retry else error))
+
+    def result(self) -> Any:
+        """Return a new copy of the saved result."""
+        assert self._saved is not None  # noqa: S101
+        value, places = load_value(self._saved.value), self._saved.details.get("instances")
+        return Orm.installed.load_instances(value, places) if places else value
+
+
+def _inputs_of(function: Any) -> list[object]:
+    """Return a function's code and the objects that it is bound to."""
+    if inspect.ismethod(function):
+        return [function.__self__, function.__func__]
+    if not inspect.isfunction(function):
+        return [function]
+    inputs: list[object] = [function.__code__, *(function.__defaults__ or ())]
+    for cell in function.__closure__ or ():
+        with suppress(ValueError):  # The variable has no value yet.
+            inputs.append(cell.cell_contents)
+    return inputs
+
+
+def _is_same_call(first: Sequence[object], second: Sequence[object]) -> bool:
+    return len(first) == len(second) and all(
+        one is other or (contents(one) or "?") == contents(other)
+        for one, other in zip(first, second, strict=True)
+    )
