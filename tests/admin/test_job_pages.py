@@ -247,7 +247,10 @@ def test_steps_are_shown_like_the_arguments(queue, root, staff, settings):
         for number in self.iterate("<i>pages", range(5)):
             self.step("read", dict, token="t0p", html="<b>bold")
             if number == 2:
-                raise Discard
+                self.step("outer", lambda: self.step("inner", str, "kept") and discard())
+
+    def discard():
+        raise Discard
 
     settings.VTRR = settings.VTRR | {"REDACT": redact}
     url = job_url(queue, queue.task(task).enqueue(partition_key="acme"))
@@ -257,6 +260,7 @@ def test_steps_are_shown_like_the_arguments(queue, root, staff, settings):
         text = get_page(root, page_url).text
         assert ("<b>bold" in text, "t0p" in text) == (True, False)
         assert "<i>pages: 2 items of 5 finished" in text
+        assert 'outer: not finished inner: "kept"' in " ".join(text.split())
         assert "bold" not in get_page(viewer, page_url).text
 
 

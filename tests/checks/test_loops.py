@@ -41,6 +41,7 @@ WRONG = [
     "LOOP| n = 0| for y in self.iterate('y', x): n += y #W030| f(n)",
     "items = ITEMS|n = 0|for x in items: n += 1 #W030",
     "items = ITEMS|items = enumerate(items) #W031",
+    "for x in itertools.islice(ITEMS, 5): f(x) #W031",
     "for a, b in zip(rows, ITEMS): f(a, b) #W031",
     "list(map(f, ITEMS)) #W031",
     "itertools.batched(ITEMS, 5) #W031",

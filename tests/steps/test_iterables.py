@@ -45,6 +45,23 @@ def test_an_async_generator_resumes(queue):
     assert collect(queue, numbers, is_async=True, chunk=2) == [[0, 1], [2, 3], [4]]
 
 
+def test_a_generator_is_closed_after_break(queue):
+    events = []
+
+    def numbers():
+        try:
+            yield 1
+        finally:
+            events.append("closed")
+
+    def task(self):
+        for _ in self.iterate("numbers", numbers()):
+            break
+        events.append("after")
+
+    assert (run(queue, task).reason, events) == ("", ["closed", "after"])
+
+
 def test_a_later_loop_reads_on_in_the_same_file(queue, tmp_path):
     (path := tmp_path / "lines").write_text("a\nb\n-\nc\nd\n")
     seen = []
@@ -114,7 +131,7 @@ def test_new_objects_and_new_temporary_folders_are_the_same_items(queue):
 def test_a_failed_item_can_be_corrected_unless_it_has_saved_steps(queue, has_step):
     def task(self):
         for text in self.iterate("items", "12" if self.request.retries else "1x"):
-            int(self.step("read", str, text) if has_step else text)
+            self.step("parse", int, self.step("read", str, text) if has_step else text)
 
     job = run(queue, task)
     assert "not the one whose steps were saved" in job.reason if has_step else not job.reason

@@ -195,6 +195,15 @@ def kept_in_a_variable(job, take):
     return seats
 
 
+def break_before_return(job, take):
+    if job:
+        unsure = None  # The compiler checks this in only one of its two copies of the last line.
+    for seat in job.iterate("seats", range(20)):
+        if unsure := take(seat):
+            break
+    return job, unsure
+
+
 def break_in_a_block(job, take):
     with nullcontext():
         for _, seat in enumerate(job.iterate("seats", range(20))):
@@ -250,6 +259,7 @@ def two_consumers(job, take):
             (one, True)
             for one in (kept_in_a_variable, break_in_a_block, bare_return, caught_outside)
         ),
+        (break_before_return, True),
         *((one, False) for one in (return_a_value, kept_in_a_wrapper, two_consumers)),
     ],
 )
@@ -274,6 +284,19 @@ def test_a_job_yields_again_after_the_step_or_item_that_it_could_not_retrace(que
             job.step("pay", int, return_a_value(job, bool))
 
     assert then_long_loop(queue, start)
+
+
+def test_an_async_loop_can_return_a_value(queue):
+    async def search(job):
+        async for seat in job.aiterate("seats", range(3)):
+            if seat:
+                return seat
+        return None
+
+    async def task(self):
+        return await self.astep("pay", str, await search(self))
+
+    assert run(queue, task).result == "1"
 
 
 def test_a_retry_gets_the_value_that_a_loop_has_returned(queue):

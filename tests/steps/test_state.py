@@ -73,6 +73,11 @@ def test_a_job_that_is_stopped_between_slices_can_be_requeued(store, queue):
     assert (run_jobs(queue).succeeded, done) == (1, ["1", "2"])
 
 
+def test_a_failed_first_step_is_not_progress(store, queue):
+    job = run(queue, lambda self: self.step("first", int, "x"), max_retries=0)
+    assert (job.status, '"steps"' in job.payload, saved_ids(store)) == ("failed", False, set())
+
+
 def test_a_restart_leaves_other_jobs_alone(store, queue):
     done = []
     job_id = queue.task(recording(done)).enqueue(partition_key="a")

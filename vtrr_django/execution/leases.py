@@ -71,7 +71,7 @@ class Lease:
         dropped_as: The reason given to :meth:`LeaseTracker.drop`.
         batch: Is the same object for jobs that must run one after another, in one slot.
         in_transaction: ``TENANT_SCOPE`` has opened a transaction around the job.
-        steps: Set once the job has called ``step()`` or ``iterate()``.
+        steps: Set once the job has called ``step()``, ``iterate()`` or ``state()``.
     """
 
     job: LeasedJob

@@ -176,7 +176,10 @@ def _resume(self, label):
     """Pause this tenant in the first item, and fail once in the last."""
     job = current_job()
     self.step("first", lambda: len(record("resumed", label, "step")))
+    seen = self.state("seen", [])
     for number in self.iterate("numbers", range(100)):
+        assert seen == list(range(number))
+        seen.append(number)
         items = [item for own, item in record("resumed", label, number) if own == label]
         if number == 0:
             get_queue(job.queue).pause(job.partition_key)

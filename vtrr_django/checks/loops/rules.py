@@ -28,6 +28,7 @@ _CONSUMERS = {
         "Use iterate(name, enumerate(items)).",
     ),
     "zip": ("whose other arguments restart when the job resumes", "Use iterate(name, zip(a, b))."),
+    "islice": ("whose count restarts when the job resumes", "Use iterate(name, islice(items, n))."),
     "batched": (_EARLY, _CHUNK),
     **dict.fromkeys(("list", "tuple", "set", "sorted"), (_EARLY, _PLAIN)),
     **dict.fromkeys(("map", "dict", "sum", "min", "max"), (_PARTIAL, _PLAIN)),

@@ -127,7 +127,8 @@ def _find_class(path: str, base: type) -> Any:
 
 
 def _subclasses(base: type) -> Iterator[type]:
-    for kind in base.__subclasses__():
+    kinds: list[type] = base.__subclasses__()
+    for kind in kinds:
         yield kind
         yield from _subclasses(kind)
 
@@ -181,6 +182,7 @@ def load_error(name: str, saved: Saved) -> Exception:
 def without_errors(saved: Saved) -> Saved:
     """Return a record in which whatever has raised an exception, and not finished, runs again."""
     inner = {name: without_errors(one) for name, one in saved.inner.items()}
+    inner = {name: one for name, one in inner.items() if one.has_progress}
     if saved.finished or (saved.error is None and inner == saved.inner):
         return saved
     return replace(saved, inner=inner, error=None)

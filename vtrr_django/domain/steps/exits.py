@@ -77,7 +77,7 @@ def _joins_end(code: CodeType, head: int, pop: int) -> bool:
             one = instructions[index := pending.pop()]
             if index not in found and one.offset != head:
                 found[index] = one
-                if one.opcode in dis.hasjrel:
+                if one.opcode in dis.hasjrel and one.opname != "END_ASYNC_FOR":  # It never jumps.
                     pending.append(indexes[one.argval])
                 if not one.opname.startswith((*_JUMPS, *_ENDS)):
                     pending.append(index + 1)
@@ -92,7 +92,7 @@ def _effects(instructions: dict[int, dis.Instruction]) -> list[tuple[str, str]]:
     effects = []
     for one in instructions.values():
         if one.opname.startswith("LOAD_FAST"):  # Its variants depend on the code before it.
-            effects.append(("LOAD_FAST", one.argrepr))
+            effects += [("LOAD_FAST", name) for name in one.argrepr.split(", ")]
         elif not one.opname.startswith(_IGNORED):
             effects.append((one.opname, "" if one.opcode in dis.hasjrel else repr(one.argval)))
     return effects

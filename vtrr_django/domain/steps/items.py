@@ -54,6 +54,7 @@ class Reader(ABC):
     def __init__(self, call: LoopCall, items: Any) -> None:
         self._call, self._items, self.position = call, items, replace(call.saved, is_legacy=False)
         self._current: list[Any] = []
+        self._iterator: Any = None
 
     @abstractmethod
     def start(self) -> Awaiting[None]:
@@ -83,6 +84,10 @@ class Reader(ABC):
     def pass_over(self) -> Awaiting[None]:
         """Leave the items as the loop did, which an earlier run has ended."""
         yield from ()
+
+    def release(self) -> None:
+        """Drop the items, so that Python closes a generator as it does after a plain loop."""
+        self._items = self._iterator = None
 
     def _length(self) -> int:
         """Return how many items to read. A chunk that has saved steps keeps its length."""
@@ -175,7 +180,7 @@ class Elements(Reader):
         """Begin to read, and return whether there were this many items."""
         items = self._items
         self._is_async = isinstance(items, AsyncIterable) and not isinstance(items, Iterable)
-        self._iterator: Any = aiter(items) if self._is_async else iter(items)
+        self._iterator = aiter(items) if self._is_async else iter(items)
         if isinstance(items, range):
             self._iterator = iter(items[count:])
             self._checksum = digest(f"{items.start} {items.step}")

@@ -30,6 +30,10 @@ class LazyLoop:
         self.loop = self.loop or self._create()
         return self.loop
 
+    def __del__(self) -> None:
+        if self.loop is not None:
+            self.loop.reader.release()
+
 
 class _Iterator:
     def __init__(self, lazy: LazyLoop, created_at: Place | None = None) -> None:

@@ -40,7 +40,7 @@ class Loop:
         self._parent = self._scope  # The items' outer scope, which a step may be.
         self._saved = self._published = self._loaded or Saved(done=0)
         call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper)
-        self._reader = Orm.installed.reader_of(call, items) or reader_of(call, items)
+        self.reader = Orm.installed.reader_of(call, items) or reader_of(call, items)
         self._consumer: Consumer | None = None
         self._item: Scope | None = None
         self._states: Snapshots = {}
@@ -61,12 +61,12 @@ class Loop:
         if self._item is not None:
             self._finish_item(self._item)
         self._steps.settle()
-        if (yield from self._reader.has_more()):
+        if (yield from self.reader.has_more()):
             self._report()
             self._keeper.before_work(self._parent)
             self._item = item = Scope(self._parent, self._saved.inner, self._on_inner_change)
             self._steps.enter(item, self, is_adopted=self._is_adopted)
-            if values := (yield from self._reader.read()):
+            if values := (yield from self.reader.read()):
                 return [values] if self._chunk else values
             self._finish_item(item)
         self._has_ended = self._has_progressed = True
@@ -92,7 +92,7 @@ class Loop:
         self._keeper.reach(self._scope, self.name)
         if saved.finished or saved.error:
             self._has_ended = True
-            yield from self._reader.pass_over()
+            yield from self.reader.pass_over()
             self._parent.restore_states((saved.error or saved).states)
             if saved.error:
                 raise load_error(self.name, saved.error)
@@ -102,11 +102,11 @@ class Loop:
             refuse(self.name, problem)
         self._steps.settle()
         self._parent.restore_states(saved.states)  # The items may be a part of a state,
-        yield from self._reader.start()
+        yield from self.reader.start()
         self._parent.restore_states(saved.states)  # or come from a generator that changes one.
         if saved.done:
             self._keeper.extend_turn(time.monotonic() - started_at)
-        position, self._has_begun = self._reader.position, True
+        position, self._has_begun = self.reader.position, True
         self._states = self._parent.begin_states(is_new_work=not position.inner)
         states = {**saved.states, **self._parent.passed_states(self._states)}
         self._saved = self._published = replace(position, states=states)
@@ -121,9 +121,9 @@ class Loop:
         item.is_finished = self._has_progressed = self._can_resume = True
         self._item = None
         self._steps.exit(item)
-        self._reader.finish()
-        self._reader.position.states = states
-        self._record(self._reader.position)
+        self.reader.finish()
+        self.reader.position.states = states
+        self._record(self.reader.position)
 
     def _last_states(self, *, is_finished: bool) -> Snapshots:
         """Return the states at the end of the loop."""
@@ -135,7 +135,7 @@ class Loop:
     def _unfinished(self, inner: Mapping[str, Saved]) -> Saved:
         saved = self._saved
         return replace(
-            self._reader.unfinished(), inner=inner, states=saved.states, error=saved.error
+            self.reader.unfinished(), inner=inner, states=saved.states, error=saved.error
         )
 
     def _on_inner_change(self, inner: Mapping[str, Saved]) -> None:
@@ -146,7 +146,7 @@ class Loop:
         consumer = self._consumer
         if consumer is None or not consumer.is_direct or consumer.fetched_at.is_in_generator:
             return False
-        self._can_resume = self._can_resume and self._reader.can_resume()
+        self._can_resume = self._can_resume and self.reader.can_resume()
         return self._can_resume
 
     def close(self) -> None:
@@ -194,7 +194,7 @@ class Loop:
         else:
             self._parent.obstacle = (
                 f"Loop {self.name!r} was left without break, so a later run would repeat its last "
-                "item. Use break, or put the loop inside a step's function."
+                "item. Use break, catch exceptions inside the item, or put the loop inside a step."
             )
 
     def _record_error(self, error: BaseException, states: Snapshots) -> None:

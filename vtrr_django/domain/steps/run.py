@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from vtrr_django.domain.steps.errors import ERROR_HINT, Raised, without_errors
+from vtrr_django.domain.steps.errors import ERROR_HINT, Raised
 from vtrr_django.domain.steps.keeper import Keeper
 from vtrr_django.domain.steps.scopes import ENTERED, THREAD_HINT, JobScope, Scope, entered_scope
 from vtrr_django.domain.steps.state import Saved, refuse
@@ -140,7 +140,6 @@ class Steps:
             if loop is not None:
                 loop.close()
         self.left_loops, self.raised = [], []
-        for name, saved in self.state.saved.copy().items() if has_failed else ():
-            if (cleared := without_errors(saved)) is not saved:
-                self.state.put(name, cleared)
+        if has_failed:
+            self.state.forget_errors()
         self.keeper.close(has_returned=has_returned)

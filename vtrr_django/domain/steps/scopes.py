@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from vtrr_django.domain.payloads.payload import dump_result
+from vtrr_django.domain.steps.errors import without_errors
 from vtrr_django.domain.steps.state import Saved, Snapshots, refuse
 from vtrr_django.domain.steps.variables import Variable
 from vtrr_django.exceptions import ValidationError
@@ -175,7 +176,7 @@ class JobScope(Scope):
     def __init__(self, saved: Mapping[str, Saved], max_bytes: int) -> None:
         super().__init__(None, saved)
         self._changed: dict[str, None] = {}
-        self._max_bytes = max_bytes
+        self._max_bytes, self._has_rows = max_bytes, bool(saved)
         self._size = sum(len(name) + one.size for name, one in saved.items())
         self.has_progressed = False
 
@@ -205,6 +206,14 @@ class JobScope(Scope):
             limit = f"MAX_RESULT_BYTES ({self._max_bytes:,} bytes)"
             raise ValidationError(path, f"It exceeds {limit}. Keep the data in your database.")
 
+    def forget_errors(self) -> None:
+        """Let the next attempt call the steps that have failed. A failure alone is not saved."""
+        for name, saved in self.saved.copy().items():
+            if (cleared := without_errors(saved)) is not saved:
+                self.put(name, cleared)
+        if not (self._has_rows or any(one.has_progress for one in self.saved.copy().values())):
+            self._changed.clear()
+
     def touch(self) -> None:
         """Make the next save write a row, even if nothing has changed."""
         if self.saved and not self._changed:
@@ -213,6 +222,7 @@ class JobScope(Scope):
     def take_changes(self) -> dict[str, Saved]:
         """Return what has not been saved. Call :meth:`restore_changes` if saving it fails."""
         names = list(self._changed)
+        self._has_rows = self._has_rows or bool(names)
         for name in names:
             self._changed.pop(name, None)
         return {name: self.saved[name] for name in names}

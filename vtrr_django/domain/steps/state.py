@@ -100,6 +100,10 @@ class Saved:
         for name, one in self.inner.items():
             self.size += len(name) + one.size
 
+    @property
+    def has_progress(self) -> bool:
+        return bool(self.finished or self.done or self.item or self.inner)
+
 
 _FIELDS: Final = ("value", "finished", "done", "total", "end", "item", "inner")
 

@@ -185,6 +185,6 @@ def _inputs_of(function: Any) -> list[object]:
 
 def _is_same_call(first: Sequence[object], second: Sequence[object]) -> bool:
     return len(first) == len(second) and all(
-        one is other or (contents(one) or "?") == contents(other)
+        one is other or (type(one) is type(other) and (contents(one) or "?") == contents(other))
         for one, other in zip(first, second, strict=True)
     )
