@@ -25,11 +25,15 @@ EXPECTED = {
     ),
     "batches": (WORK, ["3\n2 of 3 files were read."]),
     "resumable-jobs": (
-        "from django.core.management import call_command\ncall_command('test')\nsync_contacts()",
+        (
+            "from django.core.management import call_command\ncall_command('test')\nsync_contacts()\n"
+            "open('users.csv', 'w').write('name,email\\n' + ''.join(f'{n},\\n' for n in range(501)))\n"
+            "import_users('users.csv')"
+        ),
         [
             (
                 "Paying for the OCR of a.pdf\nIndexing first page\nIndexing second page\n"
-                "Saving ['a', 'b']\nSaving ['c']"
+                "Saving ['a', 'b']\nSaving ['c']\nImported 501 users."
             )
         ],
     ),

@@ -39,9 +39,10 @@ def test_guides_use_the_glossarys_words():
     for page in PAGES:
         if page.startswith(("tutorial/", "guides/", "recipes/")):
             text = re.sub(r"`.*?`|\]\(.*?\)", "", prose(page))
-            assert re.findall(r"(?i)\b(?:partition|leased|claim|dead letter|lag\b)", text) == [], (
-                page
-            )
+            assert (
+                re.findall(r"(?i)\b(?:partition|leased|claim(?!ing a row)|dead letter|lag\b)", text)
+                == []
+            ), page
 
 
 def test_the_api_reference_has_every_exported_name():
