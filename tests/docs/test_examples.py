@@ -26,8 +26,10 @@ EXPECTED = {
     "batches": (WORK, ["3\n2 of 3 files were read."]),
     "resumable-jobs": (
         (
-            "from django.core.management import call_command\ncall_command('test')\nsync_contacts()\n"
-            "open('users.csv', 'w').write('name,email\\n' + ''.join(f'{n},\\n' for n in range(501)))\n"
+            "from django.core.management import call_command\ncall_command('test')\n"
+            "sync_contacts()\n"
+            "with open('users.csv', 'w') as file:\n"
+            "    csv.writer(file).writerows([('name', 'email'), *enumerate([''] * 501)])\n"
             "import_users('users.csv')"
         ),
         [

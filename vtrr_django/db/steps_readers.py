@@ -16,8 +16,9 @@ from uuid import uuid4
 from vtrr_django.db.querysets import Rows
 from vtrr_django.domain.chunks import batched
 from vtrr_django.domain.steps.codec import CODEC
+from vtrr_django.domain.steps.elements import Elements
 from vtrr_django.domain.steps.identity import identity
-from vtrr_django.domain.steps.items import Awaiting, Elements, LoopCall, Reader
+from vtrr_django.domain.steps.items import Awaiting, LoopCall, Reader
 from vtrr_django.domain.steps.state import KEYS_PREFIX, Saved, load_value
 
 FIRST_CHUNK, MAX_CHUNK = 100, 1000

@@ -2,19 +2,40 @@
 
 from __future__ import annotations
 
+import inspect
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from enum import EnumType
 from typing import Any
 
+from vtrr_django.domain.steps.elements import Elements, sorted_set
 from vtrr_django.domain.steps.errors import Raised, load_error
 from vtrr_django.domain.steps.exits import Place, is_break
-from vtrr_django.domain.steps.items import Awaiting, LoopCall, reader_of
+from vtrr_django.domain.steps.items import Awaiting, LoopCall, Reader
 from vtrr_django.domain.steps.orm import Orm
+from vtrr_django.domain.steps.pages import Pages
 from vtrr_django.domain.steps.run import Steps
 from vtrr_django.domain.steps.scopes import Scope
 from vtrr_django.domain.steps.state import Saved, Snapshots, refuse
+from vtrr_django.domain.values import describe_kind
 from vtrr_django.exceptions import JobStopped, JobYielded, ValidationError
+
+
+def _reader_of(call: LoopCall, items: Any) -> Reader:
+    """Return the reader for the argument of ``iterate()``, or raise ValidationError."""
+    if (reader := Orm.installed.reader_of(call, items)) is not None:
+        return reader
+    if inspect.isgeneratorfunction(items) or inspect.isasyncgenfunction(items):
+        refuse(call.name, "Call the generator function, and pass its result.")
+    if callable(items) and not isinstance(items, EnumType):
+        return Pages(call, items)
+    if isinstance(items, (set, frozenset)):
+        return Elements(call, sorted_set(call.name, items))
+    if not (isinstance(items, (Iterable, AsyncIterable)) or hasattr(items, "__getitem__")):
+        kind = describe_kind(items)
+        refuse(call.name, f"The items must be an iterable or a function of a cursor, not {kind}.")
+    return Elements(call, items)
 
 
 class Consumer:
@@ -40,12 +61,12 @@ class Loop:
         self._parent = self._scope  # The items' outer scope, which a step may be.
         self._saved = self._published = self._loaded or Saved(done=0)
         call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper)
-        self.reader = Orm.installed.reader_of(call, items) or reader_of(call, items)
+        self.reader = _reader_of(call, items)
         self._consumer: Consumer | None = None
         self._item: Scope | None = None
         self._states: Snapshots = {}
         self._exit: tuple[Place, bool, Snapshots | ValidationError] | None = None
-        self._has_begun = self._has_ended = self._awaits_commit = self._has_progressed = False
+        self._has_ended = self._awaits_commit = self._has_progressed = False
         self._can_resume = True
 
     def advance(self, consumer: Consumer) -> Awaiting[list[Any]]:
@@ -92,7 +113,7 @@ class Loop:
         self._keeper.reach(self._scope, self.name)
         if saved.finished or saved.error:
             self._has_ended = True
-            yield from self.reader.pass_over()
+            self.reader.pass_over()
             self._parent.restore_states((saved.error or saved).states)
             if saved.error:
                 raise load_error(self.name, saved.error)
@@ -106,7 +127,7 @@ class Loop:
         self._parent.restore_states(saved.states)  # or come from a generator that changes one.
         if saved.done:
             self._keeper.extend_turn(time.monotonic() - started_at)
-        position, self._has_begun = self.reader.position, True
+        position = self.reader.position
         self._states = self._parent.begin_states(is_new_work=not position.inner)
         states = {**saved.states, **self._parent.passed_states(self._states)}
         self._saved = self._published = replace(position, states=states)

@@ -1,0 +1,81 @@
+"""Read the items of a function that takes a cursor, such as the pages of an API."""
+
+from __future__ import annotations
+
+import inspect
+from typing import Any, Final
+
+from vtrr_django.domain.steps.identity import contents, digest
+from vtrr_django.domain.steps.items import Awaiting, Reader
+from vtrr_django.domain.steps.state import Saved, load_value
+from vtrr_django.domain.values import describe_kind
+
+MAX_STALLS: Final = 100
+"""The pages that can have the same cursor, after the cursor has advanced."""
+MAX_SCROLLS: Final = 100_000
+"""The pages of a cursor that never changes, because a server keeps the position."""
+
+
+class Pages(Reader):
+    """A function that takes a cursor, and returns an item and the next cursor."""
+
+    def start(self) -> Awaiting[None]:
+        if self.position.total is not None:
+            self._refuse_kind()
+        self._check_kind("function")
+        self._cursor, self._details = self.position.value, dict(self.position.details)
+        yield from ()
+
+    def has_more(self) -> Awaiting[bool]:
+        yield from ()
+        self._current = []
+        return self._has_next()
+
+    def _has_next(self) -> bool:
+        return not self._done() or self._cursor != "null"
+
+    def read(self) -> Awaiting[list[Any]]:
+        length = self._length()
+        while len(self._current) < length and self._has_next():
+            result = self._items(load_value(self._cursor))
+            page, cursor = self._unpack((yield result) if inspect.isawaitable(result) else result)
+            if self._is_repeat(page, cursor):
+                self._cursor = "null"
+            else:
+                self._current.append(page)
+                self._cursor = cursor
+        return self._current[:]
+
+    def _unpack(self, result: object) -> tuple[object, str]:
+        if not (isinstance(result, tuple) and len(result) == 2):
+            self._refuse(
+                "The function must return a tuple of an item and the next cursor, which is None "
+                f"after the last item. It returned {describe_kind(result)}."
+            )
+        page, cursor = result
+        cursor = None if cursor == "" else cursor  # Many APIs end with an empty token.
+        return page, self._call.job.dump_value(self._call.name, cursor, replaces=self._cursor)
+
+    def _is_repeat(self, page: object, cursor: str) -> bool:
+        """Return whether the last page has come again. Refuse cursors that would never end."""
+        details, done = self._details, self._done()
+        hint = "Return None as the cursor after the last item."
+        if cursor != self._cursor or cursor == "null":
+            if details.get("landmark") == digest(cursor):
+                self._refuse(f"The function's cursors go in a circle. {hint}")
+            if done.bit_count() <= 1:  # A circle of any length eventually contains one of these.
+                details["landmark"] = digest(cursor)
+            details.update(stalls=0, page=None)
+            return False
+        text = contents(page)
+        if text is not None and details.get("page") == digest(text):
+            if page is None or isinstance(page, (int, float)):  # It may count work that goes on.
+                self._refuse(f"The function keeps returning the same item and cursor. {hint}")
+            return True
+        details.update(stalls=details.get("stalls", 0) + 1, page=text and digest(text))
+        if details["stalls"] > (MAX_SCROLLS if details["stalls"] == done else MAX_STALLS):
+            self._refuse(f"The function keeps returning the cursor that it was given. {hint}")
+        return False
+
+    def finish(self) -> None:
+        self.position = Saved(self._cursor, done=self._done(), details=self._details.copy())
