@@ -53,6 +53,10 @@ WRONG = [
     "job = self.job|list(job.iterate('x', rows)) #W031",
     "if job := current_job():| list(job.iterate('x', rows)) #W031",
     "def inner(): list(ITEMS) #W031|inner()",
+    "LOOP x.status = 1 #W030|Row.objects.bulk_update(rows, ['status'])",
+    "o = f()|LOOP o.total += x #W030|self.step('save', o.save)",
+    "b = io.StringIO()|w = csv.writer(b)|LOOP w.writerow(x) #W030|upload(b)",
+    "s = self.state('s', [])|LOOP s = s + [x] #W030",
 ]
 CORRECT = [
     "t = self.state('t', {})|e = t['e']|LOOP| t['n'] += 1| e.append(x)| e += [x]|return t, e",
@@ -93,6 +97,10 @@ CORRECT = [
     "p = ThreadPoolExecutor()|LOOP| fs = []| fs.append(p.submit(f, x))| finish(fs)",
     "LOOP| with ThreadPoolExecutor() as p: p.submit(f, x)",
     "LOOP form.submit(x)",
+    "LOOP| x.status = 1| x.save()|Row.objects.bulk_update(rows, ['other'])",
+    "o = f()|LOOP| o.total += x| store(o)|o.save()",
+    "b = io.StringIO()|LOOP| b.write(x)| send(b.getvalue())| b.truncate(0)",
+    "w = csv.writer(open(rows, 'a'))|LOOP w.writerow(x)",
     "list(rows.iterate())|list(self.client.iterate())|list(rows.job.iterate())",
 ]
 MODULES = [

@@ -6,6 +6,7 @@ import ast
 from collections.abc import Iterator
 
 from vtrr_django.checks.loops.body import Body, Loop, called
+from vtrr_django.checks.loops.objects import carried_objects
 from vtrr_django.checks.loops.variables import carried_variables
 
 Problem = tuple[int, str, str, str]
@@ -13,7 +14,7 @@ Problem = tuple[int, str, str, str]
 
 _STATE = (
     'Keep the data in the job\'s state, as in totals = self.state("totals", {"sum": 0}), or '
-    "await self.astate() in async code."
+    "await self.astate() in async code, and change it in place."
 )
 _CHUNK = "To process items in groups, use iterate(name, items, chunk=500)."
 _PLAIN = f"Use a for loop directly over iterate(). {_STATE}"
@@ -49,9 +50,10 @@ def find_problems(body: Body) -> Iterator[Problem]:
                 submissions = set(_submissions(body, node))
                 for line in submissions:
                     yield line, "vtrr.W031", f"The loop doesn't wait for the pool, {_EARLY}.", _POOL
-                for name in carried_variables(body, node):
-                    if name.lineno not in submissions:  # Futures can't be saved in the state.
-                        variables.setdefault(name.id, name.lineno)
+                names = [(name.id, name.lineno) for name in carried_variables(body, node)]
+                for name, line in (*names, *carried_objects(body, node)):
+                    if line not in submissions:  # Futures can't be saved in the state.
+                        variables.setdefault(name, line)
                 if node.orelse:
                     message = "This loop's else block also runs if the job resumes after a break."
                     hint = f"Replace else with a test of the loop's result. {_STATE}"
