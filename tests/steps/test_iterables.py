@@ -2,6 +2,7 @@
 
 import csv
 import enum
+import gc
 import io
 import itertools
 import tempfile
@@ -18,6 +19,11 @@ pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 
 Color = enum.Enum("Color", "RED BLUE")
 TEXT = 'name,note\na,"two\nlines"\nb,\n'
+
+
+class Blob:
+    def __init__(self, key):
+        self.key = key
 
 
 @pytest.mark.parametrize("is_async", [False, True])
@@ -62,6 +68,34 @@ def test_a_generator_is_closed_after_break(queue):
     assert (run(queue, task).reason, events) == ("", ["closed", "after"])
 
 
+@pytest.mark.parametrize("end", ["yield", "async", "error"])
+def test_a_generator_is_closed_without_the_garbage_collector(queue, end, request):
+    """That could close the cursor of iterator() during a query, which deadlocks psycopg."""
+    events, fail = [], fails(int(end == "error"))
+
+    def numbers():
+        events.append("opened")
+        try:
+            yield from range(2)
+        finally:
+            events.append("closed")
+
+    def task(self):
+        rows = enumerate(numbers())
+        for _ in self.iterate("numbers", rows):
+            fail()
+
+    async def async_task(self):
+        rows = enumerate(numbers())
+        async for _ in self.aiterate("numbers", rows):
+            pass
+
+    request.addfinalizer(gc.enable)
+    gc.disable()
+    assert not run(queue, async_task if end == "async" else task, interrupt=end != "error").reason
+    assert events == ["opened", "closed"] * 2
+
+
 def test_a_later_loop_reads_on_in_the_same_file(queue, tmp_path):
     (path := tmp_path / "lines").write_text("a\nb\n-\nc\nd\n")
     seen = []
@@ -104,6 +138,7 @@ def test_a_list_of_rows_may_change_their_fields_but_not_the_rows(queue, fields, 
         (range(3), range(1, 4), "no longer begin"),
         (iter("ab"), iter(""), "no longer begin"),
         ([SimpleNamespace(id=1)] * 2, [SimpleNamespace(id=2)] * 2, "no longer begin"),
+        (map(Blob, "abc"), map(Blob, "bc"), "no longer begin"),
         ("abc", User.objects, "another kind of items"),
         ("abc", lambda cursor: (1, None), "another kind of items"),
     ],
@@ -155,7 +190,10 @@ def test_a_list_that_the_loop_extends_for_each_run_ends(queue, monkeypatch):
         (lambda at, call: ([call], "scroll" if call < 7 else None), 8, ""),
         (lambda at, call: ([], at + 1 if at < 3 else None), 4, ""),
         (lambda at, call: ({"request": call}, min(at + 1, 2)), 5, "the cursor that it was given"),
-        (lambda at, call: (1000, "more"), 2, "the same item and cursor"),
+        (lambda at, call: ({"rows": [at]}, 1), 2, ""),
+        (lambda at, call: ({"deleted": 1000}, "more" if call < 7 else None), 8, ""),
+        (lambda at, call: ([], "poll") if call < 3 else ([1], None), 4, ""),
+        (lambda at, call: ([], "poll"), 4, "the cursor that it was given"),
         (lambda at, call: ([at], at % 2 + 1), 4, "go in a circle"),
     ],
 )

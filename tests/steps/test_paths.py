@@ -2,10 +2,12 @@
 
 import asyncio
 import enum
+import io
 import json
 import subprocess
 from contextlib import nullcontext, suppress
 from types import SimpleNamespace
+from urllib.error import HTTPError
 
 import httpx
 import pytest
@@ -94,17 +96,46 @@ def test_the_exception_of_a_later_run_is_equal(queue, make, read):
     assert seen == [(str(first), read(first))] * 4
 
 
-def test_a_job_that_needs_an_unsaved_part_of_an_exception_keeps_its_slot(queue, caplog):
-    seen, fail = [], fails(error=http_error())
+def text_of(error):
+    return error.response.text
 
-    def start(job):
-        try:
-            job.step("call", fail)
-        except httpx.HTTPError as error:
-            seen.append(error.response.text)
 
-    assert (then_long_loop(queue, start), seen) == (False, ["Funds"])
-    assert caplog.text.count("The HTTPStatusError of 'call' cannot be saved") == 1
+def url_error():
+    return HTTPError("https://example.com", 402, "No.", {}, io.BytesIO(b"Funds"))
+
+
+@pytest.mark.parametrize(
+    ("make", "part", "value"),
+    [
+        (http_error, "error.response.status_code", 402),
+        (http_error, "error.response.text", "Funds"),
+        (http_error, "text_of(error)", "Funds"),
+        (http_error, "error.request.method", "GET"),
+        (url_error, "error.code", 402),
+        (url_error, "error.read()", b"Funds"),
+    ],
+)
+def test_a_job_that_needs_an_unsaved_object_keeps_its_slot(queue, caplog, make, part, value):
+    seen, error = set(), make()
+    names = {"seen": seen, "fail": fails(error=error), "text_of": text_of}
+    body = f"try: job.step('call', fail)\n except Exception as error: seen.add({part})"
+    exec(f"def start(job):\n {body}", names)  # noqa: S102
+    with error if make is url_error else nullcontext():
+        assert (then_long_loop(queue, names["start"]), seen) == (value == 402, {value})
+    assert caplog.text.count("of 'call' cannot be saved") == (value != 402)
+
+
+@pytest.mark.parametrize("decides_in_a_step", [False, True])
+def test_a_run_that_bypasses_saved_steps_logs_a_warning(queue, caplog, decides_in_a_step):
+    pending = [1]
+
+    def task(self):
+        for _ in self.iterate("rows", "a"):
+            if self.step("check", bool, pending) if decides_in_a_step else pending:
+                self.step("mark", pending.pop)
+
+    assert not run(queue, task).reason
+    assert ("did not reach" in caplog.text) != decides_in_a_step
 
 
 def test_an_unsaved_part_of_an_exception_is_never_made_up(queue):
@@ -119,7 +150,7 @@ def test_an_unsaved_part_of_an_exception_is_never_made_up(queue):
         except OSError as error:
             self.step("log", str, text_of(error))
 
-    assert "whose objects could not be saved" in run(queue, task).reason
+    assert "whose SimpleNamespace could not be saved" in run(queue, task).reason
 
 
 @pytest.mark.parametrize(("end", "calls"), [(OSError, 2), (Snooze, 2), (SystemExit, 1)])

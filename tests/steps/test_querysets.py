@@ -4,7 +4,7 @@ import uuid
 from contextlib import nullcontext
 
 import pytest
-from django.contrib.auth.models import Group, User
+from django.contrib.auth.models import Group, Permission, User
 from django.contrib.sessions.models import Session
 from django.db import connections, transaction
 from django.db.models import Count, F, Sum, Window
@@ -145,4 +145,22 @@ def test_a_step_can_return_rows(queue):
         return group.name, other.name, created
 
     assert (run(queue, task).result, Group.objects.count()) == (["c", "b", True], 2)
-    assert "is not saved" in run(queue, lambda self: self.step("new", Group)).reason
+
+
+def test_a_returned_row_keeps_its_unsaved_changes_until_the_row_changes(queue):
+    names, rows = [], Permission.objects.select_related("content_type").annotate(n=F("pk") * 0)
+
+    def edit():
+        row = rows.get(codename="add_group")
+        row.name = "edited"
+        return row
+
+    async def task(self):
+        row = await self.astep("edit", edit)
+        names.append(row.name)
+        await self.astep("rename", rows.filter(pk=row.pk).update, name="newer")
+        insert = Group.objects.bulk_create
+        [group] = await self.astep("insert", insert, [Group(name="g")], ignore_conflicts=True)
+        return row.content_type.model, row.n, group.name
+
+    assert (run(queue, task).result, names) == (["group", 0, "g"], ["edited", "newer", "newer"])

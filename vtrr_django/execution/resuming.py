@@ -215,6 +215,16 @@ class Slice(Keeper):
         self._reason = self._reason or reason
         raise JobYielded(self._reason)
 
+    def check_reached(self, scope: Scope) -> None:
+        if names := scope.unreached():
+            logger.warning(
+                "Job %s did not reach %r, which an earlier run saved, so it may have skipped work. "
+                "If a condition around that step or loop can change, decide it in a step.",
+                label(self._job),
+                names[0],
+                extra=self._lease.log_extra,
+            )
+
     def close(self, *, has_returned: bool) -> None:
         """Save the last cursors. A short job that has completed needs none."""
         run = self._run

@@ -6,6 +6,7 @@ import logging
 import sys
 import threading
 import time
+import traceback
 from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
@@ -344,6 +345,8 @@ def _requested_outcome(lease: Lease, exc: Any, runnable: Runnable) -> Outcome | 
             logger.warning("Job %s did not run. %s", label(lease.job), exc, extra=lease.log_extra)
             return make_outcome(OutcomeKind.FAIL, lease, exc=exc.with_traceback(None))
         case _ if is_yield(exc):
+            # Left to the garbage collector, an open cursor would be closed during another query.
+            traceback.clear_frames(exc.__traceback__)
             logger.info("Job %s yielded. %s", label(lease.job), exc, extra=lease.log_extra)
             return replace(make_outcome(OutcomeKind.RELEASE, lease, reason=str(exc)), yielded=True)
     return _celery_outcome(lease, exc, runnable)

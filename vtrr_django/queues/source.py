@@ -219,7 +219,8 @@ class LocalSource(JobSource):
             return scope.call_in_scope(self.queue, lease, call, atomic=atomic)
         finally:
             apply_deferred_throttles(lease.job)
-            runs_again = isinstance(raised := sys.exception(), Snooze) or is_yield(raised)
+            # A variable for the exception would make a cycle, which keeps the job's locals alive.
+            runs_again = isinstance(sys.exception(), Snooze) or is_yield(sys.exception())
             if is_fan_out(lease.job, has_snoozed=runs_again):
                 with self._report_errors():
                     set_options(self.queue.engine, lease.job.id, {FAN_OUT_OPTION: True})

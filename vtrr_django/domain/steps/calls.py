@@ -53,7 +53,7 @@ def _state(token: str, name: str, default: object) -> Any:
     if name in scope.variables:
         problem = "This name has already been used. Pass its value to the code that needs it."
         raise ValidationError(f"state {name!r}", problem)
-    variable = Variable(name, len(scope.outer), default, scope.saved, steps.state.check_state_size)
+    variable = Variable(name, len(scope.outer), default, scope.saved, steps.state.check_size)
     scope.variables[name] = variable
     return variable.value
 

@@ -64,7 +64,8 @@ class Codec:
         if isinstance(value, bytes):
             return {"$bytes": value.hex()}
         if (text := to_text(value)) is None:
-            raise Unsupported(describe_kind(value))
+            factory = " with this factory" if type(value) is defaultdict else ""
+            raise Unsupported(describe_kind(value) + factory)
         return {f"${text.type}": str(text)}
 
     def decode(self, data: Any) -> Any:

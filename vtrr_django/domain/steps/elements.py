@@ -14,7 +14,8 @@ from vtrr_django.domain.values import pluralize
 _MIN_GROWTH: Final = 100
 _END: Final = object()
 _KEEP_ITEMS: Final = (
-    "Pass a queryset or a set itself, or create the list with step(). Then restart the job."
+    "Create the list with step(), or pass a set or a queryset of rows directly to iterate(). Then "
+    "restart the job."
 )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 from enum import Enum
 from pkgutil import resolve_name
+from types import FrameType, FunctionType
 from typing import Any, Final, NoReturn
 
 from vtrr_django.domain.steps.codec import Codec, Unsupported
@@ -18,7 +19,7 @@ ERROR_HINT: Final = "Catch it inside the step's function or the item."
 
 
 class _StandIn:
-    """An object in an exception, such as a response. Only its text and its numbers were saved."""
+    """An object in an exception, such as a response. Only its str() and numbers were saved."""
 
     def __init__(self, step: str, parts: dict[str, Any]) -> None:
         vars(self).update(parts["numbers"], _step=step, _parts=parts)
@@ -35,7 +36,8 @@ class _StandIn:
         self._refuse()
 
     def _refuse(self, *args: object) -> NoReturn:
-        problem = "It raised an exception in an earlier run, whose objects could not be saved."
+        kind = self._parts["class"]
+        problem = f"It raised an exception in an earlier run, whose {kind} could not be saved."
         refuse(self._step, f"{problem} {ERROR_HINT}")
 
     __bool__ = __call__ = __eq__ = __getitem__ = __hash__ = __iter__ = __len__ = _refuse
@@ -65,7 +67,8 @@ class _ErrorCodec(Codec):
             return super().encode_other(simplify(value))
         except Unsupported:
             self.replaced.append((self._attribute, value))
-            return {"$object": {"repr": repr(value), "str": str(value), "numbers": _numbers(value)}}
+            texts = {"class": type(value).__name__, "repr": repr(value), "str": str(value)}
+            return {"$object": {**texts, "numbers": _numbers(value)}}
 
     def _encode_error(self, error: Exception) -> list[Any]:
         _, args, *rest = _builtin(type(error)).__reduce__(error)
@@ -153,12 +156,26 @@ class Raised:
     def can_replay(self) -> bool:
         """Return False if the function that has caught it names a part that was not saved."""
         traceback = self.error.__traceback__
-        names = set(traceback.tb_frame.f_code.co_names if traceback else ())
-        return (
-            bool(self.saved.value)
-            and names.isdisjoint(("__cause__", "__context__"))
-            and all(_only_numbers(one, names) for key, one in self._codec.replaced if key in names)
+        names = _names_in(traceback.tb_frame) if traceback else set()
+        if not self.saved.value or names & {"__cause__", "__context__"}:
+            return False
+        # An exception can pass unknown attributes on to an object, as urllib's does with read().
+        values = {name for name, one in vars(self.error).items() if not callable(one)}
+        unknown = names - values - set(dir(type(self.error)))
+        forwarded = unknown if hasattr(type(self.error), "__getattr__") else ()
+        return all(
+            _only_numbers(value, names)
+            if attribute.lstrip("_") in names
+            else set(dir(value)).isdisjoint(forwarded)
+            for attribute, value in self._codec.replaced
         )
+
+
+def _names_in(frame: FrameType) -> set[str]:
+    """Return the attributes that a function may read, itself or in a function that it names."""
+    names = frame.f_code.co_names
+    helpers = (one for one in map(frame.f_globals.get, names) if type(one) is FunctionType)
+    return set(names).union(*(one.__code__.co_names for one in helpers))
 
 
 def _only_numbers(value: object, names: Collection[str]) -> bool:

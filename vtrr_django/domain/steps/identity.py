@@ -17,6 +17,7 @@ from vtrr_django.domain.payloads.typed_values import to_text
 _MAX_DEPTH: Final = 6
 _PLAIN: Final = frozenset((str, int, float, bool, bytes, type(None)))
 _KEYS: Final = ("pk", "id")
+_NAMES: Final = ("key", "name", "filename", "path")
 
 
 def digest(text: str) -> int:
@@ -26,7 +27,10 @@ def digest(text: str) -> int:
 
 def identity(item: object) -> str:
     """Describe an item by its key, because a loop often changes the rest, or else by its value."""
-    return _temporary_folder().sub("", _describe(item, 0, None))
+    if (text := _describe(item, 0, None)) == "?" and not hasattr(item, "_state"):
+        fields = getattr(item, "__dict__", {})  # Such as a file in a storage service.
+        text = _describe([fields.get(name) for name in _NAMES], 0, None)
+    return _temporary_folder().sub("", text)
 
 
 def contents(item: object) -> str | None:
@@ -46,6 +50,8 @@ def _describe(item: Any, depth: int, unknown: list[object] | None) -> str:
     """With a list for the ``unknown`` parts, also describe the fields beside a key."""
     if type(item) in _PLAIN or (type(item) is list and _PLAIN.issuperset(map(type, item))):
         return repr(item)
+    if isinstance(item, tuple) and hasattr(item, "_asdict"):
+        item = item._asdict()
     if depth <= _MAX_DEPTH:
         if isinstance(item, (list, tuple)):
             return f"[{', '.join(_describe(one, depth + 1, unknown) for one in item)}]"

@@ -49,5 +49,8 @@ class Keeper:
     def report(self, done: int, total: int | None, name: str) -> None:
         """Report a loop's progress."""
 
+    def check_reached(self, scope: Scope) -> None:
+        """Warn if an item or the job has ended on another path than an earlier run took."""
+
     def close(self, *, has_returned: bool) -> None:
         """Save what is left at the end of the run."""

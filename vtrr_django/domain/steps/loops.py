@@ -139,6 +139,8 @@ class Loop:
             self._states = {**self._states, **states}
             if self._saved.inner and self._loaded and self._saved.done == self._loaded.done:
                 self._states = self._parent.begin_states()  # New work follows the resumed item.
+        if item.saved:
+            self._keeper.check_reached(item)
         item.is_finished = self._has_progressed = self._can_resume = True
         self._item = None
         self._steps.exit(item)
@@ -182,6 +184,7 @@ class Loop:
     def fail(self, error: BaseException) -> None:
         """End the loop, because requesting an item has raised an exception."""
         self.close()
+        self.reader.release()
         was_running, self._has_ended = not self._has_ended, True
         if was_running and not isinstance(error, (ValidationError, JobStopped, JobYielded)):
             self._record_error(error, self._last_states(is_finished=False))

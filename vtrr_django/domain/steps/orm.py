@@ -16,11 +16,11 @@ class Orm:
         """Return the reader of a queryset or a manager, or None for other items."""
         return None
 
-    def dump_instances(self, name: str, result: object) -> tuple[object, list[Any]]:
-        """Replace the model instances in a result with their keys, and also return their places."""
-        return result, []
+    def dump_instances(self, name: str, result: object) -> tuple[object, str]:
+        """Replace the model instances in a result with their keys, and describe them in a text."""
+        return result, ""
 
-    def load_instances(self, result: Any, places: list[Any]) -> Any:
+    def load_instances(self, result: Any, text: str) -> Any:
         """Reverse :meth:`dump_instances`."""
         return result
 

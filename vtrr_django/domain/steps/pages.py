@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from collections.abc import Mapping
 from typing import Any, Final
 
 from vtrr_django.domain.steps.identity import contents, digest
@@ -11,7 +12,7 @@ from vtrr_django.domain.steps.state import Saved, load_value
 from vtrr_django.domain.values import describe_kind
 
 MAX_STALLS: Final = 100
-"""The pages that can have the same cursor, after the cursor has advanced."""
+"""The pages that can have the same cursor, if they are empty or it has advanced before."""
 MAX_SCROLLS: Final = 100_000
 """The pages of a cursor that never changes, because a server keeps the position."""
 
@@ -65,17 +66,28 @@ class Pages(Reader):
                 self._refuse(f"The function's cursors go in a circle. {hint}")
             if done.bit_count() <= 1:  # A circle of any length eventually contains one of these.
                 details["landmark"] = digest(cursor)
-            details.update(stalls=0, page=None)
+            details.update(stalls=0, repeats=0, page=None)
             return False
-        text = contents(page)
-        if text is not None and details.get("page") == digest(text):
-            if page is None or isinstance(page, (int, float)):  # It may count work that goes on.
-                self._refuse(f"The function keeps returning the same item and cursor. {hint}")
+        text, stalls = contents(page), details.get("stalls", 0) + 1
+        is_same = text is not None and details.get("page") == digest(text)
+        has_advanced, has_records = stalls < done, _has_records(page)
+        # An empty page may be a poll, and an equal count of deleted rows is still progress.
+        if is_same and (has_advanced if has_records is None else has_records):
             return True
-        details.update(stalls=details.get("stalls", 0) + 1, page=text and digest(text))
-        if details["stalls"] > (MAX_SCROLLS if details["stalls"] == done else MAX_STALLS):
+        repeats = details.get("repeats", 0) + 1 if has_records is False else 0
+        details.update(stalls=stalls, repeats=repeats, page=text and digest(text))
+        if (stalls if has_advanced else repeats) > MAX_STALLS or stalls > MAX_SCROLLS:
             self._refuse(f"The function keeps returning the cursor that it was given. {hint}")
         return False
 
     def finish(self) -> None:
         self.position = Saved(self._cursor, done=self._done(), details=self._details.copy())
+
+
+def _has_records(page: object) -> bool | None:
+    """Return whether a page's text or lists have content, or None if it has neither."""
+    if page is None or isinstance(page, (list, str, bytes)):
+        return bool(page)
+    fields = page if isinstance(page, Mapping) else getattr(page, "__dict__", {})
+    lists = [one for one in fields.values() if isinstance(one, list)]
+    return any(lists) if lists else None

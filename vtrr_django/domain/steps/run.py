@@ -140,6 +140,8 @@ class Steps:
             if loop is not None:
                 loop.close()
         self.left_loops, self.raised = [], []
+        if has_returned:
+            self.keeper.check_reached(self.state)
         if has_failed:
             self.state.forget_errors()
         self.keeper.close(has_returned=has_returned)

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.domain.steps.errors import without_errors
-from vtrr_django.domain.steps.state import Saved, Snapshots, refuse
+from vtrr_django.domain.steps.state import INTERNAL, Saved, Snapshots, refuse
 from vtrr_django.domain.steps.variables import Variable
 from vtrr_django.exceptions import ValidationError
 
@@ -98,6 +98,13 @@ class Scope:
                 scope.put(name, replace(saved, is_legacy=False))
                 return saved
         return None
+
+    def unreached(self) -> list[str]:
+        """Return the steps and loops of an earlier run that this one has not reached."""
+        names = self.saved.keys() - self.names
+        return sorted(
+            name for name in names if name[0] != INTERNAL and not self.saved[name].is_legacy
+        )
 
     def put(self, name: str, saved: Saved) -> None:
         """Record progress."""
@@ -201,7 +208,7 @@ class JobScope(Scope):
             "Store the data elsewhere and return its key.",
         )
 
-    def check_state_size(self, path: str, size: int) -> None:
+    def check_size(self, path: str, size: int) -> None:
         if size > self._max_bytes:
             limit = f"MAX_RESULT_BYTES ({self._max_bytes:,} bytes)"
             raise ValidationError(path, f"It exceeds {limit}. Keep the data in your database.")

@@ -20,10 +20,12 @@ STEPS_OPTION: Final = "steps"
 The state has the same time, so it follows a requeued job, but not another job with the same id.
 """
 
-# The prefixes of internal names. No step's name has a control character, so 0.2.0 ignores these.
-CALL_PREFIX: Final = "\x1fcall "
-BATCH_PREFIX: Final = "\x1fbatch "
-KEYS_PREFIX: Final = "\x1fkeys "
+INTERNAL: Final = "\x1f"
+"""Begins an internal name. No step's name has a control character, so 0.2.0 ignores these."""
+
+CALL_PREFIX: Final = f"{INTERNAL}call "
+BATCH_PREFIX: Final = f"{INTERNAL}batch "
+KEYS_PREFIX: Final = f"{INTERNAL}keys "
 
 
 def internal_name(prefix: str, name: str) -> str:

@@ -60,11 +60,7 @@ class Step:
             steps.settle()
         steps.keeper.reach(scope, self._name)
         if record.error is not None:
-            scope.restore_states(record.error.states)
-            self._count_failure()
-            error = load_error(self._name, record.error)
-            steps.raised.append((scope, Raised(self._name, error, {})))
-            raise error
+            raise self._replay(record.error)
         if self._saved is not None:
             if self._owner and self._saved.details.get("owner", self._owner) != self._owner:
                 refuse(self._name, f"Another item or step has used this name. {THREAD_HINT}")
@@ -79,6 +75,13 @@ class Step:
         if self._is_cancelled:  # An asyncio task no longer waits for this thread.
             steps.exit(inner)
         return True
+
+    def _replay(self, saved: Saved) -> Exception:
+        self._scope.restore_states(saved.states)
+        self._count_failure()
+        error = load_error(self._name, saved)
+        self._steps.raised.append((self._scope, Raised(self._name, error, {})))
+        return error
 
     def _possible_owner(self) -> str:
         """Describe a step or an item that may have passed this call to an older thread or task."""
@@ -150,6 +153,7 @@ class Step:
             value, details["instances"] = Orm.installed.dump_instances(self._name, value)
             if not details["instances"]:
                 raise
+        self._steps.state.check_size(f"step {self._name!r}", len(details["instances"]))
         return self._steps.state.dump_value(self._name, value), details
 
     def _close_records(self) -> None:
