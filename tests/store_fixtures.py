@@ -117,6 +117,7 @@ def make_queue(store, settings):
     yield make
     for queue in queues:  # The system checks would report them.
         queue.schedules.clear()
+        queue.runnables.clear()
 
 
 @pytest.fixture
