@@ -308,6 +308,12 @@ def test_a_job_resumes_after_a_pause_and_a_retry(runner, key):
     assert (items, seen(runner, key, "retries")) == (["step", *range(100), 99], [0, 0, 1])
 
 
+@supported("Resumable jobs")
+def test_a_step_whose_result_cannot_be_saved_is_not_retried(runner, key):
+    job = runner.run(key, ["retry a refused step"])
+    assert ("Cannot store an object" in job.reason, seen(runner, key, "retries")) == (True, [0])
+
+
 @unsupported("Resumable jobs")
 def test_a_step_fails_its_job(runner, key):
     assert runner.run(key, ["step"]).error_class.endswith("ValidationError")

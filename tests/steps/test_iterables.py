@@ -13,7 +13,8 @@ from types import SimpleNamespace
 import pytest
 from django.contrib.auth.models import User
 
-from tests.steps.helpers import collect, fails, run
+from tests.steps.helpers import collect, enqueue, fails, run
+from vtrr_django.testing import run_jobs
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 
@@ -139,6 +140,7 @@ def test_a_list_of_rows_may_change_their_fields_but_not_the_rows(queue, fields, 
         (iter("ab"), iter(""), "no longer begin"),
         ([SimpleNamespace(id=1)] * 2, [SimpleNamespace(id=2)] * 2, "no longer begin"),
         (map(Blob, "abc"), map(Blob, "bc"), "no longer begin"),
+        (enumerate(map(Blob, "abc")), enumerate(map(Blob, "bc")), "no longer begin"),
         ("abc", User.objects, "another kind of items"),
         ("abc", lambda cursor: (1, None), "another kind of items"),
     ],
@@ -208,6 +210,51 @@ def test_a_cursor_that_does_not_advance_ends_the_loop(queue, answer, pages, prob
 
     reason = run(queue, task).reason
     assert (problem in reason, bool(reason), len(seen)) == (True, bool(problem), pages)
+
+
+@pytest.mark.parametrize("end", [None, OSError, SystemExit])
+@pytest.mark.parametrize("wrap", [list, lambda ids: [Blob(one) for one in ids]])
+def test_a_page_is_never_paired_with_the_steps_of_another(store, queue, end, wrap):
+    pending, sent, stop = [1, 2, 3, 4], [], fails(int(bool(end)), end)
+
+    def fetch(after):
+        ids = [one for one in pending if one > (after or 0)][:2]
+        return {"rows": wrap(ids), "request": len(sent)}, ids[-1] if ids[-1] < 4 else None
+
+    def task(self):
+        for page in self.iterate("pages", fetch):
+            ids = [getattr(row, "key", row) for row in page.pop("rows")]
+            self.step("mark", lambda ids: [pending.remove(one) for one in ids], ids)
+            stop()
+            self.step("send", sent.extend, ids)
+
+    job_id = enqueue(queue, task)
+    for _ in range(2):
+        run_jobs(queue, interrupt=True)
+        store.advance(queue.name, 3600)
+    job = queue.find(job_id)
+    if end and wrap is not list:
+        assert ("another page than the one" in job.reason, sent) == (True, [])
+    else:
+        assert (job.status, sent) == ("completed", [1, 2, 3, 4])
+
+
+@pytest.mark.parametrize("has_step", [False, True])
+def test_a_retry_gets_a_new_page_if_that_has_the_same_records(queue, has_step):
+    calls, seen, fail = itertools.count(), [], fails()
+
+    def fetch(cursor):
+        request = next(calls)
+        return SimpleNamespace(rows=[{"id": one, "url": request} for one in "ab"], at=request), None
+
+    def task(self):
+        for page in self.iterate("pages", fetch):
+            if has_step:
+                self.step("log", int)
+            for row in self.iterate("rows", page.rows):
+                seen.append((row["id"] == "b" and fail()) or row["url"])
+
+    assert (run(queue, task, interrupt=False).reason, seen) == ("", [0, 1])
 
 
 def test_a_pool_works_on_chunks(queue):

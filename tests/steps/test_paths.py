@@ -138,6 +138,18 @@ def test_a_run_that_bypasses_saved_steps_logs_a_warning(queue, caplog, decides_i
     assert ("did not reach" in caplog.text) != decides_in_a_step
 
 
+def test_a_run_that_reaches_no_step_logs_that_warning(queue, caplog):
+    pending = [1]
+
+    def task(self):
+        for _ in pending[:]:
+            self.step("mark", pending.pop)
+            self.step("mail", int)
+
+    assert not run(queue, task).reason
+    assert "did not reach any step or loop" in caplog.text
+
+
 def test_an_unsaved_part_of_an_exception_is_never_made_up(queue):
     fail, text_of = (
         fails(error=OSError(SimpleNamespace(text="x"))),
@@ -337,6 +349,57 @@ def test_a_retry_gets_the_value_that_a_loop_has_returned(queue):
         return self.step("pay", lambda seat: fail() or seat, return_a_value(self, bool))
 
     assert run(queue, task).result == 1
+
+
+@pytest.mark.parametrize(
+    ("search", "end", "result"),
+    [
+        ("reserves", SystemExit, None),
+        ("removes", SystemExit, None),
+        ("only reads", SystemExit, 1),
+        ("reserves", Snooze, 2),
+    ],
+)
+def test_a_crash_does_not_make_a_loop_return_another_item(store, queue, search, end, result):
+    free, stop = [1, 2], fails(error=end)
+
+    def find(job):
+        for seat in job.iterate("seats", [0, *free] if search == "removes" else range(3)):
+            if seat in free:
+                if search != "only reads":
+                    free.remove(seat)
+                return seat
+        return None
+
+    def task(self):
+        self.step("pay", int, seat := find(self))
+        stop()
+        return seat
+
+    job_id = enqueue(queue, task)
+    for _ in range(2):
+        run_jobs(queue)
+        store.advance(queue.name, 3600)
+    job = queue.find(job_id)
+    assert job.result == result if result else job.status == "failed" and free == [2]
+
+
+def test_a_search_that_fails_after_a_crash_names_the_cause(store, queue):
+    Group.objects.bulk_create(Group(name=name) for name in "ab")
+    stop = fails(error=SystemExit)
+
+    def take(job):
+        for group in job.iterate("groups", Group.objects.all()):
+            group.delete()
+            return group.name
+        return None
+
+    job_id = enqueue(queue, lambda self: (self.step("pay", str, take(self)), stop()), max_retries=0)
+    for _ in range(2):
+        run_jobs(queue)
+        store.advance(queue.name, 3600)
+    assert "An earlier run returned from another item" in queue.find(job_id).reason
+    assert Group.objects.count() == 1
 
 
 @pytest.mark.parametrize("wrap", [lambda items: items, iter])

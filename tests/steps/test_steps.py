@@ -15,7 +15,7 @@ from tests.core.roles import query
 from tests.races.roles import Note
 from tests.races.waiting import until
 from tests.steps.helpers import enqueue, fails, run, working
-from vtrr_django import Discard, StoreUnavailable, current_job
+from vtrr_django import Discard, StoreUnavailable, ValidationError, current_job
 from vtrr_django.core.steps import StepRows
 from vtrr_django.models import QueueTotals
 from vtrr_django.testing import run_jobs
@@ -112,6 +112,54 @@ def test_a_mistake_fails_the_job_without_a_retry(make_queue, task, problem):
     job = run(make_queue(MAX_RESULT_BYTES=1000), task)
     assert (job.status, job.delivery_count) == ("failed", 0)
     assert problem in job.reason
+
+
+@pytest.mark.parametrize("handler", ["fallback", "again", "retry", "ignore"])
+def test_a_job_that_catches_such_an_error_still_fails(queue, handler):
+    paid = []
+
+    def task(self):
+        while True:
+            try:
+                return self.step("card", lambda: paid.append("card") or object())
+            except ValueError:
+                if handler == "fallback":
+                    return self.step("invoice", paid.append, "invoice")
+                if handler == "retry":
+                    self.retry(countdown=0)
+                if handler == "ignore":
+                    return None
+
+    job = run(queue, task, interrupt=False)
+    assert (job.status, job.delivery_count, paid) == ("failed", 0, ["card"])
+    assert "step 'card': Cannot store an object" in job.reason
+
+
+def test_a_job_that_catches_the_error_for_changed_items_still_fails(queue):
+    items = ["a", "b", "c"]
+
+    def task(self):
+        with suppress(ValueError):
+            for item in self.iterate("items", items[:]):
+                items.remove(item)
+
+    assert "had 3 items and now has 2" in run(queue, task).reason
+
+
+def test_a_job_can_catch_a_validation_error_of_its_own_code(queue):
+    member = queue.task(name="member")(lambda self, value: None)
+
+    def task(self):
+        with suppress(ValidationError):
+            self.step("enqueue", member.enqueue, object())
+        try:
+            for _ in self.iterate("items", "a"):
+                member.enqueue(object())
+        except ValidationError:
+            self.step("log", int)
+        return self.step("next", int, "1")
+
+    assert run(queue, task).result == 1
 
 
 def test_a_name_cannot_change_its_kind(queue):

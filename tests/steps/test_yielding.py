@@ -134,6 +134,23 @@ def test_every_run_makes_progress_before_a_shutdown_ends_it(make_queue):
     assert queue.find(job_id).status == "completed"
 
 
+def test_an_item_does_not_yield_before_its_first_step(make_queue):
+    queue, done = make_queue(), []
+
+    @queue.task
+    def task(self):
+        for name in self.iterate("names", "abc"):
+            done.append(name)
+            if name == "b":
+                queue.pause("a")
+            self.step("mail", done.append, name.upper())
+
+    task.enqueue(partition_key="a")
+    assert run_jobs(queue).released == 1
+    queue.resume("a")
+    assert (run_jobs(queue).succeeded, done) == (1, list("aAbBcC"))
+
+
 def test_a_time_limit_applies_to_each_run(make_long):
     queue, long = make_long({"soft_time_limit": 2}, TIME_SLICE=30, RETRY=None)
     job_id = long.task.enqueue(partition_key="a")

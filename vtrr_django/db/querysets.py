@@ -29,6 +29,12 @@ _OVER: Final = re.compile(r"\bOVER\s*\(", re.IGNORECASE)
 _MAX_KEYS: Final = 500  # SQLite compares composite keys with OR, and allows 1,000 levels.
 
 
+def prefetched(instance: object) -> dict[str, list[Any]]:
+    """Return the lists that ``prefetch_related()`` has loaded for an instance, by relation."""
+    querysets = vars(instance).get("_prefetched_objects_cache", {})
+    return {name: one._result_cache for name, one in querysets.copy().items()}
+
+
 class Rows:
     """A queryset, and what its shape allows.
 
@@ -36,11 +42,15 @@ class Rows:
         direction: "pk" or "-pk" if it is read in the order of its key, or else "".
         has_serial_keys: Whether new rows get higher keys.
         key_of: Returns a row's key, or is None if the rows don't include it.
+        cached: The instances that the queryset has already loaded, by key.
     """
 
     def __init__(self, queryset: Any) -> None:
-        self._queryset, self._query = queryset, queryset.query
-        meta, query = queryset.model._meta, queryset.query
+        loaded = (queryset._result_cache or ()) if queryset._fields is None else ()
+        self.cached = {row.pk: row for row in loaded}
+        self._queryset = queryset.all()
+        self._query = query = self._queryset.query
+        meta = queryset.model._meta
         key = meta.pk
         names = ["pk", key.name, key.attname]
         while key.remote_field is not None and key.remote_field.parent_link:

@@ -16,11 +16,12 @@ from django.db.models.fields.files import FieldFile
 from django.db.models.manager import BaseManager
 
 from vtrr_django.db.querysets import Rows
+from vtrr_django.db.steps_changes import ModelArguments
 from vtrr_django.db.steps_readers import queryset_reader
 from vtrr_django.domain.payloads.sizes import MAX_DEPTH
 from vtrr_django.domain.steps.codec import CODEC, Unsupported
 from vtrr_django.domain.steps.items import LoopCall, Reader
-from vtrr_django.domain.steps.orm import Orm
+from vtrr_django.domain.steps.orm import Arguments, Orm
 from vtrr_django.domain.steps.state import refuse
 
 
@@ -44,8 +45,11 @@ class DjangoOrm(Orm):
     """A step's instances are read again by their keys, and get their unsaved changes back."""
 
     def reader_of(self, call: LoopCall, items: Any) -> Reader | None:
-        is_queryset = isinstance(items, (QuerySet, BaseManager))
-        return queryset_reader(call, items.all()) if is_queryset else None
+        items = items.all() if isinstance(items, BaseManager) else items
+        return queryset_reader(call, items) if isinstance(items, QuerySet) else None
+
+    def arguments_in(self, inputs: Sequence[object]) -> Arguments:
+        return ModelArguments(inputs)
 
     def dump_instances(self, name: str, result: object) -> tuple[object, str]:
         places: list[_Place] = []

@@ -14,11 +14,14 @@ from typing import Any, Final, NamedTuple
 from uuid import uuid4
 
 from vtrr_django.db.querysets import Rows
+from vtrr_django.db.steps_changes import ItemRows, with_changes
 from vtrr_django.domain.chunks import batched
-from vtrr_django.domain.steps.codec import CODEC
+from vtrr_django.domain.steps.codec import CODEC, Unsupported
 from vtrr_django.domain.steps.elements import Elements
 from vtrr_django.domain.steps.identity import identity
 from vtrr_django.domain.steps.items import Awaiting, LoopCall, Reader
+from vtrr_django.domain.steps.orm import Changes
+from vtrr_django.domain.steps.scopes import Scope
 from vtrr_django.domain.steps.state import KEYS_PREFIX, Saved, load_value
 
 FIRST_CHUNK, MAX_CHUNK = 100, 1000
@@ -80,6 +83,7 @@ class _KeyedRows(Reader):
             if any(exist):
                 self._refuse("Rows are gone from a chunk whose steps were saved. Restart the job.")
             self.position = replace(self.position, inner={})
+        self._changes: Changes = saved.details.get("changes", {}) if self.position.inner else {}
         self._open(begun[-1] if begun else _load_key(saved.value))
 
     @abstractmethod
@@ -116,16 +120,35 @@ class _KeyedRows(Reader):
 
     def read(self) -> Awaiting[list[Any]]:
         yield from ()
-        return [row.value for row in self._current]
+        cached = self._items.cached  # A plain loop would get these instances.
+        rows = {row.key: cached.get(row.key, row.value) for row in self._current}
+        values = with_changes(rows, self._changes) if self._changes else list(rows.values())
+        self._values = dict(zip(rows, values, strict=True))
+        return values
+
+    def watch(self, item: Scope) -> None:
+        self._item, self._watched = item, ItemRows(self._values)
 
     def can_resume(self) -> bool:
-        return len(self._reload([row.key for row in self._current])) == len(self._current)
+        reloaded = self._reload(list(self._values))
+        if len(reloaded) < len(self._values):
+            return False
+        steps = [one for one in self._item.saved.copy().values() if one.done is None]
+        try:
+            replayed = [one.details.get("changes", {}) for one in steps]
+            self._changes = self._watched.undo(reloaded, replayed)
+        except Unsupported as error:
+            self._item.obstacle = (
+                f"In loop {self._call.name!r}, the row's {str(error)!r} has changed, and its first "
+                "value cannot be saved. Leave it out of the queryset, and read it in a step."
+            )
+        return True
 
     def _details(self, unfinished: list[_Row]) -> dict[str, Any]:
         begun = [
             row.key for row in (*unfinished, *takewhile(lambda row: row.has_begun, self._rows))
         ]
-        details = {**self.position.details, "length": len(unfinished)}
+        details = {**self.position.details, "length": len(unfinished), "changes": self._changes}
         details["begun"] = CODEC.dump(begun) if begun else ""
         if "index" in details:
             details["index"] = self._current[-1].number
@@ -134,6 +157,7 @@ class _KeyedRows(Reader):
     def finish(self) -> None:
         saved, done, cursor = self.position, self._done(), self._dump_key(self._current[-1].key)
         total = saved.total and max(saved.total, done)
+        self._changes = {}
         details = self._details([])
         self.position = Saved(cursor, done=done, total=total, end=saved.end, details=details)
 

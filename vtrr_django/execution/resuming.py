@@ -29,6 +29,7 @@ _TEST: Final = "A test interrupted it."
 _TURN: Final = "It is another tenant's turn."
 _LIMIT: Final = "It has used half of its time limit."
 _PAUSED: Final = "Its tenant or queue is paused."
+_REFUSED: Final = "It has caught an error that fails it."
 _RETRY_SECONDS: Final = 0.2
 
 
@@ -144,6 +145,10 @@ class Slice(Keeper):
         if self._reason:
             raise JobYielded(self._reason)
 
+    def refuse(self, error: ValidationError) -> None:
+        self.refusal = self.refusal or error
+        self._reason = _REFUSED  # Unlike the error, a yield ends a loop that catches Exception.
+
     def before_work(self, scope: Scope) -> None:
         if self._monitor.report(self._job, None):
             raise JobStopped
@@ -172,6 +177,8 @@ class Slice(Keeper):
 
     def _can_yield(self, scope: Scope, reason: str) -> bool:
         steps = self._run.steps
+        if reason != _LIMIT and self._obstacle and self._obstacle == steps.obstacle(scope):
+            return False  # is_idle() would read the unfinished rows again before every item.
         if not steps.state.has_progressed or _open_blocks() or not steps.is_idle(scope):
             return False
         steps.settle()
@@ -179,8 +186,7 @@ class Slice(Keeper):
             return True  # At its time limit, the job would run again in any case.
         if obstacle != self._obstacle:
             self._obstacle = obstacle
-            message = "Job %s keeps its slot, because resuming could change its result. %s"
-            logger.warning(message, label(self._job), obstacle, extra=self._lease.log_extra)
+            self.warn(f"keeps its slot, because resuming could change its result. {obstacle}")
         return False
 
     def _why_yield(self, now: float) -> str:
@@ -215,20 +221,14 @@ class Slice(Keeper):
         self._reason = self._reason or reason
         raise JobYielded(self._reason)
 
-    def check_reached(self, scope: Scope) -> None:
-        if names := scope.unreached():
-            logger.warning(
-                "Job %s did not reach %r, which an earlier run saved, so it may have skipped work. "
-                "If a condition around that step or loop can change, decide it in a step.",
-                label(self._job),
-                names[0],
-                extra=self._lease.log_extra,
-            )
+    def warn(self, problem: str) -> None:
+        logger.warning("Job %s %s", label(self._job), problem, extra=self._lease.log_extra)
 
     def close(self, *, has_returned: bool) -> None:
         """Save the last cursors. A short job that has completed needs none."""
         run = self._run
         self._slices.running.pop(self._job.token, None)
+        self.refusal = None  # Its traceback has the job's local variables.
         try:
             if run.has_saved or STEPS_OPTION in (self._job.options or {}) or not has_returned:
                 self._call(self._save)

@@ -19,6 +19,8 @@ from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.domain.job.progress import LISTENERS
 from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.domain.steps.calls import RESUMABLE
+from vtrr_django.domain.steps.run import UNREACHED
+from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.domain.values import check_delay
 from vtrr_django.exceptions import (
     Discard,
@@ -145,12 +147,7 @@ class Runner:
         """Call the task in its scope. Return its outcome, or None after the hard time limit."""
 
         def complete() -> Outcome | None:
-            try:
-                value = self.call_with_limits(lease, runnable, context)
-            except Exception as exc:
-                if not (runnable.atomic and is_celery(exc, "Ignore")):
-                    raise
-                value = None  # Ignore completes the job, so its writes must be committed.
+            value = self._return_value(lease, runnable, context)
             if lease.tracker.monitor.has_noticed(lease.job):
                 raise JobStopped
             if lease.steps is not None:
@@ -179,7 +176,23 @@ class Runner:
             if lease.steps is not None:
                 has_failed = outcome is None and not _is_interruption(sys.exception())
                 lease.steps.close(has_returned=outcome is not None, has_failed=has_failed)
+            elif outcome is not None and STEPS_OPTION in (lease.job.options or ()):
+                problem = UNREACHED.format("any step or loop")
+                logger.warning("Job %s %s", label(lease.job), problem, extra=lease.log_extra)
         return outcome
+
+    def _return_value(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+        """Call the task. An error in its use of steps replaces whatever it returns or raises."""
+        try:
+            return self.call_with_limits(lease, runnable, context)
+        except Exception as exc:
+            if not (runnable.atomic and is_celery(exc, "Ignore")):
+                raise
+            return None  # Ignore completes the job, so its writes must be committed.
+        finally:
+            if lease.steps is not None and lease.steps.keeper.refusal is not None:
+                context.pending_retry = None
+                raise lease.steps.keeper.refusal
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         """Call the task under its time limits, and return its return value."""

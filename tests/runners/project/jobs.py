@@ -189,7 +189,15 @@ def _resume(self, label):
             time.sleep(0.2)
 
 
+def _retry_a_refused_step(self):
+    try:
+        self.step("pay", object)
+    except ValueError as error:
+        self.retry(exc=error, countdown=0)
+
+
 STEPS = {
+    "retry a refused step": _retry_a_refused_step,
     "resume": _resume,
     "step": lambda self: current_job().step("one", int),
     "raise": _raise,

@@ -22,15 +22,34 @@ def carried_objects(body: Body, loop: Loop) -> Iterator[tuple[str, int]]:
                 if (buffer := _buffer(body, target, loop)) and not _is_used(others, buffer):
                     yield buffer, node.lineno
             case ast.Attribute(ast.Name(name), ctx=ast.Store()) if not _saves(inside, name):
-                if name in names_in(loop.target):
-                    items = getattr(body.resolve(loop.iter), "args", [])[-1:]
-                    name = getattr(items[0], "id", "") if items else ""
-                elif not isinstance(body.parents[node], ast.AugAssign) or _is_used(inside, name):
-                    continue
-                if _saves(after, name):
-                    yield name, node.lineno
+                is_sum = isinstance(body.parents[node], ast.AugAssign)
+                owner = name if is_sum and not _is_used(inside, name) else ""
+                owner = _items_variable(body, loop) if name in names_in(loop.target) else owner
+                if _saves(after, owner):
+                    yield owner, node.lineno
+            case ast.Subscript(ast.Name(name), ctx=ast.Store()) if name in names_in(loop.target):
+                items = _items_variable(body, loop)
+                if not _is_passed(inside, name) and _is_passed(after, items):
+                    yield items, node.lineno
             case ast.Assign([ast.Name(name) as target]) if _is_state(body, target, loop):
                 yield name, node.lineno
+
+
+def _items_variable(body: Body, loop: Loop) -> str:
+    """Return the variable that has a loop's items, or "" if there is none or it is a state."""
+    match body.resolve(loop.iter):
+        case ast.Call(args=[_, ast.Name(name) as items]):
+            value = body.resolve(items)
+            is_state = called(getattr(value, "value", value)) in ("state", "astate")
+            return "" if is_state else name
+    return ""
+
+
+def _is_passed(nodes: Sequence[ast.AST], name: str) -> bool:
+    """Return whether a whole variable is an argument of a function other than ``len()``."""
+    calls = [node for node in nodes if isinstance(node, ast.Call) and called(node) != "len"]
+    values = [one for call in calls for one in (*call.args, *(k.value for k in call.keywords))]
+    return any(getattr(value, "id", None) == name for value in values)
 
 
 def _is_state(body: Body, target: ast.Name, loop: Loop) -> bool:

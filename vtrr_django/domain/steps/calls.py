@@ -49,11 +49,12 @@ def _lazy_loop(token: str, name: str, items: object, chunk: int | None) -> LazyL
 
 def _state(token: str, name: str, default: object) -> Any:
     steps, name = _steps_of(token), check_task_name(name, "name")
-    scope, _ = steps.current_scope(name)
-    if name in scope.variables:
-        problem = "This name has already been used. Pass its value to the code that needs it."
-        raise ValidationError(f"state {name!r}", problem)
-    variable = Variable(name, len(scope.outer), default, scope.saved, steps.state.check_size)
+    with steps.refusing():
+        scope, _ = steps.current_scope(name)
+        if name in scope.variables:
+            problem = "This name has already been used. Pass its value to the code that needs it."
+            raise ValidationError(f"state {name!r}", problem)
+        variable = Variable(name, len(scope.outer), default, scope.saved, steps.state.check_size)
     scope.variables[name] = variable
     return variable.value
 

@@ -15,6 +15,9 @@ from vtrr_django.domain.values import simplify
 
 MAX_LENGTH: Final = 100_000
 
+_UNTIL_RETRY: Final = ("returned", "changes")
+"""The details of a loop that a retry ignores, so that it gets the failed row as it is now."""
+
 ERROR_HINT: Final = "Catch it inside the step's function or the item."
 
 
@@ -197,9 +200,10 @@ def load_error(name: str, saved: Saved) -> Exception:
 
 
 def without_errors(saved: Saved) -> Saved:
-    """Return a record in which whatever has raised an exception, and not finished, runs again."""
+    """Return a record in which a step or a loop that has not finished can take another path."""
     inner = {name: without_errors(one) for name, one in saved.inner.items()}
     inner = {name: one for name, one in inner.items() if one.has_progress}
-    if saved.finished or (saved.error is None and inner == saved.inner):
+    details = {name: one for name, one in saved.details.items() if name not in _UNTIL_RETRY}
+    if saved.finished or (saved.error, inner, details) == (None, saved.inner, saved.details):
         return saved
-    return replace(saved, inner=inner, error=None)
+    return replace(saved, inner=inner, details=details, error=None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dis
 import inspect
+from enum import Enum, auto
 from functools import lru_cache
 from types import CodeType, FrameType
 from typing import Any, Final, NamedTuple
@@ -12,6 +13,20 @@ _POPS: Final = ("POP_TOP", "POP_ITER")
 _JUMPS: Final = ("JUMP_FORWARD", "JUMP_BACKWARD")
 _ENDS: Final = ("RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE")
 _IGNORED: Final = (*_POPS, *_JUMPS, "END_FOR", "END_ASYNC_FOR", "EXTENDED_ARG", "NOP", "SWAP")
+
+
+class Exit(Enum):
+    """How a ``for`` statement was left before its last item.
+
+    Attributes:
+        BREAK: With ``break``, or a ``return`` that skips no code and gives no other value.
+        RETURN: With another ``return``, or a ``break`` past an ``else`` block that never ends.
+        UNKNOWN: With an exception, or by code that is not the statement's own.
+    """
+
+    BREAK = auto()
+    RETURN = auto()
+    UNKNOWN = auto()
 
 
 class Place(NamedTuple):
@@ -45,21 +60,16 @@ def caller_of(frame: FrameType) -> Place:
     return Place(id(caller), caller.f_code, caller.f_lasti)
 
 
-def is_break(fetched_at: Place, dropped_at: Place) -> bool:
-    """Return whether a ``for`` statement has dropped its iterator, and goes on as at its end.
-
-    That is true for ``break``, and for a ``return`` that skips no code and gives no other value.
-    """
-    return (
-        fetched_at[:2] == dropped_at[:2]
-        and fetched_at.operation in ("FOR_ITER", "GET_ANEXT")
-        and dropped_at.operation in _POPS
-        and _joins_end(fetched_at.code, fetched_at.offset, dropped_at.offset)
-    )
+def exit_of(fetched_at: Place, dropped_at: Place) -> Exit:
+    """Return how a loop was left, given where it got its last item and dropped its iterator."""
+    is_own = fetched_at[:2] == dropped_at[:2] and fetched_at.operation in ("FOR_ITER", "GET_ANEXT")
+    if is_own and dropped_at.operation in _POPS:
+        return _exit_at(fetched_at.code, fetched_at.offset, dropped_at.offset)
+    return Exit.UNKNOWN
 
 
 @lru_cache(256)
-def _joins_end(code: CodeType, head: int, pop: int) -> bool:
+def _exit_at(code: CodeType, head: int, pop: int) -> Exit:
     bytecode: Any = dis.Bytecode(code)
     instructions: list[dis.Instruction] = list(bytecode)
     indexes = {one.offset: index for index, one in enumerate(instructions)}
@@ -68,7 +78,7 @@ def _joins_end(code: CodeType, head: int, pop: int) -> bool:
         end = next(one.target for one in bytecode.exception_entries if one.start <= head < one.end)
     previous = instructions[indexes[pop] - 1]
     if previous.opname.startswith("CALL") or (previous.opname, previous.offset) == ("END_FOR", end):
-        return False  # It drops the result of a call, or a wrapper such as zip() that has ended.
+        return Exit.UNKNOWN  # It drops a call's result, or a wrapper such as zip() that has ended.
 
     def follow(offset: int) -> dict[int, dis.Instruction]:
         """Return the instructions that can run next, without entering the loop again."""
@@ -85,7 +95,8 @@ def _joins_end(code: CodeType, head: int, pop: int) -> bool:
 
     early, normal = follow(pop), follow(end)
     # The compiler copies the end of a function, instead of jumping to it.
-    return not early.keys().isdisjoint(normal) or _effects(early) == _effects(normal)
+    joins = not early.keys().isdisjoint(normal) or _effects(early) == _effects(normal)
+    return Exit.BREAK if joins else Exit.RETURN
 
 
 def _effects(instructions: dict[int, dis.Instruction]) -> list[tuple[str, str]]:

@@ -27,10 +27,7 @@ def digest(text: str) -> int:
 
 def identity(item: object) -> str:
     """Describe an item by its key, because a loop often changes the rest, or else by its value."""
-    if (text := _describe(item, 0, None)) == "?" and not hasattr(item, "_state"):
-        fields = getattr(item, "__dict__", {})  # Such as a file in a storage service.
-        text = _describe([fields.get(name) for name in _NAMES], 0, None)
-    return _temporary_folder().sub("", text)
+    return _temporary_folder().sub("", _describe(item, 0, None))
 
 
 def contents(item: object) -> str | None:
@@ -93,4 +90,7 @@ def _fields_of(item: Any, *, only_key: bool) -> Mapping[Any, Any] | None:
     for key in _KEYS if only_key else ():
         if fields.get(key) not in (None, ""):
             return {"pk": fields[key]}
-    return fields if is_record else None
+    if is_record:
+        return fields
+    # An object such as a file in a storage service has only a name.
+    return {name: fields[name] for name in _NAMES if only_key and name in fields} or None

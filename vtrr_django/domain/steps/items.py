@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Any, NoReturn, TypeVar
 
 from vtrr_django.domain.steps.keeper import Keeper
-from vtrr_django.domain.steps.scopes import JobScope
+from vtrr_django.domain.steps.scopes import JobScope, Scope
 from vtrr_django.domain.steps.state import Saved, refuse
 
 T = TypeVar("T")
@@ -54,6 +54,9 @@ class Reader(ABC):
         yield from ()
         return self._current[:]
 
+    def watch(self, item: Scope) -> None:  # noqa: B027 - it is optional
+        """Remember what was read, before the job can change it. A direct call omits this."""
+
     @abstractmethod
     def finish(self) -> None:
         """Move :attr:`position` past what was read."""
@@ -63,7 +66,7 @@ class Reader(ABC):
         return self._with_details(length=len(self._current))
 
     def can_resume(self) -> bool:
-        """Return whether a later run could read the same again."""
+        """Return whether a later run could read the same again. This precedes a yield."""
         return True
 
     def pass_over(self) -> None:

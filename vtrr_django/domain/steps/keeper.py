@@ -6,12 +6,18 @@ from collections.abc import Callable, Mapping
 
 from vtrr_django.domain.steps.scopes import Scope
 from vtrr_django.domain.steps.state import Saved
+from vtrr_django.exceptions import ValidationError
 
 
 class Keeper:
-    """Saves a job's state and interrupts the job. This base class is for direct calls."""
+    """Saves a job's state and interrupts the job. This base class is for direct calls.
+
+    Attributes:
+        refusal: The error that fails this run, even if the job has caught it.
+    """
 
     saves = False
+    refusal: ValidationError | None = None
 
     def has_job_context(self) -> bool:
         """Return False in a thread that was started without the job's context variables."""
@@ -19,6 +25,9 @@ class Keeper:
 
     def check(self) -> None:
         """Raise the exception that ends this run again, in case the job has caught it."""
+
+    def refuse(self, error: ValidationError) -> None:
+        """Start no more steps or items, because one could not be saved or resumed."""
 
     def reach(self, scope: Scope, name: str) -> None:
         """Tell the open block of a batch that it contains a step or a loop."""
@@ -49,8 +58,8 @@ class Keeper:
     def report(self, done: int, total: int | None, name: str) -> None:
         """Report a loop's progress."""
 
-    def check_reached(self, scope: Scope) -> None:
-        """Warn if an item or the job has ended on another path than an earlier run took."""
+    def warn(self, problem: str) -> None:
+        """Log that the job may have taken another path than an earlier run."""
 
     def close(self, *, has_returned: bool) -> None:
         """Save what is left at the end of the run."""

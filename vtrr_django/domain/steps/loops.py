@@ -11,7 +11,7 @@ from typing import Any
 
 from vtrr_django.domain.steps.elements import Elements, sorted_set
 from vtrr_django.domain.steps.errors import Raised, load_error
-from vtrr_django.domain.steps.exits import Place, is_break
+from vtrr_django.domain.steps.exits import Exit, Place, exit_of
 from vtrr_django.domain.steps.items import Awaiting, LoopCall, Reader
 from vtrr_django.domain.steps.orm import Orm
 from vtrr_django.domain.steps.pages import Pages
@@ -38,6 +38,11 @@ def _reader_of(call: LoopCall, items: Any) -> Reader:
     return Elements(call, items)
 
 
+def _item_of(saved: Saved) -> object:
+    """Return what identifies a position's unfinished item."""
+    return saved.item, saved.details.get("next_checksum")
+
+
 class Consumer:
     """A ``for`` statement, or other code that requests a loop's items.
 
@@ -57,15 +62,16 @@ class Loop:
 
     def __init__(self, steps: Steps, name: str, items: object, chunk: int | None) -> None:
         self._steps, self._keeper, self.name, self._chunk = steps, steps.keeper, name, chunk
-        self._scope, self._is_adopted, self._loaded = steps.claim(name, is_loop=True)
+        with steps.refusing():
+            self._scope, self._is_adopted, self._loaded = steps.claim(name, is_loop=True)
+            self._saved = self._published = self._loaded or Saved(done=0)
+            call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper)
+            self.reader = _reader_of(call, items)
         self._parent = self._scope  # The items' outer scope, which a step may be.
-        self._saved = self._published = self._loaded or Saved(done=0)
-        call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper)
-        self.reader = _reader_of(call, items)
         self._consumer: Consumer | None = None
         self._item: Scope | None = None
         self._states: Snapshots = {}
-        self._exit: tuple[Place, bool, Snapshots | ValidationError] | None = None
+        self._exit: tuple[Place, Exit, Snapshots | ValidationError] | None = None
         self._has_ended = self._awaits_commit = self._has_progressed = False
         self._can_resume = True
 
@@ -80,6 +86,7 @@ class Loop:
             return []
         self._keeper.check()
         if self._item is not None:
+            self._check_path(is_first=False)
             self._finish_item(self._item)
         self._steps.settle()
         if (yield from self.reader.has_more()):
@@ -88,14 +95,29 @@ class Loop:
             self._item = item = Scope(self._parent, self._saved.inner, self._on_inner_change)
             self._steps.enter(item, self, is_adopted=self._is_adopted)
             if values := (yield from self.reader.read()):
+                if self._keeper.saves:
+                    self.reader.watch(item)
+                self._check_path(is_first=True)
                 return [values] if self._chunk else values
             self._finish_item(item)
+        self._check_path(is_first=False)
         self._has_ended = self._has_progressed = True
         done, states = self._saved.done, self._last_states(is_finished=True)
         self._record(Saved(finished=True, done=done, total=done, states=states))
         self._report()
         self._keeper.after_work(self._parent)
         return []
+
+    def _check_path(self, *, is_first: bool) -> None:
+        """Refuse to go to another item than the one from which an earlier run has returned."""
+        if (loaded := self._loaded) is None or not loaded.details.get("returned"):
+            return
+        if not is_first or _item_of(self.reader.unfinished()) != _item_of(loaded):
+            refuse(
+                self.name,
+                "An earlier run returned from another item, and the later steps were saved for "
+                "that one. Put the loop inside a step's function, and restart the job.",
+            )
 
     def _change_consumer(self, consumer: Consumer) -> None:
         """A later run would give the rest of the items to the first consumer."""
@@ -116,7 +138,7 @@ class Loop:
             self.reader.pass_over()
             self._parent.restore_states((saved.error or saved).states)
             if saved.error:
-                raise load_error(self.name, saved.error)
+                raise self._load_error(saved.error)
             return
         if self._parent.item is not self._scope.item:
             problem = "Two loops cannot advance together, as in zip(). Pass zip() to iterate()."
@@ -132,6 +154,10 @@ class Loop:
         states = {**saved.states, **self._parent.passed_states(self._states)}
         self._saved = self._published = replace(position, states=states)
 
+    def _load_error(self, saved: Saved) -> Exception:
+        with self._steps.refusing():
+            return load_error(self.name, saved)
+
     def _finish_item(self, item: Scope) -> None:
         states: Snapshots = {}
         if self._states:
@@ -140,7 +166,7 @@ class Loop:
             if self._saved.inner and self._loaded and self._saved.done == self._loaded.done:
                 self._states = self._parent.begin_states()  # New work follows the resumed item.
         if item.saved:
-            self._keeper.check_reached(item)
+            self._steps.check_reached(item)
         item.is_finished = self._has_progressed = self._can_resume = True
         self._item = None
         self._steps.exit(item)
@@ -170,6 +196,8 @@ class Loop:
         if consumer is None or not consumer.is_direct or consumer.fetched_at.is_in_generator:
             return False
         self._can_resume = self._can_resume and self.reader.can_resume()
+        if (saved := self._unfinished(self._saved.inner)).details != self._saved.details:
+            self._update(saved)
         return self._can_resume
 
     def close(self) -> None:
@@ -186,29 +214,34 @@ class Loop:
         self.close()
         self.reader.release()
         was_running, self._has_ended = not self._has_ended, True
-        if was_running and not isinstance(error, (ValidationError, JobStopped, JobYielded)):
+        if not was_running or isinstance(error, (JobStopped, JobYielded)):
+            return
+        if isinstance(error, ValidationError):
+            self._keeper.refuse(error)
+            return
+        with self._steps.refusing():
             self._record_error(error, self._last_states(is_finished=False))
 
     def leave(self, consumer: Consumer, place: Place) -> None:
         """Note where an iterator was dropped. This runs in ``__del__()``, so it must not raise."""
         if consumer is self._consumer and self._item is not None and not self._item.was_left:
             self.close()
-            finishes = is_break(consumer.fetched_at, place)
+            kind = exit_of(consumer.fetched_at, place)
             try:
-                self._exit = place, finishes, self._last_states(is_finished=finishes)
+                self._exit = place, kind, self._last_states(is_finished=kind is Exit.BREAK)
             except ValidationError as error:
-                self._exit = place, finishes, error
+                self._exit = place, kind, error
             self._steps.left_loops.append(self)
 
     def settle(self, errors: Sequence[BaseException]) -> None:
         """Decide what later runs do with a loop that was left, now that the job has gone on."""
         if self._exit is None or self._item is None:
             return
-        place, finishes, states = self._exit
+        place, kind, states = self._exit
         if isinstance(states, ValidationError):
             raise states
         saved = self._unfinished(self._saved.inner)
-        if finishes:
+        if kind is Exit.BREAK:
             self._item.is_finished = self._has_progressed = True
             details = {"length": saved.details["length"]}
             self._update(Saved(finished=True, done=saved.done, details=details, states=states))
@@ -216,6 +249,8 @@ class Loop:
             self._saved = saved
             self._record_error(causes[0], states)
         else:
+            if kind is Exit.RETURN:  # A crash or a time limit can still cause a later run.
+                self._update(replace(saved, details={**saved.details, "returned": True}))
             self._parent.obstacle = (
                 f"Loop {self.name!r} was left without break, so a later run would repeat its last "
                 "item. Use break, catch exceptions inside the item, or put the loop inside a step."

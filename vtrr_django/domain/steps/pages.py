@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Final
 
-from vtrr_django.domain.steps.identity import contents, digest
+from vtrr_django.domain.steps.codec import CODEC, Unsupported
+from vtrr_django.domain.steps.identity import contents, digest, identity
 from vtrr_django.domain.steps.items import Awaiting, Reader
+from vtrr_django.domain.steps.scopes import Scope
 from vtrr_django.domain.steps.state import Saved, load_value
 from vtrr_django.domain.values import describe_kind
 
@@ -15,16 +18,25 @@ MAX_STALLS: Final = 100
 """The pages that can have the same cursor, if they are empty or it has advanced before."""
 MAX_SCROLLS: Final = 100_000
 """The pages of a cursor that never changes, because a server keeps the position."""
+MAX_LENGTH: Final = 100_000
+"""A page with a longer text is not saved."""
 
 
 class Pages(Reader):
-    """A function that takes a cursor, and returns an item and the next cursor."""
+    """A function that takes a cursor, and returns an item and the next cursor.
+
+    The same cursor may not give the same page again. An unfinished page is therefore saved with
+    the steps that have processed it, or else its records' checksum is.
+    """
 
     def start(self) -> Awaiting[None]:
         if self.position.total is not None:
             self._refuse_kind()
         self._check_kind("function")
         self._cursor, self._details = self.position.value, dict(self.position.details)
+        begun = self._details.pop("begun", None)
+        self._record: dict[str, Any] | None = begun if self.position.inner else None
+        self._item: Scope | None = None
         yield from ()
 
     def has_more(self) -> Awaiting[bool]:
@@ -36,7 +48,11 @@ class Pages(Reader):
         return not self._done() or self._cursor != "null"
 
     def read(self) -> Awaiting[list[Any]]:
-        length = self._length()
+        length, begun = self._length(), self._record or {}
+        if "pages" in begun:
+            self._current = CODEC.load(begun["pages"])
+            self._cursor, self._details = begun["cursor"], dict(begun["details"])
+            return self._current[:]
         while len(self._current) < length and self._has_next():
             result = self._items(load_value(self._cursor))
             page, cursor = self._unpack((yield result) if inspect.isawaitable(result) else result)
@@ -45,7 +61,36 @@ class Pages(Reader):
             else:
                 self._current.append(page)
                 self._cursor = cursor
+        if begun and begun["checksum"] != _checksum(self._current):
+            self._refuse(
+                "The function has returned another page than the one whose steps were saved. Call "
+                "the API in a step inside that function, and restart the job."
+            )
         return self._current[:]
+
+    def watch(self, item: Scope) -> None:
+        if item.names:
+            return  # The function's own steps give a later run the same page.
+        text = ""
+        with suppress(Unsupported, RecursionError):
+            text = CODEC.dump(self._current)
+        self._item = item
+        if 0 < len(text) <= MAX_LENGTH:
+            self._record = {"pages": text, "cursor": self._cursor, "details": self._details.copy()}
+        else:
+            self._record = {"checksum": _checksum(self._current)}
+
+    def _has_steps(self) -> bool:
+        """Return False for only inner loops, which check their own items and may need new URLs."""
+        saved = self._item.saved.copy() if self._item else self.position.inner
+        return any(one.finished and one.done is None for one in saved.values())
+
+    def can_resume(self) -> bool:
+        return not (self._record and "checksum" in self._record and self._has_steps())
+
+    def unfinished(self) -> Saved:
+        begun = self._record if self._has_steps() else None
+        return self._with_details(length=len(self._current), begun=begun)
 
     def _unpack(self, result: object) -> tuple[object, str]:
         if not (isinstance(result, tuple) and len(result) == 2):
@@ -82,12 +127,21 @@ class Pages(Reader):
 
     def finish(self) -> None:
         self.position = Saved(self._cursor, done=self._done(), details=self._details.copy())
+        self._item = self._record = None
+
+
+def _checksum(pages: list[Any]) -> int:
+    """Describe the records of pages, without other fields such as the id of their request."""
+    return digest(identity([_lists_in(page) or page for page in pages]))
+
+
+def _lists_in(page: object) -> list[Any]:
+    fields = page if isinstance(page, Mapping) else getattr(page, "__dict__", {})
+    return [one for one in fields.values() if isinstance(one, list)]
 
 
 def _has_records(page: object) -> bool | None:
     """Return whether a page's text or lists have content, or None if it has neither."""
     if page is None or isinstance(page, (list, str, bytes)):
         return bool(page)
-    fields = page if isinstance(page, Mapping) else getattr(page, "__dict__", {})
-    lists = [one for one in fields.values() if isinstance(one, list)]
-    return any(lists) if lists else None
+    return any(lists) if (lists := _lists_in(page)) else None

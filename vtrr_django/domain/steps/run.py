@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Callable, Sequence
-from typing import Protocol
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final, Protocol
 
 from vtrr_django.domain.steps.errors import ERROR_HINT, Raised
 from vtrr_django.domain.steps.keeper import Keeper
 from vtrr_django.domain.steps.scopes import ENTERED, THREAD_HINT, JobScope, Scope, entered_scope
 from vtrr_django.domain.steps.state import Saved, refuse
+from vtrr_django.exceptions import ValidationError
+
+UNREACHED: Final = (
+    "did not reach {}, unlike an earlier run, so it may have skipped work. If a condition around "
+    "a step or a loop can change, decide it in a step."
+)
 
 
 class BegunLoop(Protocol):
@@ -36,6 +43,15 @@ class Steps:
         self.open_scopes: dict[Scope, BegunLoop | None] = {}
         self.left_loops: list[BegunLoop] = []
         self.raised: list[tuple[Scope, Raised]] = []
+
+    @contextmanager
+    def refusing(self) -> Iterator[None]:
+        """Fail the job for a ValidationError. Its own handler would assume that work has failed."""
+        try:
+            yield
+        except ValidationError as error:
+            self.keeper.refuse(error)
+            raise
 
     def current_scope(self, name: str) -> tuple[Scope, bool]:
         """Return the caller's scope, and whether the caller is a thread that had to adopt it."""
@@ -85,11 +101,8 @@ class Steps:
             if scope in other.outer and loop is not None:
                 loop.close()
             elif scope in other.outer:
-                scope.outer[
-                    0
-                ].obstacle = (
-                    f"Step {other.step_name!r} has outlasted its item or step. Wait for it there."
-                )
+                problem = f"Step {other.step_name!r} has outlasted its item or step."
+                scope.outer[0].obstacle = f"{problem} Wait for it there."
 
     def after_commit(self, scope: Scope, publish: Callable[[], None]) -> None:
         """Call a function that records work, once that work can no longer be rolled back."""
@@ -120,6 +133,8 @@ class Steps:
 
     def is_idle(self, scope: Scope) -> bool:
         """Return whether a yield in a scope would interrupt no step, and only items that resume."""
+        if not (scope.saved or scope is self.state):
+            return False  # The item has saved nothing, so all of its code would run again.
         return all(
             loop is not None and one in scope.chain and loop.can_resume()
             for one, loop in self.open_scopes.copy().items()
@@ -134,6 +149,11 @@ class Steps:
                 return one.obstacle
         return ""
 
+    def check_reached(self, scope: Scope) -> None:
+        """Warn if an item or the job has ended on another path than an earlier run took."""
+        if names := scope.unreached():
+            self.keeper.warn(UNREACHED.format(repr(names[0])))
+
     def close(self, *, has_returned: bool, has_failed: bool) -> None:
         """End the run, before its outcome is saved. After a failure, failed steps run again."""
         for loop in reversed(self.open_scopes.copy().values()):
@@ -141,7 +161,7 @@ class Steps:
                 loop.close()
         self.left_loops, self.raised = [], []
         if has_returned:
-            self.keeper.check_reached(self.state)
+            self.check_reached(self.state)
         if has_failed:
             self.state.forget_errors()
         self.keeper.close(has_returned=has_returned)

@@ -7,12 +7,13 @@ import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from vtrr_django.domain.steps.errors import Raised, load_error
 from vtrr_django.domain.steps.exits import Place
 from vtrr_django.domain.steps.identity import contents, digest, identity
-from vtrr_django.domain.steps.orm import Orm
+from vtrr_django.domain.steps.orm import Arguments, Orm
 from vtrr_django.domain.steps.run import Steps
 from vtrr_django.domain.steps.scopes import THREAD_HINT, Scope
 from vtrr_django.domain.steps.state import (
@@ -36,10 +37,11 @@ class Step:
     def __init__(
         self, steps: Steps, name: str, function: object, arguments: Sequence[object], place: Place
     ) -> None:
-        if not callable(function):
-            refuse(name, f"Pass a function and its arguments, not {describe_kind(function)}.")
         self._steps, self._name = steps, name
-        self._scope, self._is_adopted, self._saved = steps.claim(name, is_loop=False)
+        with steps.refusing():
+            if not callable(function):
+                refuse(name, f"Pass a function and its arguments, not {describe_kind(function)}.")
+            self._scope, self._is_adopted, self._saved = steps.claim(name, is_loop=False)
         self._inputs = [*_inputs_of(function), *arguments]
         self._call = [place.code, place.offset, len(self._scope.names), *self._inputs]
         self._failures = self._scope.failures.get(name, [])
@@ -47,6 +49,7 @@ class Step:
         self._inner: Scope | None = None
         self._states: Snapshots = {}
         self._versions: dict[str, int] = {}
+        self._arguments = Arguments()
         self._is_cancelled = False
 
     def _call_name(self, number: int) -> str:
@@ -56,16 +59,22 @@ class Step:
         """Return whether the function must be called, or raise its exception of an earlier run."""
         steps, scope = self._steps, self._scope
         record, self._owner = self._record(), self._possible_owner()
-        if self._saved is None or steps.left_loops:
-            steps.settle()
-        steps.keeper.reach(scope, self._name)
-        if record.error is not None:
-            raise self._replay(record.error)
-        if self._saved is not None:
-            if self._owner and self._saved.details.get("owner", self._owner) != self._owner:
-                refuse(self._name, f"Another item or step has used this name. {THREAD_HINT}")
-            scope.restore_states(self._saved.states)
-            return False
+        with steps.refusing():
+            if self._saved is None or steps.left_loops:
+                steps.settle()
+            steps.keeper.reach(scope, self._name)
+            if steps.keeper.saves:
+                self._arguments = Orm.installed.arguments_in(self._inputs)
+            if record.error is None and self._saved is None:
+                self._enter(record)
+                return True
+            if record.error is None:
+                self._pass()
+                return False
+        raise self._replay(record.error)
+
+    def _enter(self, record: Saved) -> None:
+        steps, scope = self._steps, self._scope
         self._versions = scope.state_versions(record.details.get("versions", {}))
         steps.keeper.before_work(scope)
         self._states = scope.begin_states(is_new_work=not record.inner)
@@ -74,12 +83,26 @@ class Step:
         steps.enter(inner, None, is_adopted=self._is_adopted)
         if self._is_cancelled:  # An asyncio task no longer waits for this thread.
             steps.exit(inner)
-        return True
+
+    def _pass(self) -> None:
+        """Repeat what the function did to the job's states and to its arguments."""
+        assert self._saved is not None  # noqa: S101
+        details, keys = self._saved.details, self._arguments.keys
+        if self._owner and details.get("owner", self._owner) != self._owner:
+            refuse(self._name, f"Another item or step has used this name. {THREAD_HINT}")
+        if keys and set(keys).isdisjoint(earlier := details.get("rows", keys)):
+            self._steps.keeper.warn(
+                f"has passed {keys[0]} to step {self._name!r}, but gets the result that an earlier "
+                f"run saved for {earlier[0]}. Loop with iterate(), or choose the row in a step."
+            )
+        self._scope.restore_states(self._saved.states)
+        self._arguments.apply(details.get("changes", {}))
 
     def _replay(self, saved: Saved) -> Exception:
         self._scope.restore_states(saved.states)
         self._count_failure()
-        error = load_error(self._name, saved)
+        with self._steps.refusing():
+            error = load_error(self._name, saved)
         self._steps.raised.append((self._scope, Raised(self._name, error, {})))
         return error
 
@@ -116,7 +139,8 @@ class Step:
         self._count_failure()
         if not steps.keeper.saves or is_yield(error) or isinstance(error, JobStopped):
             return
-        states = inner.end_states(self._states, is_finished=False, is_last=True)
+        with steps.refusing():
+            states = inner.end_states(self._states, is_finished=False, is_last=True)
         steps.raised.append((scope, raised := Raised(self._name, error, states)))
         if isinstance(error, Exception):  # It counts even if it rolls back a transaction.
             self._update(error=raised.saved)
@@ -125,8 +149,9 @@ class Step:
         """Save the function's result."""
         steps, inner = self._steps, self._inner
         assert inner is not None  # noqa: S101
-        text, details = self._dump(value)
-        states = inner.end_states(self._states, is_finished=True, is_last=True)
+        with steps.refusing():
+            text, details = self._dump(value)
+            states = inner.end_states(self._states, is_finished=True, is_last=True)
         self._saved = saved = Saved(text, finished=True, details=details, states=states)
         self._inner, inner.is_finished = None, True
 
@@ -146,7 +171,9 @@ class Step:
         if inspect.iscoroutine(value):
             value.close()
             refuse(self._name, "The function is async. Use await astep() instead.")
-        details: dict[str, Any] = {"owner": self._owner} if self._owner else {}
+        arguments = self._arguments
+        parts = {"owner": self._owner, "rows": arguments.keys, "changes": arguments.changes()}
+        details: dict[str, Any] = {name: part for name, part in parts.items() if part}
         try:
             return self._steps.state.dump_value(self._name, value), details
         except ValidationError:
@@ -178,6 +205,8 @@ def _inputs_of(function: Any) -> list[object]:
     """Return a function's code and the objects that it is bound to."""
     if inspect.ismethod(function):
         return [function.__self__, function.__func__]
+    if type(function) is partial:
+        return [*_inputs_of(function.func), *function.args, *function.keywords.values()]
     if not inspect.isfunction(function):
         return [function]
     inputs: list[object] = [function.__code__, *(function.__defaults__ or ())]

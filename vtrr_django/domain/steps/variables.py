@@ -99,7 +99,7 @@ class Variable:
         try:
             self._last = last = Snapshot(self._last.version, _copy(self.value, self._last.value, 0))
         except Unsupported as error:
-            self.refuse(f"Cannot store {error}. Use plain values, such as a row's primary key.")
+            self.refuse(f"Cannot store {error}. Use plain values and containers.")
         now = time.monotonic()
         if measures or now >= self._check_at:
             self._check_size(self._path, len(last.text))

@@ -163,7 +163,7 @@ class CeleryRunner(Runner):
 
     def _send_retry(self, attempt: Attempt) -> BaseException | None:
         ends = attempt.lease.overdue or attempt.lease.tracker.monitor.should_stop(attempt.job)
-        if attempt.send_retry is not None and not ends:
+        if attempt.send_retry is not None and attempt.pending_retry is not None and not ends:
             send, attempt.send_retry = attempt.send_retry, None
             attempt.pending_retry = None  # If sending raises an exception, that is the job's.
             # The lease must not be extended in a transaction that the task left open.

@@ -1,0 +1,171 @@
+"""After a yield, rows have the values that they would have in memory without it."""
+
+from functools import partial
+from uuid import uuid4
+
+import pytest
+from django.contrib.auth.models import Group, Permission, User
+from django.contrib.contenttypes.models import ContentType
+from django.db.models import Count
+
+from tests.contract.stores import every_store
+from tests.steps.helpers import enqueue, fails, run
+from vtrr_django.testing import run_jobs
+
+pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
+
+
+@pytest.fixture
+def users(store):
+    users = User.objects.using(store.history_alias)
+    group = Group.objects.using(users.db).create(name="group")
+    group.user_set.set(users.create(username=name, email=f"{name}@") for name in "ab")
+    return users
+
+
+@every_store
+@pytest.mark.parametrize("chunk", [None, 2])
+def test_a_step_that_updates_its_items_row_does_not_change_the_item(store, queue, users, chunk):
+    def check(rows):
+        expected, seen, runs = repr(list(rows.all())), [], []
+
+        def task(self):
+            runs.append(None)
+            for item in self.iterate("users", rows, chunk=chunk):
+                own = users.filter(username__in="ab" if chunk else "ab"[len(seen)])
+                self.step("clear", own.update, email="")
+                self.step("other", int)
+                seen.extend(item if chunk else [item])
+
+        assert (run(queue, task).reason, repr(seen)) == ("", expected)
+        assert len(runs) > 3
+        for name in "ab":
+            users.filter(username=name).update(email=f"{name}@")
+        return seen
+
+    check(users.values("email"))
+    check(users.values_list("email", flat=True))
+    check(users.values_list("email", "pk", named=True).order_by("email"))
+    assert [user.email for user in check(users.exclude(email=""))] == ["a@", "b@"]
+
+
+def test_an_inner_loop_changes_neither_annotations_nor_related_rows(queue):
+    seen, kind = [], ContentType.objects.get_for_model(Group)
+    rows = Permission.objects.filter(codename="add_group").select_related("content_type")
+    rows.get().group_set.set(Group.objects.create(name=name) for name in "gh")
+
+    def task(self):
+        for row in self.iterate("permissions", rows.annotate(n=Count("group"))):
+            for group in self.iterate("groups", row.group_set):
+                group.delete()
+                ContentType.objects.filter(pk=kind.pk).update(app_label="changed")
+            self.step("charge", seen.append, [row.n, row.content_type.app_label])
+
+    job_id = enqueue(queue, task)
+    assert run_jobs(queue, interrupt=True).released > 2
+    assert (queue.find(job_id).reason, seen) == ("", [[2, "auth"]])
+
+
+def test_code_before_and_after_a_step_sees_what_that_step_has_assigned(queue, users):
+    seen = []
+
+    def clear(user):
+        user.email, user.last_name = "", "unsaved"
+        user.save(update_fields=["email"])
+
+    def task(self):
+        for user in self.iterate("users", users):
+            email = user.email
+            self.step("clear", partial(clear, user))
+            self.step("mail", seen.append, [email, user.email, user.last_name])
+
+    assert (run(queue, task).reason, seen) == ("", [["a@", "", "unsaved"], ["b@", "", "unsaved"]])
+
+
+def test_what_inner_items_have_saved_in_the_outer_row_is_kept(queue, users):
+    def task(self):
+        for user in self.iterate("users", users):
+            for letter in self.iterate("letters", "xyz"):
+                user.email += letter
+                user.save()
+
+    assert not run(queue, task).reason
+    assert [user.email for user in users.order_by("pk")] == ["a@xyz", "b@xyz"]
+
+
+def test_a_retry_after_a_yield_gets_the_row_as_it_is(queue, users):
+    seen, fail = [], fails()
+
+    def task(self):
+        for user in self.iterate("users", users.filter(username="a")):
+            self.step("clear", users.update, email="")
+            seen.append(user.email)
+            fail()
+
+    assert (run(queue, task).reason, seen) == ("", ["a@", ""])
+
+
+@pytest.mark.parametrize("has_changed", [False, True])
+def test_an_item_whose_prefetched_rows_have_changed_keeps_its_slot(
+    queue, users, caplog, has_changed
+):
+    seen = []
+
+    def task(self):
+        for group in self.iterate("groups", Group.objects.prefetch_related("user_set")):
+            self.step("change", users.delete if has_changed else partial(users.update, email=""))
+            self.step("mail", seen.extend, sorted(user.email for user in group.user_set.all()))
+
+    assert (run(queue, task).reason, seen) == ("", ["a@", "b@"])
+    assert ("the row's 'user' has changed" in caplog.text) == has_changed
+
+
+def test_a_loop_gets_the_instances_that_were_prefetched(queue, users):
+    def task(self):
+        group = Group.objects.prefetch_related("user_set").get()
+        for user in self.iterate("users", group.user_set.all()):
+            user.is_staff = True
+            user.save()
+        return [user.is_staff for user in group.user_set.all()]
+
+    assert run(queue, task, interrupt=False).result == [True, True]
+
+
+def test_a_new_instance_that_a_step_saves_has_its_row_in_later_runs(queue):
+    async def task(self):
+        group = Group(name=uuid4().hex)
+        await self.astep("save", group.save)
+        await self.astep("again", group.asave)
+        return [group.pk, group.name, group._state.adding]
+
+    assert run(queue, task).result == [*Group.objects.values_list("pk", "name").get(), False]
+
+
+def test_a_steps_change_does_not_replace_a_newer_value(queue, users):
+    def activate(user):
+        user.email = "active"
+        user.save()
+
+    def task(self):
+        user = users.get(username="a")
+        self.step("activate", activate, user)
+        self.step("cancel", users.update, email="cancelled")
+        return user.email
+
+    assert run(queue, task).result == "cancelled"
+
+
+@pytest.mark.parametrize("is_pending", [False, True])
+def test_a_step_that_gets_another_row_in_a_later_run_logs_a_warning(
+    queue, users, caplog, is_pending
+):
+    def pay(user, log):
+        users.filter(pk=user.pk).update(is_active=False)
+
+    def task(self):
+        log = Group.objects.create(name=uuid4().hex)
+        for number, user in enumerate(users.filter(is_active=True) if is_pending else users.all()):
+            self.step(f"pay {number}", pay, user, log)
+
+    assert not run(queue, task).reason
+    assert ("to step 'pay 0', but gets the result" in caplog.text) == is_pending
