@@ -81,7 +81,7 @@ class ItemRows:
             _apply(expected, step_changes)
         changes: Changes = defaultdict(dict)
         for key, (row, *_) in _find_rows(reloaded).items():
-            for name, stored in _fields_of(row).items():
+            for name, stored in _public_fields_of(row).items():
                 first = self._first.get(key, {}).get(name, _MISSING)
                 if (text := _describe(first)) in ("", _describe(stored)):
                     continue
@@ -149,8 +149,8 @@ def _find_instances(values: Iterable[Any], *, with_lists: bool) -> _Objects:
         found.setdefault(key, []).append(instance)
         pending += [(one, False) for one in instance._state.fields_cache.values()]
         if follows_lists:
-            lists = filter(_has_instances, _fields_of(instance).values())
-            pending += [(one, True) for members in lists for one in members]
+            lists = [one for one in _fields_of(instance).values() if type(one) is list]
+            pending += [(one, True) for members in filter(_has_instances, lists) for one in members]
     return found
 
 
@@ -168,15 +168,16 @@ def _key_of(instance: Any, number: str = "") -> str:
 
 
 def _fields_of(row: Any) -> dict[str, Any]:
-    """Return a row's values, including its annotations and prefetched lists."""
-    if isinstance(row, dict):
-        return row.copy()
-    public = {name: value for name, value in vars(row).copy().items() if name[:1] != "_"}
-    return public | prefetched(row)
+    """Return a copy of a row's attributes, including its annotations and prefetched lists."""
+    return row.copy() if isinstance(row, dict) else vars(row) | prefetched(row)
+
+
+def _public_fields_of(row: Any) -> dict[str, Any]:
+    return {name: value for name, value in _fields_of(row).items() if not name.startswith("_")}
 
 
 def _texts_of(instance: Model) -> dict[str, str]:
-    return {name: _text_of(value) for name, value in _fields_of(instance).items()}
+    return {name: _text_of(value) for name, value in _public_fields_of(instance).items()}
 
 
 def _text_of(value: object) -> str:
