@@ -364,7 +364,7 @@ def test_a_crash_does_not_make_a_loop_return_another_item(store, queue, search, 
     free, stop = [1, 2], fails(error=end)
 
     def find(job):
-        for seat in job.iterate("seats", [0, *free] if search == "removes" else range(3)):
+        for seat in job.iterate("seats", [0, *free, 3][:3] if search == "removes" else range(3)):
             if seat in free:
                 if search != "only reads":
                     free.remove(seat)

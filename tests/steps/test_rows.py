@@ -93,6 +93,20 @@ def test_what_inner_items_have_saved_in_the_outer_row_is_kept(queue, users):
     assert [user.email for user in users.order_by("pk")] == ["a@xyz", "b@xyz"]
 
 
+@pytest.mark.parametrize(("fields", "email"), [(None, "paid"), (["is_staff"], "a@")])
+def test_a_repeated_save_does_not_undo_a_step(queue, users, fields, email):
+    rows, seen = users.filter(username="a"), []
+
+    def task(self):
+        for user in self.iterate("users", rows):
+            user.is_staff = True
+            user.save(update_fields=fields)
+            self.step("pay", rows.update, email="paid")
+            self.step("mail", seen.append, user.email)
+
+    assert (run(queue, task).reason, rows.get().email, seen) == ("", "paid", [email])
+
+
 def test_a_retry_after_a_yield_gets_the_row_as_it_is(queue, users):
     seen, fail = [], fails()
 

@@ -7,16 +7,20 @@ read again after its first steps have updated it. Both differences are saved as 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from functools import cache
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from django.db.models import Model
 from django.db.models.fields.files import FieldFile
+from django.db.models.signals import post_save
 
 from vtrr_django.db.querysets import prefetched
 from vtrr_django.domain.steps.codec import CODEC, Unsupported
 from vtrr_django.domain.steps.identity import digest
 from vtrr_django.domain.steps.orm import Arguments, Changes
+from vtrr_django.domain.steps.scopes import Scope, entered_scope
 
 MAX_LENGTH: Final = 10_000
 """A value with a longer text is not saved."""
@@ -63,9 +67,17 @@ class ModelArguments(Arguments):
 class ItemRows:
     """The rows of an item or a chunk by their keys, and the values that they began with."""
 
-    def __init__(self, rows: Mapping[Any, Any]) -> None:
+    def __init__(self, item: Scope, rows: Mapping[Any, Any]) -> None:
         self._objects = _find_rows(rows)
         self._first = {key: _fields_of(copies[0]) for key, copies in self._objects.items()}
+        _watched_items()[item] = self
+
+    def forget(self, instance: Model, names: Collection[str] | None) -> None:
+        """Drop the first values of some fields, or of all."""
+        first = self._first.get(_key_of(instance), {})
+        for field in instance._meta.concrete_fields:
+            if names is None or field.name in names or field.attname in names:
+                first.pop(field.attname, None)
 
     def undo(self, reloaded: Mapping[Any, Any], replayed: Iterable[Changes]) -> Changes:
         """Return the changes that give the reloaded rows their first values.
@@ -94,6 +106,19 @@ class ItemRows:
                         raise Unsupported(name)
                     changes[key][name] = digest(_text_of(stored)), text
         return dict(changes)
+
+
+@cache
+def _watched_items() -> WeakKeyDictionary[Scope, ItemRows]:
+    """Return the rows of each running item. A process without such a loop gets no receiver."""
+    post_save.connect(_on_save)
+    return WeakKeyDictionary()
+
+
+def _on_save(instance: Model, update_fields: Collection[str] | None = None, **kwargs: Any) -> None:
+    """A later run repeats a save() outside the item's steps, where old values would undo those."""
+    if (scope := entered_scope()) is not None and (rows := _watched_items().get(scope)):
+        rows.forget(instance, update_fields)
 
 
 def with_changes(rows: Mapping[Any, Any], changes: Changes) -> list[Any]:

@@ -127,7 +127,7 @@ class _KeyedRows(Reader):
         return values
 
     def watch(self, item: Scope) -> None:
-        self._item, self._watched = item, ItemRows(self._values)
+        self._item, self._watched = item, ItemRows(item, self._values)
 
     def can_resume(self) -> bool:
         reloaded = self._reload(list(self._values))
