@@ -15,8 +15,6 @@ from vtrr_django.checks.loops.rules import find_problems
 from vtrr_django.checks.loops.source import parse_file
 from vtrr_django.queues.queue import Queue
 
-pytestmark = pytest.mark.all_versions
-
 # A comment marks each line that must have a warning.
 WRONG = [
     "buf = []|LOOP| buf.append(x) #W030|bulk_create(buf)",
@@ -158,17 +156,20 @@ def check(tmp_path, monkeypatch):
     return check
 
 
+@pytest.mark.all_versions
 @pytest.mark.parametrize("body", WRONG + CORRECT)
 def test_loops(check, body):
     source = "@queue.task\ndef task(self, rows):\n" + textwrap.indent(expand(body), " ")
     assert check(source) == marked(source)
 
 
+@pytest.mark.all_versions
 @pytest.mark.parametrize("module", MODULES)
 def test_kinds_of_task(check, module):
     assert check(expand(module)) == marked(expand(module))
 
 
+@pytest.mark.all_versions
 @pytest.mark.parametrize("on_disk", ["", "def t(:", "\0"])
 def test_changed_source_is_skipped(check, on_disk):
     assert check(expand("@queue.task|def t(self): list(ITEMS)"), on_disk) == []
