@@ -296,8 +296,8 @@ def test_a_stop_request_ends_the_loop_and_a_requeue_resumes_it(queue):
     "count",
     [
         pytest.param(30_000, marks=pytest.mark.extended),
-        # tracemalloc makes each item six times slower, so this takes about five minutes.
-        pytest.param(10**6, marks=[pytest.mark.slow, pytest.mark.timeout(1200)]),
+        # tracemalloc makes each item several times slower, so this takes about 15 minutes.
+        pytest.param(10**6, marks=[pytest.mark.slow, pytest.mark.timeout(3600)]),
     ],
 )
 @pytest.mark.parametrize("order", ["pk", Abs("pk")], ids=["cursor", "keys"])
