@@ -116,7 +116,10 @@ def _watched_items() -> WeakKeyDictionary[Scope, ItemRows]:
 
 
 def _on_save(instance: Model, update_fields: Collection[str] | None = None, **kwargs: Any) -> None:
-    """A later run repeats a save() outside the item's steps, where old values would undo those."""
+    """Don't restore the fields that an item saves outside its steps.
+
+    A later run repeats that ``save()``, which would write the old values over the steps' changes.
+    """
     if (scope := entered_scope()) is not None and (rows := _watched_items().get(scope)):
         rows.forget(instance, update_fields)
 

@@ -81,7 +81,10 @@ class Pages(Reader):
             self._record = {"checksum": _checksum(self._current)}
 
     def _has_steps(self) -> bool:
-        """Return False for only inner loops, which check their own items and may need new URLs."""
+        """Return whether the page has a finished step of its own.
+
+        A page with only inner loops is fetched again, because those check their own items.
+        """
         saved = self._item.saved.copy() if self._item else self.position.inner
         return any(one.finished and one.done is None for one in saved.values())
 

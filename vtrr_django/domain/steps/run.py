@@ -46,7 +46,7 @@ class Steps:
 
     @contextmanager
     def refusing(self) -> Iterator[None]:
-        """Fail the job for a ValidationError. Its own handler would assume that work has failed."""
+        """Make a ValidationError in this block fail the job, even if the job catches it."""
         try:
             yield
         except ValidationError as error:
