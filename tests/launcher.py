@@ -32,7 +32,7 @@ from typing import NamedTuple
 
 from django.core.exceptions import ImproperlyConfigured
 
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 
 ROOT = Path(__file__).resolve().parents[1]
 
@@ -147,13 +147,13 @@ class Process:
     def terminate(self) -> None:
         self.signal(signal.SIGTERM)
 
-    def join(self, seconds: float = PATIENCE) -> None:
+    def join(self, seconds: float = WAIT_TIMEOUT) -> None:
         """Wait until the process has ended or the time is up."""
         if self._exitcode is None and self._channel.poll(seconds):
             self._exitcode = self._channel.recv()
             self._channel.close()
 
-    def end(self, seconds: float = PATIENCE) -> Ended:
+    def end(self, seconds: float = WAIT_TIMEOUT) -> Ended:
         """Wait until the process has ended, and fail if it doesn't."""
         self.join(seconds)
         assert not self.running, f"The process is still running.\n{self.out}{self.err}"

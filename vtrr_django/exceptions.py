@@ -18,7 +18,7 @@ class VTRRError(Exception):
     Attributes:
         done: The number of jobs that a bulk operation processed before the error, or 1 if a
             single operation took effect. Those changes remain unless your transaction rolls them
-            back. The batch that failed is not counted, although it may have been applied.
+            back. The chunk that failed is not counted, although it may have been applied.
     """
 
     done: int = 0

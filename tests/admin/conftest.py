@@ -47,9 +47,9 @@ def limits(monkeypatch):
 
 
 @pytest.fixture
-def small_batches(limits):
+def small_chunks(limits):
     """Make each request of a bulk action process two jobs."""
-    limits(bulk_batch=2, bulk_seconds=0.0, bulk_poll_interval=0.005, bulk_lock_timeout=120)
+    limits(bulk_chunk=2, bulk_seconds=0.0, bulk_poll_interval=0.005, bulk_lock_timeout=120)
 
 
 @pytest.fixture

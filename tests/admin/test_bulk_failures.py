@@ -33,14 +33,14 @@ from tests.admin.helpers import (
 )
 from tests.admin.html import numbers
 from tests.races.threads import Background, Halt, together
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import (
     FailedJob,
     Job,
 )
 
-pytestmark = [pytest.mark.usefixtures("small_batches"), pytest.mark.stores("sqlite")]
+pytestmark = [pytest.mark.usefixtures("small_chunks"), pytest.mark.stores("sqlite")]
 
 
 def assert_done_once(queue, action, job_ids):
@@ -151,7 +151,7 @@ def continue_and_die(part, url, action, after):
         return done
 
     patch = pytest.MonkeyPatch()
-    patch.setattr(LIMITS["bulk_batch"], 2)
+    patch.setattr(LIMITS["bulk_chunk"], 2)
     patch.setattr(LIMITS["bulk_seconds"], 1000)
     intercept(patch, action, die)
     with override_settings(ROOT_URLCONF="tests.admin.urls", ALLOWED_HOSTS=["testserver"]):
@@ -176,7 +176,7 @@ def test_killed_process_loses_no_jobs(
     response = start(root, action)
     options = {"url": response.url, "action": action, "after": after}
     process = crew.start(f"{__name__}:continue_and_die", **options)
-    process.join(PATIENCE)
+    process.join(WAIT_TIMEOUT)
     crew.check()
     assert process.exitcode == -signal.SIGKILL
     limits(bulk_lock_timeout=0.02)
@@ -214,7 +214,7 @@ def test_second_tab_waits_for_the_first(queue, root, monkeypatch, action, after)
         first = Background(new_tab(root.user, url))
         halt.reached()
         clock = Mock(wraps=time)
-        monkeypatch.setattr("vtrr_django.admin.bulk.batches.time", clock)
+        monkeypatch.setattr("vtrr_django.admin.bulk.chunks.time", clock)
         second = Background(new_tab(root.user, url))
         until(lambda: clock.sleep.call_count > 5 or not second.runs, "the second tab to wait")
         assert second.runs

@@ -39,7 +39,7 @@ from vtrr_django.models import (
     Job,
 )
 
-pytestmark = pytest.mark.usefixtures("small_batches")
+pytestmark = pytest.mark.usefixtures("small_chunks")
 
 
 def progress(page):

@@ -34,7 +34,7 @@ from vtrr_django.models import BulkAction, FailedJob, Job
 
 
 @pytest.fixture
-def root(alias, settings, small_batches):
+def root(alias, settings, small_chunks):
     settings.SECRET_KEY = "before the upgrade"
     call_command("loaddata", Path(__file__).with_name("bulk_before_0009.jsonl"), verbosity=0)
     return log_in(User.objects.get())

@@ -38,7 +38,7 @@ MARKUP = "'onx='\"ony=\"></pre><img/onerror=x>{{7}}"
     "text", [MARKUP, f"javascript:{MARKUP}\u202e{'x' * 99}{MARKUP}"], ids=["short", "truncated"]
 )
 @pytest.mark.extended
-def test_untrusted_text_is_escaped_on_every_page(queue, root, small_batches, text):
+def test_untrusted_text_is_escaped_on_every_page(queue, root, small_chunks, text):
     payload = json.dumps({"args": [text], "kwargs": {text: 1}})
     fill(queue, text, text, text, task_name=text, payload=payload, parent_id=MARKUP)
     FailedJob.objects.update(traceback=text, error_class=text, msg_id=text)

@@ -33,7 +33,7 @@ pytestmark = pytest.mark.stores("sqlite")
 
 
 @pytest.mark.parametrize("language", ["de", pytest.param("fa", marks=pytest.mark.slow)])
-def test_numbers_are_not_localized(queue, root, settings, limits, small_batches, language):
+def test_numbers_are_not_localized(queue, root, settings, limits, small_chunks, language):
     # These formats put "¤" into every localized number that has two or more digits.
     settings.FORMAT_MODULE_PATH = "tests.admin.formats"
     settings.LANGUAGE_CODE, settings.USE_THOUSAND_SEPARATOR = language, True
@@ -126,7 +126,7 @@ def shout(message):
     return "".join(part if n % 2 else part.upper() for n, part in enumerate(parts))
 
 
-def test_pages_are_translated(queue, root, small_batches, monkeypatch):
+def test_pages_are_translated(queue, root, small_chunks, monkeypatch):
     fill(queue, worker="W", reason="R", task_name="T")
     FailedJob.objects.update(parent_id=CompletedJob.objects.get().id)
     add_failed("default", queue.name, 2)

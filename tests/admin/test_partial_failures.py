@@ -47,10 +47,10 @@ def fail_at(monkeypatch, owner, name, call, *, script=""):
 @pytest.fixture
 def in_twos(queue, monkeypatch):
     """Use batches of two jobs. Return a function that makes an action's second batch fail."""
-    monkeypatch.setattr(orm, "_BATCH_SIZE", 2)
+    monkeypatch.setattr(orm, "_CHUNK_SIZE", 2)
     monkeypatch.setattr(redis, "_CHUNK", 2)
 
-    def fail_second_batch(verb):
+    def fail_second_chunk(verb):
         if queue.config.engine == "orm":
             methods = {"requeue": "_requeue", "cancel": "_remove", "purge": "_remove"}
             fail_at(monkeypatch, orm.SQLEngine, methods[verb], 2)
@@ -59,7 +59,7 @@ def in_twos(queue, monkeypatch):
         else:
             fail_at(monkeypatch, Commands, "run", 2, script=verb)
 
-    return fail_second_batch
+    return fail_second_chunk
 
 
 def assert_interrupted(response, done):
@@ -90,7 +90,7 @@ def test_interrupted_requeue_adds_up_all_batches(queue, root, limits, monkeypatc
         raise error
 
     fail_jobs(queue, 5)
-    limits(requeue_batch=2, requeue_seconds=120)
+    limits(requeue_chunk=2, requeue_seconds=120)
     intercept(monkeypatch, "requeue", fail_second_call)
 
     assert_interrupted(root.post(action_url(queue, "requeue")), 4)

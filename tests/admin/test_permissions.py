@@ -158,7 +158,7 @@ def test_each_permission_shows_its_own_buttons(queue, staff, permission):
 
 
 @pytest.mark.parametrize("missing", ["view_failedjob", "requeue_jobs"])
-def test_every_step_of_a_bulk_action_needs_permission(alias, staff, small_batches, missing):
+def test_every_step_of_a_bulk_action_needs_permission(alias, staff, small_chunks, missing):
     rows, client = add_failed(alias, "one", 3), staff(*PERMISSIONS)
     data, url = confirmation(client, "discard"), start(client, "copy").url
     client.user.user_permissions.remove(Permission.objects.get(codename=missing))
@@ -176,7 +176,7 @@ def test_every_step_of_a_bulk_action_needs_permission(alias, staff, small_batche
     assert (failed_ids(), live_ids(), logged()) == (ids(rows), *before)
 
 
-def test_every_step_of_a_bulk_action_needs_a_csrf_token(alias, root, small_batches):
+def test_every_step_of_a_bulk_action_needs_a_csrf_token(alias, root, small_chunks):
     [row, *_] = add_failed(alias, "one", 3)
     client = log_in(root.user, enforce_csrf_checks=True)
 

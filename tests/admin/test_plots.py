@@ -13,7 +13,7 @@ from vtrr_django.admin.queues import charts
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.stats.reader import OTHER_TENANTS, Minute, Tenant
+from vtrr_django.stats.reader import OTHER_TENANTS, Minute, TenantCounts
 from vtrr_django.stats.writer import TOP_BACKLOGS
 
 START = datetime(2026, 11, 30, 17, tzinfo=UTC)
@@ -40,7 +40,7 @@ def minutes(*ready: dict[str, int] | None) -> list[Minute]:
 def row(key: str, seconds: float, total: float, fair_share: float) -> TenantRow:
     return TenantRow(
         stats=PartitionStats(partition_key=key),
-        last_hour=Tenant(worker_seconds=seconds),
+        last_hour=TenantCounts(worker_seconds=seconds),
         now=None,
         used=seconds / total,
         fair_share=fair_share,
@@ -148,9 +148,11 @@ def test_a_backlog_that_was_not_sampled_is_shown_as_unknown():
 
 
 def test_those_who_waited_longest_have_the_bars():
-    last_hour = {f"t{n:02}": Tenant(waits=histogram_of([2.0**n / 100] * 9)) for n in range(15)}
-    last_hour[OTHER_TENANTS] = Tenant(waits=histogram_of([1000]))
-    last_hour["never"] = Tenant()
+    last_hour = {
+        f"t{n:02}": TenantCounts(waits=histogram_of([2.0**n / 100] * 9)) for n in range(15)
+    }
+    last_hour[OTHER_TENANTS] = TenantCounts(waits=histogram_of([1000]))
+    last_hour["never"] = TenantCounts()
 
     plot = charts.wait_time(last_hour, TenantNames())
 
@@ -162,10 +164,10 @@ def test_those_who_waited_longest_have_the_bars():
 
 def test_worker_time_is_compared_with_the_fair_share():
     rows = [row("a", 60, 100, 0.25), row("b", 30, 100, 0.75)]
-    last_hour = {"a": Tenant(worker_seconds=60), "b": Tenant(worker_seconds=30)}
+    last_hour = {"a": TenantCounts(worker_seconds=60), "b": TenantCounts(worker_seconds=30)}
 
     plot = charts.worker_time(
-        rows, last_hour | {OTHER_TENANTS: Tenant(worker_seconds=10)}, TenantNames()
+        rows, last_hour | {OTHER_TENANTS: TenantCounts(worker_seconds=10)}, TenantNames()
     )
 
     assert [numbers(" ".join(r[1:])) for r in plot.rows] == [[60, 25, 60], [30, 75, 30], [10, 10]]

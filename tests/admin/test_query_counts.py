@@ -190,7 +190,7 @@ def test_history_lists_do_not_count_rows(queue, client, few_queries):
         assert not [sql for sql in queries if "COUNT(" in sql]
 
 
-def test_bulk_action_pages(queue, client, few_queries, small_batches):
+def test_bulk_action_pages(queue, client, few_queries, small_chunks):
     add_failed("default", queue.name, MANY)
     with few_queries():
         data = confirmation(client, "requeue", "?q=acme")

@@ -105,7 +105,7 @@ def test_requeue_one_job_and_then_all(queue, root, staff):
 
 def test_requeue_all_stops_at_its_time_limit(queue, root, limits):
     fail_jobs(queue, 5)
-    limits(requeue_batch=2, requeue_clock=iter([0, 1, 2, 60]).__next__)
+    limits(requeue_chunk=2, requeue_clock=iter([0, 1, 2, 60]).__next__)
 
     assert messages(root.post(action_url(queue, "requeue"))) == [("success", 4, 1)]
     assert len(failed_ids()) == 1
@@ -119,7 +119,7 @@ def test_requeue_all_skips_jobs_that_fail_again(queue, root, limits, monkeypatch
         return requeued
 
     fail_jobs(queue, 3)
-    limits(requeue_batch=2, requeue_seconds=30)
+    limits(requeue_chunk=2, requeue_seconds=30)
     intercept(monkeypatch, "requeue", requeue_and_fail)
 
     assert messages(root.post(action_url(queue, "requeue"))) == [("success", 3, 3)]

@@ -13,7 +13,7 @@ from vtrr_django.admin.queues.tenant_rows import TenantRow, tenant_rows
 from vtrr_django.admin.queues.tenant_table import sort_rows
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.health.status import tenant_state
-from vtrr_django.stats.reader import OTHER_TENANTS, Tenant
+from vtrr_django.stats.reader import OTHER_TENANTS, TenantCounts
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -28,11 +28,11 @@ def test_the_fair_share_is_relative_to_active_tenants(make_queue):
     queue = make_queue(SHARES={"gone": 4}, PARTITION_LIMIT=9)
     found = [stats("a", share=3), stats("b", share=1), stats("idle", share=100)]
     last_hour = {
-        "a": Tenant(worker_seconds=60, leases=1),
-        "b": Tenant(worker_seconds=20, leases=1),
-        "gone": Tenant(worker_seconds=10, leases=1),
-        "snoozed": Tenant(leases=1),
-        OTHER_TENANTS: Tenant(worker_seconds=10, leases=1),
+        "a": TenantCounts(worker_seconds=60, leases=1),
+        "b": TenantCounts(worker_seconds=20, leases=1),
+        "gone": TenantCounts(worker_seconds=10, leases=1),
+        "snoozed": TenantCounts(leases=1),
+        OTHER_TENANTS: TenantCounts(worker_seconds=10, leases=1),
     }
 
     rows = {row.key: row for row in tenant_rows(queue, found, last_hour, NOW)}
@@ -58,7 +58,7 @@ def test_the_projects_code_is_not_asked_for_the_share_of_each(make_queue):
 
     queue = make_queue(SHARES=ask)
 
-    [row] = tenant_rows(queue, [], {"gone": Tenant(worker_seconds=1)}, NOW)
+    [row] = tenant_rows(queue, [], {"gone": TenantCounts(worker_seconds=1)}, NOW)
 
     assert (row.stats.share, row.fair_share) == (1, 1)
 
@@ -82,7 +82,7 @@ def test_a_state_says_why_a_partition_waits(fields, state):
 def test_the_unknown_comes_last_whichever_way_one_sorts():
     def at(key: str, ago: int | None) -> TenantRow:
         since = None if ago is None else NOW - timedelta(seconds=ago)
-        return TenantRow(stats=stats(key, oldest_ready_at=since), last_hour=Tenant(), now=NOW)
+        return TenantRow(stats=stats(key, oldest_ready_at=since), last_hour=TenantCounts(), now=NOW)
 
     rows = [at("a", 5), at("b", None), at("d", 9), at("c", 9)]
 
@@ -97,9 +97,11 @@ def test_the_unknown_comes_last_whichever_way_one_sorts():
 def test_tenants_can_be_sorted_by_hourly_statistics(sort, keys):
     slow, fast = histogram_of([60]), histogram_of([0.1])
     rows = [
-        TenantRow(stats=stats("fast", lag=2), last_hour=Tenant(waits=fast), now=NOW),
+        TenantRow(stats=stats("fast", lag=2), last_hour=TenantCounts(waits=fast), now=NOW),
         TenantRow(
-            stats=stats("slow", lag=1), last_hour=Tenant(waits=slow, worker_seconds=5), now=NOW
+            stats=stats("slow", lag=1),
+            last_hour=TenantCounts(waits=slow, worker_seconds=5),
+            now=NOW,
         ),
     ]
 

@@ -54,18 +54,18 @@ class Instrumentation(AppConfig):
         self.record(f"connections-{os.getpid()}", connection.alias)
 
     def record_leases(self):
-        from vtrr_django import Queue
+        from vtrr_django.queues.source import LocalSource
 
-        original = Queue.lease
+        original = LocalSource.lease
 
-        def lease(queue, count, worker_id, **options):
-            if worker_id == CRASHING_WORKER:
+        def lease(source, request):
+            if request.worker_id == CRASHING_WORKER:
                 raise ZeroDivisionError("a bug")
-            jobs = original(queue, count, worker_id, **options)
-            self.record("leases", worker_id)
-            return jobs
+            reply = original(source, request)
+            self.record("leases", request.worker_id)
+            return reply
 
-        Queue.lease = lease
+        LocalSource.lease = lease
 
     def hold_second_fork(self):
         """Pause the second worker right after the fork, until the file "resume" exists."""

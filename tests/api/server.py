@@ -13,7 +13,7 @@ from urllib.parse import quote, urlsplit
 from tests import launcher
 from tests.api.api_client import Answer
 from tests.api.signing import SECRET, encoded, headers
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 
 VTRR = {"SECRET": SECRET, "QUEUES": {"default": {}}}
 JSON = {"Content-Type": "application/json"}
@@ -64,11 +64,11 @@ class Server:
         self.host, self.port = parts.hostname, parts.port
 
     def socket(self):
-        client = socket.create_connection((self.host, self.port), timeout=PATIENCE)
+        client = socket.create_connection((self.host, self.port), timeout=WAIT_TIMEOUT)
         return self._sockets.enter_context(client)
 
     def connection(self):
-        return http.client.HTTPConnection(self.host, self.port, timeout=PATIENCE)
+        return http.client.HTTPConnection(self.host, self.port, timeout=WAIT_TIMEOUT)
 
     def ask(self, method, path, body=None, headers=None):
         with closing(self.connection()) as connection:

@@ -142,7 +142,7 @@ def test_a_locked_database_gets_a_short_timeout_until_a_write_succeeds():
 def test_maintenance_runs_after_the_response_and_does_not_wait_for_locks(monkeypatch, caplog):
     queue, done = get_queue("default"), []
     queue.source.contact.assume()  # Like the reclaim, a grace period would need the lock.
-    monkeypatch.setattr(queue, "reclaim_and_dispatch", lambda: done.append("reclaim"))
+    monkeypatch.setattr(queue.source, "reclaim_before", lambda *_, **__: done.append("reclaim"))
     monkeypatch.setattr("vtrr_django.execution.maintenance.FIRST_MEASURE", 0.0)
     response: Any = HttpResponse()
     maintenance.maintain_after(response, queue)

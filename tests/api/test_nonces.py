@@ -81,7 +81,7 @@ def old(store, queue, monkeypatch):
 
 def test_expired_nonces_are_pruned(store, old, monkeypatch):
     monkeypatch.setattr(nonces, "PRUNE_EVERY", 4)
-    monkeypatch.setattr(nonces, "PRUNE_BATCH", 6)
+    monkeypatch.setattr(nonces, "PRUNE_CHUNK", 6)
     monkeypatch.setattr(nonces, "_used", iter(range(1, 1000)))
     for number in range(1, 4):
         assert nonces.use(f"new-{NONCE}-{number}")
@@ -99,7 +99,7 @@ def test_a_process_trims_with_its_first_nonce(store, old, monkeypatch):
     monkeypatch.setattr(nonces, "_used", iter(range(1000)))
     nonces.use(NONCE)
     assert kept(store) == {NONCE}
-    assert nonces.PRUNE_BATCH > nonces.PRUNE_EVERY, "or the table would keep growing"
+    assert nonces.PRUNE_CHUNK > nonces.PRUNE_EVERY, "or the table would keep growing"
 
 
 @pytest.mark.stores("sqlite")

@@ -12,10 +12,10 @@ from tests.clock import Clock
 from tests.management.faults import fail_after
 from tests.races.threads import Background
 from tests.races.waiting import until
-from vtrr_django import Queue
 from vtrr_django.api import polling
-from vtrr_django.api.wakeups import Wakeups
-from vtrr_django.domain.leasing.waits import Wait, with_wait
+from vtrr_django.api.wakeups import PollWakeups
+from vtrr_django.domain.leasing.request import LeaseReply, Wait
+from vtrr_django.queues.source import LocalSource
 
 CLAIM = {"worker_id": "w", "wait": 3}
 RETRY = {"jobs": [], "retry_after": 2}
@@ -44,7 +44,7 @@ def clock(monkeypatch):
     clock = EventClock()
     clock.events = []
     monkeypatch.setattr(polling, "time", clock)
-    monkeypatch.setattr(Wakeups, "wait", lambda self, name, seconds: clock.sleep(seconds))
+    monkeypatch.setattr(PollWakeups, "wait", lambda self, name, seconds: clock.sleep(seconds))
     return clock
 
 
@@ -70,13 +70,13 @@ def test_a_waiting_claim_gets_a_job_that_arrives_later(api, queue, clock, monkey
 @pytest.mark.stores("sqlite", "redis", slow=["postgres"])
 def test_new_jobs_wake_every_waiting_claim(api, queue, settings, monkeypatch):
     settings.VTRR = {**settings.VTRR, "LONG_POLLS": 3}
-    sleeping, wait = set(), Wakeups.wait
+    sleeping, wait = set(), PollWakeups.wait
 
     def wait_without_polling(self, name, seconds):
         sleeping.add(threading.current_thread())
         wait(self, name, None)
 
-    monkeypatch.setattr(Wakeups, "wait", wait_without_polling)
+    monkeypatch.setattr(PollWakeups, "wait", wait_without_polling)
     claims = [Background(lambda: Api(api.name).claim(wait=20)) for _ in range(3)]
     until(lambda: len(sleeping) == 3, "the claims to wait")
     queue.put_all([{"task": "late"}] * 3)
@@ -127,10 +127,10 @@ def test_a_claim_does_not_wait_inside_a_transaction(api, clock):
 def test_a_store_failure_while_waiting_does_not_hide_recorded_outcomes(api, clock, monkeypatch):
     api.publish({})
     with monkeypatch.context() as patch:
-        clock.events = [lambda: fail_after(patch, Queue, "lease", 0)]
+        clock.events = [lambda: fail_after(patch, LocalSource, "lease", 0)]
         assert finish_and_wait(api, *api.claim()).told == (200, {"done": [True], "jobs": []})
     with monkeypatch.context() as patch:
-        clock.events = [lambda: fail_after(patch, Queue, "lease", 0)]
+        clock.events = [lambda: fail_after(patch, LocalSource, "lease", 0)]
         assert api.post("claim", CLAIM).status == 503
     assert api.post("claim", CLAIM).body == {"jobs": []}, "The failed claim kept its slot."
 
@@ -175,9 +175,9 @@ def test_how_many_threads_of_a_server_may_wait(
 
 def test_a_waiting_claim_sleeps_until_the_rate_allows_a_job(api, queue, clock, monkeypatch):
     waits = [Wait(0.7), Wait(0.2), Wait(0.0), Wait(0.3, whole_queue=True), Wait(9.0)]
-    monkeypatch.setattr(Queue, "lease", lambda *args, **options: with_wait([], waits.pop(0)))
+    monkeypatch.setattr(LocalSource, "lease", lambda *args: LeaseReply(wait=waits.pop(0)))
     wakeable = []
-    monkeypatch.setattr(Wakeups, "wait", lambda *args: wakeable.append(clock.sleep(args[-1])))
+    monkeypatch.setattr(PollWakeups, "wait", lambda *args: wakeable.append(clock.sleep(args[-1])))
     body = api.post("claim", CLAIM | {"wait": 1.0}).body
     assert clock.pauses == pytest.approx([0.5, 0.2, 0.045, 0.255])
     assert len(wakeable) == 3
@@ -189,7 +189,7 @@ def test_a_claim_that_cannot_wait_reports_the_rate_limit(
     api, settings, monkeypatch, seconds, retry_after
 ):
     settings.VTRR = {**settings.VTRR, "LONG_POLLS": 0}
-    monkeypatch.setattr(Queue, "lease", lambda *args, **options: with_wait([], Wait(seconds)))
+    monkeypatch.setattr(LocalSource, "lease", lambda *args: LeaseReply(wait=Wait(seconds)))
     limit = {"seconds": seconds, "whole_queue": False}
     assert api.post("claim", CLAIM).body == RETRY | {
         "retry_after": retry_after,

@@ -20,7 +20,7 @@ from tests.api.server import JOB, JSON, running_server
 from tests.api.signing import SECRET, encoded, headers, staff
 from tests.docs.pages import read
 from tests.ports import claim_port
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 from vtrr_django.client import RemoteQueue
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
@@ -68,7 +68,7 @@ class Proxy(NamedTuple):
             base_url=f"https://127.0.0.1:{self.port}",
             verify=self.trusted,
             headers={"Host": NAME},
-            timeout=PATIENCE,
+            timeout=WAIT_TIMEOUT,
             trust_env=False,
         )
 
@@ -161,7 +161,7 @@ def proxied(server, tmp_path, certificate):
 
 def listens(port: int) -> bool:
     try:
-        socket.create_connection(("127.0.0.1", port), timeout=PATIENCE).close()
+        socket.create_connection(("127.0.0.1", port), timeout=WAIT_TIMEOUT).close()
     except ConnectionRefusedError:
         return False
     return True

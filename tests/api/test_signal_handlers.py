@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from django.http import HttpRequest
 
-from tests.races.waiting import PATIENCE
+from tests.races.waiting import WAIT_TIMEOUT
 from vtrr_django.api import polling
 from vtrr_django.api.polling import LongPolls
 
@@ -34,7 +34,7 @@ def ends_though_interrupted_anywhere(handle: Any) -> bool:
 
     thread = threading.Thread(target=run, daemon=True)
     thread.start()
-    thread.join(PATIENCE)
+    thread.join(WAIT_TIMEOUT)
     return not thread.is_alive()
 
 

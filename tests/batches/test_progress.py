@@ -15,10 +15,10 @@ from django.db import transaction
 
 from tests.contract.stores import every_store, one_sql_store
 from tests.errors import invalid
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.worker.fakes import Running
 from vtrr_django import JobStopped, RetryPolicy, Snooze, StoreUnavailable, current_job
-from vtrr_django.domain.job.progress import Report
+from vtrr_django.domain.job.progress import ProgressReport
 from vtrr_django.execution.monitor import MAX_AGE
 from vtrr_django.models import JobProgress, QueueTotals, StopRequest
 from vtrr_django.testing import run_jobs
@@ -56,7 +56,7 @@ def shown(queue, job_id):
 
 
 def report(job, done):
-    return Report(job.id, job.token, job.enqueued_at, job.partition_key, (done, None, ""))
+    return ProgressReport(job.id, job.token, job.enqueued_at, job.partition_key, (done, None, ""))
 
 
 def stop_elsewhere(queue, job_id):
@@ -207,7 +207,7 @@ def test_a_request_reaches_the_next_lease_but_not_a_requeued_job(store, make_que
 
 
 def test_the_first_check_sees_an_earlier_request(make_queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.execution.monitor.MAX_WAIT", PATIENCE)
+    monkeypatch.setattr("vtrr_django.execution.monitor.MAX_WAIT", WAIT_TIMEOUT)
     queue, seen = make_queue(RECLAIM_INTERVAL=3600), []
 
     def work(self):
@@ -240,8 +240,8 @@ def test_an_async_job_is_stopped_at_its_await_and_can_clean_up(make_queue, repor
             self.progress(0)
         events.append("started")
         try:
-            async with asyncio.timeout(PATIENCE):
-                await asyncio.sleep(PATIENCE)
+            async with asyncio.timeout(WAIT_TIMEOUT):
+                await asyncio.sleep(WAIT_TIMEOUT)
         except JobStopped:
             await asyncio.sleep(0.1)
             events.append("cleaned up")

@@ -22,7 +22,7 @@ from selenium.webdriver.support.ui import WebDriverWait
 
 from tests.browser.chromium import HEIGHT, WIDTH
 from tests.browser.site_process import Site
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 
 
 class Browser:
@@ -141,7 +141,7 @@ class Browser:
         page = self.driver.find_element(By.TAG_NAME, "html")
         act()
         # Each look costs the browser some work, so not as often as it could be.
-        WebDriverWait(self.driver, PATIENCE, 0.04).until(lambda _: _is_gone(page))
+        WebDriverWait(self.driver, WAIT_TIMEOUT, 0.04).until(lambda _: _is_gone(page))
 
     def fill(self, selector, text):
         field = self.one(selector)

@@ -7,7 +7,7 @@ from urllib.request import urlopen
 from tests import launcher
 from tests.api.server import announced_url
 from tests.management.manage import environment
-from tests.races.waiting import PATIENCE
+from tests.races.waiting import WAIT_TIMEOUT
 
 
 class Site:
@@ -32,7 +32,7 @@ class Site:
 
     def told(self) -> dict[str, Any]:
         """Return the reports of the browser and the log since it was last asked."""
-        with urlopen(f"{self.address}/told", timeout=PATIENCE) as answer:  # noqa: S310 - ours
+        with urlopen(f"{self.address}/told", timeout=WAIT_TIMEOUT) as answer:  # noqa: S310 - ours
             found: dict[str, Any] = json.load(answer)
         return found
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests.admin.helpers import FAILED, queue_url
 from tests.browser.data import fail, put, waiting
-from tests.browser.site.choices import BATCH
+from tests.browser.site.choices import CHUNK
 from vtrr_django.models import FailedJob
 
 
@@ -113,7 +113,7 @@ def test_commas_in_numbers_reach_the_server(boss, queue):
 @pytest.fixture
 def started(boss, queue):
     """Start a bulk action of three batches without JavaScript, and return its page's path."""
-    fail(queue, *["acme"] * 3 * BATCH)
+    fail(queue, *["acme"] * 3 * CHUNK)
     boss.run_scripts(False)
     boss.open(FAILED)
     for checkbox in boss.all(".action-select"):
@@ -125,7 +125,7 @@ def started(boss, queue):
 
 def test_bulk_action_without_javascript(boss, queue, started):
     boss.leave(boss.driver.refresh)
-    assert len(waiting(queue)) == BATCH
+    assert len(waiting(queue)) == CHUNK
 
     boss.follow("#vtrr-run-on")
     boss.follow("#vtrr-run-stop")
@@ -133,7 +133,7 @@ def test_bulk_action_without_javascript(boss, queue, started):
 
     boss.leave(boss.driver.back)
     assert (boss.path, boss.all("#vtrr-run")) == (started, [])
-    assert len(waiting(queue)) == 2 * BATCH
+    assert len(waiting(queue)) == 2 * CHUNK
 
 
 @pytest.mark.parametrize("new_csrf_token", [False, True])
@@ -151,7 +151,7 @@ def test_bulk_action_continues_after_logging_in_again(boss, queue, started, new_
     for _ in range(2):
         boss.click("#vtrr-run-on")
         assert "log in" in boss.wait_for("#vtrr-run-trouble:not([hidden])").lower()
-    assert (boss.path, len(waiting(queue))) == (started, BATCH)
+    assert (boss.path, len(waiting(queue))) == (started, CHUNK)
 
     boss.driver.add_cookie(session)
     boss.click("#vtrr-run-on")

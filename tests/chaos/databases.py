@@ -12,7 +12,7 @@ from pathlib import Path
 from tests import services
 from tests.ports import claim_port, give_back
 from tests.races.suspend import suspend
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 
 
 def find_program(name):
@@ -50,7 +50,7 @@ class DatabaseServer:
                 self._account = {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
             self._spawn(*self.install_command())
             stack.callback(self._stop)
-            assert self._process.wait(PATIENCE) == 0, self._log.read_text()
+            assert self._process.wait(WAIT_TIMEOUT) == 0, self._log.read_text()
             self.start()
             self._cleanup = stack.pop_all()
         return self
@@ -85,13 +85,13 @@ class DatabaseServer:
         for pid in children:
             os.kill(pid, signal.SIGKILL)
         self._process.kill()
-        self._process.wait(PATIENCE)
+        self._process.wait(WAIT_TIMEOUT)
         until(lambda: children.isdisjoint(parent_pids()), "the server's processes to exit")
 
     def _stop(self):
         # Unlike SIGKILL, this lets PostgreSQL free its shared memory.
         self._process.send_signal(signal.SIGQUIT)
-        self._process.wait(PATIENCE)
+        self._process.wait(WAIT_TIMEOUT)
 
 
 class PostgreSQL(DatabaseServer):

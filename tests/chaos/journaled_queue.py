@@ -14,7 +14,8 @@ from django.db import transaction
 from django.db.utils import OperationalError
 
 from vtrr_django import Queue
-from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.job import LeasedJob, OutcomeKind, Renewal
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 
 
 @dataclass
@@ -36,7 +37,7 @@ class JournaledQueue:
         self.worker_id = worker_id
         self._say = say
         self._renew_many = queue.source.renew_many
-        self._exchange = queue.source.finish_and_lease
+        self._exchange = queue.source.exchange
 
     # -- coming in -----------------------------------------------------------------
 
@@ -69,17 +70,16 @@ class JournaledQueue:
         self._say("leasing")
         return self._leased(self.queue.lease(n, self.worker_id))
 
-    def exchange(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        """Do ``finish_and_lease``; a worker may be given this in its place."""
-        for outcome in outcomes:
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
+        """Record a call of the source's ``exchange()``, which this method can replace."""
+        for outcome in request.outcomes:
             self._say("ending", outcome.kind.value, outcome.job_id, outcome.token)
         self._say("leasing")
-        done, jobs = self._exchange(outcomes, n, worker_id=worker_id)
-        for outcome, answer in zip(outcomes, done, strict=True):
+        reply = self._exchange(request)
+        for outcome, answer in zip(request.outcomes, reply.accepted, strict=True):
             self._say("ended", outcome.kind.value, outcome.job_id, outcome.token, answer)
-        return done, self._leased(jobs)
+        self._leased(reply.jobs)
+        return reply
 
     def _leased(self, jobs: list[LeasedJob]) -> list[LeasedJob]:
         rows = [

@@ -151,10 +151,7 @@ def work(part: Part, *, seed: str) -> None:
     """Run a worker whose jobs end in all the ways a job can."""
     journaled = JournaledQueue(part.queue, part.say, f"worker-{part.number}")
     queue: Any = part.queue
-    queue.source.finish_and_lease, queue.source.renew_many = (
-        journaled.exchange,
-        journaled.renew_many,
-    )
+    queue.source.exchange, queue.source.renew_many = journaled.exchange, journaled.renew_many
     rng = random.Random(seed)
     policy = RetryPolicy(max_retries=2, base_delay=0.05, max_delay=0.2)
 

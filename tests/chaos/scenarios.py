@@ -9,7 +9,7 @@ from functools import partial
 from tests.chaos.databases import MariaDB, PostgreSQL, find_program
 from tests.own_redis import PROGRAM, OwnRedis
 from tests.pgbouncer import pgbouncer
-from tests.races.waiting import PATIENCE
+from tests.races.waiting import WAIT_TIMEOUT
 from tests.redis_setups import ClusterSetup, SentinelSetup
 from tests.settings import SQLITE
 
@@ -74,7 +74,7 @@ def sqlite(folder):
     database = _sqlite_settings(folder, timeout=0.5)
 
     def hold_write_lock(outage):
-        with closing(sqlite3.connect(database["NAME"], timeout=PATIENCE)) as connection:
+        with closing(sqlite3.connect(database["NAME"], timeout=WAIT_TIMEOUT)) as connection:
             connection.execute("BEGIN IMMEDIATE")
             outage()
 

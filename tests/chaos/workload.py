@@ -160,15 +160,15 @@ def work(part, *, worker_id, concurrency, overrun=False):
     queue = part.queue
     journaled = JournaledQueue(queue, part.say, worker_id)
 
-    def finish_and_lease(outcomes, count, *, worker_id):
-        result = journaled.exchange(outcomes, count, worker_id=worker_id)
+    def exchange(request):
+        result = journaled.exchange(request)
         if overrun:
-            for outcome in outcomes:
+            for outcome in request.outcomes:
                 part.flag(f"acked-{outcome.job_id}")
         return result
 
     register_task(part, overrun=overrun)
-    queue.source.finish_and_lease, queue.source.renew_many = finish_and_lease, journaled.renew_many
+    queue.source.exchange, queue.source.renew_many = exchange, journaled.renew_many
     worker = queue.worker(
         concurrency=concurrency, poll_interval=0.05, backoff_interval=0.05, worker_id=worker_id
     )

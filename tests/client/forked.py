@@ -23,7 +23,7 @@ from vtrr_django.client import RemoteQueue
 # Python warns of just what is tried here.
 warnings.simplefilter("ignore", DeprecationWarning)
 
-PATIENCE = 20
+WAIT_TIMEOUT = 20
 """Seconds after which a child that hangs is killed, and the parent sees it."""
 
 
@@ -32,7 +32,7 @@ def fork_and_publish(queue: RemoteQueue, text: str) -> int:
     parents = queue._transport.connections._sync
     child = os.fork()
     if child == 0:
-        signal.alarm(PATIENCE)
+        signal.alarm(WAIT_TIMEOUT)
         queue.publish(Note(text))
         queue.lease()
         own = queue._transport.connections._sync

@@ -31,7 +31,7 @@ from vtrr_django import (
 )
 from vtrr_django.client import Liteworks, RemoteQueue
 from vtrr_django.domain.job import Outcome, OutcomeKind
-from vtrr_django.domain.leasing.waits import wait_of
+from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.models import Nonce
 from vtrr_django.signals import job_finished
 from vtrr_django.stats.recorder import Recorder
@@ -246,7 +246,7 @@ def test_a_remote_queue_can_be_throttled(connect):
     assert job.partition_key == "b"
     asyncio.run(pair.remote.athrottle(timedelta(hours=1)))
     outcome = Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token)
-    done, jobs = pair.remote.finish_and_lease([outcome], 1, worker_id="w")
-    assert (done, jobs, wait_of(jobs).whole_queue) == ([True], [], True)
+    reply = pair.remote.exchange(LeaseRequest([outcome], 1, "w"))
+    assert (reply.accepted, reply.jobs, reply.wait.whole_queue) == ([True], [], True)
     with pytest.raises(ValidationError, match="seconds"):
         pair.remote.throttle("soon")

@@ -17,7 +17,7 @@ from tests.clock import Clock as Still
 from tests.errors import invalid
 from vtrr_django import exceptions
 from vtrr_django.client import RemoteQueue, leases, transport
-from vtrr_django.domain.leasing.waits import Wait, wait_of
+from vtrr_django.domain.leasing.request import LeaseRequest, Wait
 
 # -- leases ----------------------------------------------------------------------------
 
@@ -324,7 +324,6 @@ def test_a_waiting_lease_call_polls_again_when_the_rate_allows(api, queue, clock
 def test_a_worker_learns_the_rates_wait_and_does_not_sleep_longer(api, queue, clock):
     queue.wait = 2.0
     api.faults.append(limited(clock, 0.5))
-    _, jobs = queue.finish_and_lease([], 1, worker_id="w")
-    assert wait_of(jobs) == Wait(0.375, whole_queue=True)
+    assert queue.exchange(LeaseRequest([], 1, "w")).wait == Wait(0.375, whole_queue=True)
     queue.finish_and_lease([], 1, worker_id="w")
     assert clock.pauses == [0.375]

@@ -3,7 +3,7 @@
 from queue import SimpleQueue
 
 from tests.races.threads import Background
-from tests.races.waiting import PATIENCE
+from tests.races.waiting import WAIT_TIMEOUT
 from vtrr_django import current_job
 from vtrr_django.execution.run import Runner
 
@@ -15,7 +15,7 @@ def obey():
     attempt = _RUNNING[current_job().token]
     attempt.replies.put(True)
     while True:
-        function, ends = attempt.commands.get(timeout=PATIENCE)
+        function, ends = attempt.commands.get(timeout=WAIT_TIMEOUT)
         if ends:
             return function()
         try:
@@ -32,7 +32,7 @@ class Attempt:
         self.commands, self.replies = SimpleQueue(), SimpleQueue()
         _RUNNING[self.job.token] = self
         self._thread = Background(self._run)
-        self.has_started = self.replies.get(timeout=PATIENCE)
+        self.has_started = self.replies.get(timeout=WAIT_TIMEOUT)
         if not self.has_started:
             self._thread.result()
 
@@ -45,7 +45,7 @@ class Attempt:
 
     def call(self, function):
         self.commands.put((function, False))
-        if isinstance(reply := self.replies.get(timeout=PATIENCE), Exception):
+        if isinstance(reply := self.replies.get(timeout=WAIT_TIMEOUT), Exception):
             raise reply
         return reply
 

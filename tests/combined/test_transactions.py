@@ -8,7 +8,7 @@ from django.db import connections, transaction
 
 from tests.batches.helpers import Tasks, summary
 from tests.races.threads import Background, together
-from tests.races.waiting import PATIENCE
+from tests.races.waiting import WAIT_TIMEOUT
 from vtrr_django import QuotaExceeded
 from vtrr_django.db.transactions import take_callbacks
 from vtrr_django.testing import run_jobs
@@ -52,7 +52,7 @@ def test_requests_in_opposite_orders_do_not_deadlock(store, tasks, kind):
         with transaction.atomic(store.alias):
             for name in names:
                 task.enqueue(name)
-                barrier.wait(PATIENCE)
+                barrier.wait(WAIT_TIMEOUT)
 
     together(lambda: save("x", "y"), lambda: save("y", "x"))
     run_jobs(tasks.queue)
@@ -117,7 +117,7 @@ def test_concurrent_batches_share_a_job(store, tasks):
         with transaction.atomic(store.alias):
             with queue.batch(then=tasks.then, partition_key="a") as batch:
                 tasks.work.using(unique="until_finished").enqueue()
-            barrier.wait(PATIENCE)
+            barrier.wait(WAIT_TIMEOUT)
         return batch.id
 
     batches = together(create, create)

@@ -10,7 +10,7 @@ from tests.contract.stores import Store
 from vtrr_django.domain.job import JobInfo, LeasedJob, NewJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.leasing.demand import DEMAND, Demand
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.engines.base import Engine
 from vtrr_django.models import FailedJob
 
@@ -32,8 +32,12 @@ def put(engine: Engine, *partition_keys: str, **fields: Any) -> list[str]:
     return engine.enqueue([job(key, **fields) for key in partition_keys], {})
 
 
+def exchange(engine: Engine, n: int = 1, worker_id: str = "w", **fields: Any) -> LeaseReply:
+    return engine.exchange(LeaseRequest((), n, worker_id, LEASE_SECONDS, **fields))
+
+
 def take(engine: Engine, n: int = 1, worker_id: str = "w") -> list[LeasedJob]:
-    return engine.lease(n, worker_id=worker_id, lease_seconds=LEASE_SECONDS)
+    return exchange(engine, n, worker_id).jobs
 
 
 def outcome(kind: OutcomeKind, leased: LeasedJob, **fields: Any) -> Outcome:
@@ -72,13 +76,9 @@ def haunt(store: Store, engine: Engine, like: str, ids: list[str]) -> None:
     rows.bulk_create(FailedJob(**(values | {"id": job_id})) for job_id in ids)
 
 
-def take_batches(engine: Engine, *batches: int, capacity: int = 0) -> list[LeasedJob]:
-    """Lease as a worker does: a batch for each free slot, knowing the slots of all workers."""
-    outer = DEMAND.set(Demand(batches, capacity))
-    try:
-        return take(engine, sum(batches))
-    finally:
-        DEMAND.reset(outer)
+def take_prefetches(engine: Engine, *sizes: int, capacity: int = 0) -> list[LeasedJob]:
+    """Lease as a worker does, with a prefetch for each free slot and the slots of all workers."""
+    return exchange(engine, sum(sizes), prefetches=sizes, capacity=capacity).jobs
 
 
 def drain(engine: Engine, batch: int = 1) -> list[LeasedJob]:

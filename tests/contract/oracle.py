@@ -109,9 +109,9 @@ class FairQueue:
 
     def lease(self) -> str | None:
         """Lease the next job and return its id; None when nothing may run."""
-        return next(iter(self.lease_batches([1])), None)
+        return next(iter(self.lease_prefetches([1])), None)
 
-    def lease_batches(self, sizes: Sequence[int], capacity: int = 0) -> list[str]:
+    def lease_prefetches(self, sizes: Sequence[int], capacity: int = 0) -> list[str]:
         """Lease a batch for each free slot, a job at a time. ``capacity`` counts all slots."""
         if self.paused or self.now < self.throttled_until:
             return []

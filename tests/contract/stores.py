@@ -40,16 +40,16 @@ class Store(ABC):
     databases: tuple[str, ...] = ("default",)
     """Aliases of ``tests.settings`` that the tests use."""
     services: tuple[str, ...] = ()
-    """Servers that must answer."""
+    """The servers that must be running."""
     shared: bool = True
-    """Whether other processes see what is in it."""
+    """Whether other processes can see its jobs."""
     history_alias: str = "default"
-    """The database that what has ended is in."""
+    """The database that has its history."""
     joins: bool = True
     """Whether an enqueue is part of the caller's transaction, and so waits for those of others."""
 
     def new_name(self) -> str:
-        """Return the name of a queue nobody has used."""
+        """Return an unused queue name."""
         return f"q{os.getpid()}-{next(_numbers)}"
 
     def engine(self, **config: Any) -> Engine:
@@ -66,19 +66,19 @@ class Store(ABC):
 
     @abstractmethod
     def advance(self, queue: str, seconds: float) -> None:
-        """Let time pass for a queue: everything in it happened so much earlier."""
+        """Simulate the passing of time by moving a queue's timestamps back."""
 
     @abstractmethod
     def lapse(self, queue: str, worker_id: str) -> int:
-        """Let the leases of one worker, and nobody else's, have run out; return how many."""
+        """Expire the leases of one worker, and return their number."""
 
     @abstractmethod
     def history(self, queue: str) -> dict[str, list[dict[str, Any]]]:
-        """Return the completed jobs and dead letters of a queue, the oldest first."""
+        """Return the completed and failed jobs of a queue, oldest first."""
 
     def age(self, queue: str) -> None:
-        """Let so much time pass that what has ended in a queue is not spared any more."""
-        self.history(queue)  # Redis hands it over
+        """Make a queue's finished jobs old enough to be pruned."""
+        self.history(queue)  # This archives Redis's outbox.
         age_history(queue, self.history_alias)
 
     @abstractmethod
@@ -87,14 +87,14 @@ class Store(ABC):
 
     @abstractmethod
     def remembered(self, queue: str) -> set[str]:
-        """Return the partitions the store keeps anything about."""
+        """Return the partitions for which the store has any record."""
 
     def use_own_server(self, start: Callable[[], OwnRedis]) -> None:  # noqa: B027 - optional
         """Switch to a server that no other test process uses, so that a test may disrupt it."""
 
     def server(self) -> Server:
-        """Return the server behind it, as somebody who may do it harm."""
-        raise NotImplementedError(f"nobody has said how to harm the server of {self.name}")
+        """Return an object that can stop or disrupt the store's server."""
+        raise NotImplementedError(f"The server of {self.name} cannot be disrupted.")
 
     def close(self) -> None:
         """Check that the test left nothing open."""

@@ -2,17 +2,13 @@
 
 import pytest
 
-from tests.contract.jobs import drain, end, put, take
+from tests.contract.jobs import drain, end, exchange, put, take
 from vtrr_django.domain.job import LEASE_TIMEOUT, Expiry
-from vtrr_django.domain.leasing.tokens import PREFIX, new_prefix, new_token
+from vtrr_django.domain.leasing.request import LeaseRequest, new_prefix
 
 
 def take_with(prefix, engine, n=1):
-    previous = PREFIX.set(prefix)
-    try:
-        return take(engine, n)
-    finally:
-        PREFIX.reset(previous)
+    return exchange(engine, n, token_prefix=prefix).jobs
 
 
 def expiry(leased, **fields):
@@ -38,7 +34,8 @@ def test_leases_are_found_by_their_token_prefix(store):
 
 
 def test_a_token_has_room_for_any_row_number():
-    assert len(f"{new_prefix()}{new_token()}-{2**63 - 1}") <= 64
+    token = LeaseRequest(token_prefix=new_prefix() + new_prefix()).new_token()
+    assert len(f"{token}-{2**63 - 1}") <= 64
 
 
 def test_a_job_without_a_reason_keeps_its_position_and_never_fails(store):

@@ -254,7 +254,7 @@ def test_a_job_that_has_ended_lets_its_msg_id_go(store, kind):
 
 
 def test_failed_jobs_behind_a_batch_of_live_ones_are_requeued_too(store, monkeypatch):
-    monkeypatch.setattr("vtrr_django.engines.sql.engine._BATCH_SIZE", 10)
+    monkeypatch.setattr("vtrr_django.engines.sql.engine._CHUNK_SIZE", 10)
     monkeypatch.setattr("vtrr_django.engines.redis.engine._CHUNK", 10)
     engine = store.engine()
     ids = kill(engine, *"aaa")

@@ -1,11 +1,9 @@
 """Leases that expire through no fault of their jobs."""
 
 import time
-from contextvars import copy_context
 
-from tests.contract.jobs import put, take
+from tests.contract.jobs import exchange, put, take
 from vtrr_django.domain.job import Expiry, Renewal
-from vtrr_django.domain.leasing.contact import RECLAIM_DEADLINE
 
 
 def test_a_stopping_workers_job_keeps_its_position_and_counts_no_timeout(store):
@@ -63,8 +61,7 @@ def test_a_late_call_promotes_and_leases_but_does_not_reclaim(store):
     take(engine)
     due = put(engine, "a", delay=60)
     store.advance(engine.name, 3600)
-    late = copy_context()
-    late.run(RECLAIM_DEADLINE.set, time.monotonic() - 1)
-    assert [one.id for one in late.run(take, engine, 2)] == due
-    assert late.run(engine.reclaim) == []
+    passed = time.monotonic() - 1
+    assert [one.id for one in exchange(engine, 2, reclaim_deadline=passed).jobs] == due
+    assert engine.reclaim_before(passed) == []
     assert len(engine.reclaim()) == 1

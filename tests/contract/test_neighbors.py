@@ -9,7 +9,9 @@ from django.test.utils import CaptureQueriesContext
 from tests.contract.jobs import drain, end, job, put, take
 from tests.contract.stores import SQL_STORES, one_sql_store
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.leasing.demand import BATCH_BYTES
+from vtrr_django.domain.leasing.request import (
+    PREFETCH_BYTES,
+)
 from vtrr_django.engines.sql import heads
 from vtrr_django.models import Job, Partition
 
@@ -99,7 +101,7 @@ def test_many_new_tenants_are_activated_just_before_their_turn(store):
 
 @pytest.mark.stores(*SQL_STORES)
 def test_a_lease_does_not_update_large_jobs_that_it_leaves_waiting(store):
-    engine, payload = store.engine(), json.dumps({"args": ["x" * BATCH_BYTES], "kwargs": {}})
+    engine, payload = store.engine(), json.dumps({"args": ["x" * PREFETCH_BYTES], "kwargs": {}})
     first, *others = [put(engine, "large", payload=payload)[0] for _ in range(3)]
     waiting = Job.objects.using(store.alias).filter(id__in=others).order_by("id")
     before = list(waiting.values())

@@ -19,7 +19,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from tests.contract.jobs import LEASE_SECONDS, all_pages, job, outcome, take_batches
+from tests.contract.jobs import LEASE_SECONDS, all_pages, job, outcome, take_prefetches
 from tests.contract.oracle import TRANSITIONS, FairQueue
 from tests.contract.stores import Store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, NewJob, OutcomeKind, Renewal
@@ -174,9 +174,9 @@ class Machine(RuleBasedStateMachine):
         self._lease(batches, capacity)
 
     def _lease(self, batches: tuple[int, ...], capacity: int = 0) -> list[LeasedJob]:
-        leased = take_batches(self.engine, *batches, capacity=capacity)
+        leased = take_prefetches(self.engine, *batches, capacity=capacity)
         self._return_jobs()
-        assert [one.id for one in leased] == self.oracle.lease_batches(batches, capacity)
+        assert [one.id for one in leased] == self.oracle.lease_prefetches(batches, capacity)
         self._mark(leased)
         return leased
 

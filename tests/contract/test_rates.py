@@ -4,10 +4,9 @@ import pytest
 from django.db import connections
 from django.test.utils import CaptureQueriesContext
 
-from tests.contract.jobs import drain, end, outcome, put, take
+from tests.contract.jobs import drain, end, exchange, outcome, put, take
 from tests.contract.stores import SQL_STORES, every_store, one_sql_store
 from vtrr_django.domain.job import Due, OutcomeKind
-from vtrr_django.domain.leasing.waits import wait_of
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.engines.base import Engine
@@ -43,7 +42,7 @@ def test_a_tenant_gets_its_burst_and_then_its_rate(store):
     engine.set_rate("slow", rate("2/m burst 3"))
     put(engine, *["slow"] * 20, "other", "other")
     assert keys(drain(engine, 2)) == ["other"] * 2 + ["slow"] * 3
-    wait = wait_of(take(engine))
+    wait = exchange(engine).wait
     assert (wait.seconds, wait.whole_queue) == (pytest.approx(25, abs=5), False)
     store.advance(engine.name, 30)
     [job] = take(engine, 5)
@@ -55,9 +54,9 @@ def test_a_tenant_gets_its_burst_and_then_its_rate(store):
 def test_the_lease_that_takes_the_last_token_reports_the_wait(store):
     engine = store.engine(partition_rate=rate("1/30s"))
     put(engine, "a", "a")
-    jobs = take(engine)
-    assert len(jobs) == 1
-    assert wait_of(jobs).seconds == pytest.approx(30)
+    reply = exchange(engine)
+    assert len(reply.jobs) == 1
+    assert reply.wait.seconds == pytest.approx(30)
 
 
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZE, OutcomeKind.RELEASE])
@@ -127,7 +126,8 @@ def test_a_throttle_is_only_shortened_by_resuming(store, key):
     engine.throttle(key, 50)
     engine.throttle(key, 1)
     store.advance(engine.name, 10)
-    wait = wait_of(jobs := take(engine))
+    reply = exchange(engine)
+    jobs, wait = reply.jobs, reply.wait
     assert (jobs, wait.seconds, wait.whole_queue) == ([], pytest.approx(35, abs=5), key is None)
     [stats] = [engine.depth()] if key is None else engine.partitions()
     assert stats.throttled_until == stats.available_at is not None

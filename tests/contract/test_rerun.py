@@ -50,7 +50,7 @@ def test_the_second_run_replaces_the_first(store, engine, archived):
 
 @pytest.mark.stores("redis")
 def test_a_completion_that_is_archived_late_keeps_a_later_failure(store, engine, monkeypatch):
-    monkeypatch.setattr("vtrr_django.engines.redis.outbox.ARCHIVE_BATCH", 1)
+    monkeypatch.setattr("vtrr_django.engines.redis.outbox.ARCHIVE_CHUNK", 1)
     run(engine, named("other"))
     run(engine, named())
     run(engine, named(number=2), "failed")

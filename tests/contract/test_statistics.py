@@ -17,7 +17,7 @@ from tests.contract.jobs import (
     outcome,
     put,
     take,
-    take_batches,
+    take_prefetches,
 )
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
@@ -159,7 +159,7 @@ def use(store, engine):
     measured = store.engine_named(engine.name, cost="runtime", reserve=1)
     put(measured, "large", payload=json.dumps({"args": ["x" * 99_000], "kwargs": {}}), priority=9)
     for _ in range(6):  # The other tenants run out of jobs.
-        assert all(ack_all(measured, take_batches(measured, 2, 1, capacity=8)))
+        assert all(ack_all(measured, take_prefetches(measured, 2, 1, capacity=8)))
     limited = store.engine_named(engine.name, partition_rate={})
     limited.on_unknown_plans = lambda keys: limited.declare(dict.fromkeys(keys, Plan(RATE)))
     put(limited, "a", "a")

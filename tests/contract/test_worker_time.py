@@ -9,9 +9,11 @@ from collections import Counter
 
 import pytest
 
-from tests.contract.jobs import LEASE_SECONDS, ack_all, end, put, take, take_batches
+from tests.contract.jobs import LEASE_SECONDS, ack_all, end, put, take, take_prefetches
 from vtrr_django.domain.job import Expiry, Renewal
-from vtrr_django.domain.leasing.demand import BATCH_BYTES
+from vtrr_django.domain.leasing.request import (
+    PREFETCH_BYTES,
+)
 
 
 def keys(leased):
@@ -154,7 +156,7 @@ def test_a_debt_is_limited_to_a_few_jobs(engine):
 
 def test_a_prefetched_batch_holds_one_slot_until_its_last_job_ends(engine):
     put(engine, *"b" * 20)
-    batch = take_batches(engine, 10)
+    batch = take_prefetches(engine, 10)
     put(engine, *"a" * 9)
     assert keys(take(engine, 3)) == "aba"
     assert all(ack_all(engine, batch[:-1]))
@@ -165,20 +167,20 @@ def test_a_batch_only_has_jobs_of_tenants_that_could_have_its_slot(engine):
     put(engine, *"a" * 9)
     take(engine)
     put(engine, *"b" * 9)
-    assert keys(take_batches(engine, 5)) == "bbbbb"
+    assert keys(take_prefetches(engine, 5)) == "bbbbb"
 
 
 def test_short_jobs_are_not_prefetched_behind_one_that_may_be_long(engine):
     put(engine, *"b" * 9)
     assert run(engine, 1, {"b": 0.01}) == "b"
     put(engine, *"a" * 9)
-    assert [keys(take_batches(engine, 5)) for _ in range(2)] == ["b", "aaaaa"]
+    assert [keys(take_prefetches(engine, 5)) for _ in range(2)] == ["b", "aaaaa"]
 
 
 @pytest.mark.parametrize(("tenants", "batch"), [("abc", "a"), ("abcd", "abc")])
 def test_new_tenants_only_share_a_batch_if_many_are_waiting(engine, tenants, batch):
     put(engine, *tenants * 2)
-    assert keys(take_batches(engine, 3)) == batch
+    assert keys(take_prefetches(engine, 3)) == batch
 
 
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
@@ -190,31 +192,31 @@ class TestReserve:
         return engine
 
     def test_the_last_slot_only_goes_to_a_tenant_that_holds_none(self, engine):
-        assert keys(take_batches(engine, 1, 1, 1, 1, capacity=4)) == "aba"
+        assert keys(take_prefetches(engine, 1, 1, 1, 1, capacity=4)) == "aba"
         put(engine, "c", "c")
-        leased = take_batches(engine, 1, capacity=4)
+        leased = take_prefetches(engine, 1, capacity=4)
         assert keys(leased) == "c"
         assert end(engine, leased[0], runtime=1.0)
-        assert keys(take_batches(engine, 1, capacity=4)) == "c"
+        assert keys(take_prefetches(engine, 1, capacity=4)) == "c"
 
     @pytest.mark.parametrize(("capacity", "used"), [(6, 5), (0, 6)])
     def test_it_is_taken_from_the_slots_that_workers_report(self, engine, capacity, used):
-        assert len(take_batches(engine, *[1] * 8, capacity=capacity)) == used
+        assert len(take_prefetches(engine, *[1] * 8, capacity=capacity)) == used
 
     def test_a_batch_uses_one_slot(self, engine):
         engine.pause("b")
-        assert keys(take_batches(engine, 2, capacity=4)) == "aa"
+        assert keys(take_prefetches(engine, 2, capacity=4)) == "aa"
         engine.resume("b")
-        assert len(take_batches(engine, 1, 1, 1, capacity=4)) == 2
+        assert len(take_prefetches(engine, 1, 1, 1, capacity=4)) == 2
 
     def test_a_newcomer_is_found_behind_many_busy_tenants(self, store, cost):
         engine = store.engine(cost=cost, max_concurrency=31, reserve=1)
         engine.set_partition("new", share=0.001)
         put(engine, "new", *[f"{number}" for number in range(30)] * 3)
-        first, *busy = take_batches(engine, *[1] * 31, capacity=31)
+        first, *busy = take_prefetches(engine, *[1] * 31, capacity=31)
         assert end(engine, first, runtime=1.0)
         put(engine, "new")
-        assert (len(busy), keys(take_batches(engine, 1, capacity=31))) == (30, "new")
+        assert (len(busy), keys(take_prefetches(engine, 1, capacity=31))) == (30, "new")
 
 
 def test_tenants_that_wait_for_an_unreserved_slot_save_up_no_turns(store):
@@ -223,7 +225,7 @@ def test_tenants_that_wait_for_an_unreserved_slot_save_up_no_turns(store):
     heavy = take(engine, 3)
     put(engine, *"c" * 20)
     for _ in range(8):
-        leased = take_batches(engine, 1, capacity=4)
+        leased = take_prefetches(engine, 1, capacity=4)
         assert keys(leased) == "c"
         ack_all(engine, leased)
     ack_all(engine, heavy)
@@ -237,11 +239,11 @@ def payload(size):
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
 def test_a_batch_is_limited_in_bytes(store, cost):
     engine = store.engine(cost=cost)
-    put(engine, *"a" * 3, payload=payload(BATCH_BYTES * 2 // 5))
-    put(engine, *"a" * 6, payload=payload(BATCH_BYTES * 2))
-    assert [len(take_batches(engine, 10)) for _ in range(3)] == [2, 1, 1]
-    assert len(take_batches(engine, 10, 10)) == 2
-    assert [len(job.args[0]) for job in take(engine, 10)] == [BATCH_BYTES * 2] * 3
+    put(engine, *"a" * 3, payload=payload(PREFETCH_BYTES * 2 // 5))
+    put(engine, *"a" * 6, payload=payload(PREFETCH_BYTES * 2))
+    assert [len(take_prefetches(engine, 10)) for _ in range(3)] == [2, 1, 1]
+    assert len(take_prefetches(engine, 10, 10)) == 2
+    assert [len(job.args[0]) for job in take(engine, 10)] == [PREFETCH_BYTES * 2] * 3
 
 
 def test_a_large_payload_is_charged_although_its_job_takes_no_time(engine):
@@ -253,7 +255,7 @@ def test_a_large_payload_is_charged_although_its_job_takes_no_time(engine):
 def test_a_batch_that_an_older_worker_has_reclaimed_no_longer_counts(store, engine):
     put(engine, *"b" * 20, "c")
     assert keys(take(engine, 2)) == "bc"
-    take_batches(engine, 5)
+    take_prefetches(engine, 5)
     older = store.engine_named(engine.name)
     for job_id, token in list(engine.lease_tokens(list(store.live(engine.name))).items()):
         if engine.job(job_id).partition_key == "b":

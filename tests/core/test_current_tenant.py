@@ -12,7 +12,7 @@ from django.test import RequestFactory
 
 from tests.errors import invalid
 from tests.races.roles import Note
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 from vtrr_django import current_tenant, tenant
 from vtrr_django.client import Liteworks
 from vtrr_django.middleware import tenant_middleware
@@ -111,7 +111,7 @@ def test_the_scope_surrounds_each_job_that_has_a_tenant(queue, scope):
 
 def test_the_scope_is_left_when_a_job_returns_after_its_hard_limit(queue, scope):
     go = threading.Event()
-    queue.task(time_limit=0.05)(lambda self: go.wait(PATIENCE)).enqueue(partition_key="a")
+    queue.task(time_limit=0.05)(lambda self: go.wait(WAIT_TIMEOUT)).enqueue(partition_key="a")
     assert queue.worker().run_burst().stuck == 1
     go.set()
     until(lambda: scope == [("enter", "a"), ("exit", None)], "the scope to be left")

@@ -59,7 +59,7 @@ def produce(self, size=1, padding="", fail=False):
     return "x" * size
 
 
-def run_batch(queue):
+def run_prefetch(queue):
     """Run the ready jobs, and save their outcomes with one call, as a worker does."""
     tracker = LeaseTracker(queue.source, "worker", NoHooks())
     leases = tracker.finish_and_lease([], *[1] * 100)
@@ -78,7 +78,7 @@ def test_a_large_result_fails_only_its_job(store, queue, limit):
     task = queue.task(store_result=True)(produce)
     sizes = {"a": 1, "b": limit + 1, "c": 1}
     ids = [task.enqueue(size, partition_key=key) for key, size in sizes.items()]
-    summary = run_batch(queue)
+    summary = run_prefetch(queue)
     assert (summary.succeeded, summary.failed, summary.lost) == (2, 1, 0)
     assert [queue.find(job_id).status for job_id in ids] == ["completed", "failed", "completed"]
     assert SETTING[store.name] in queue.find(ids[1]).reason
@@ -88,7 +88,7 @@ def test_a_payload_and_a_result_that_only_fit_separately(queue, lower_limit):
     lower_limit()
     size = MIB * 2 // 3
     job_id = queue.task(store_result=True)(produce).enqueue(size, "y" * size, partition_key="a")
-    assert run_batch(queue).failed == 1
+    assert run_prefetch(queue).failed == 1
     assert queue.requeue() == [job_id]
     assert len(queue.lease()[0].args[1]) == size
 
@@ -113,7 +113,7 @@ def test_an_atomic_task_is_rolled_back(queue, limit):
         return "x" * limit
 
     job_id = write.enqueue(partition_key="a")
-    assert run_batch(queue).failed == 1
+    assert run_prefetch(queue).failed == 1
     assert "max_allowed_packet" in queue.find(job_id).reason
     assert not rows.exists()
 
@@ -144,7 +144,7 @@ def test_the_largest_payload_survives_a_failure(queue, limit):
     with invalid("job"):
         task.enqueue(padding="y" * (limit - 2000), partition_key="a")
     job_id = task.enqueue(padding="y" * (limit - 20_000), fail=True, partition_key="a")
-    assert run_batch(queue).failed == 1
+    assert run_prefetch(queue).failed == 1
     assert queue.find(job_id).reason.startswith("xxx")
     assert queue.requeue() == [job_id]
 
@@ -159,7 +159,7 @@ def test_a_lower_limit_splits_batches_and_does_not_block_reclaim(store, make_que
     assert (queue.find(large).status, queue.requeue()) == ("failed", [])
     task = queue.task(store_result=True)(produce)
     task.queue(partition_key="a", tasks=[{"args": [1, "y" * (MIB // 4)]}] * 6)
-    assert run_batch(queue).succeeded == 6
+    assert run_prefetch(queue).succeeded == 6
 
 
 @pytest.mark.stores("redis")
@@ -171,7 +171,7 @@ def test_a_large_outbox_entry_does_not_block_the_history(make_queue, lower_limit
     task = queue.task(store_result=True)(produce)
     calls = [[MIB], [1, "y" * MIB], [1, "y" * MIB, True], [1]]
     ids = task.queue(partition_key="a", tasks=[{"args": args} for args in calls])
-    run_batch(queue)
+    run_prefetch(queue)
     assert queue.archive() == 4
     result, completed, failed, small = map(queue.find, ids)
     assert (result.status, failed.status) == ("failed", "failed")

@@ -19,10 +19,10 @@ from tests.store_fixtures import forget_procedures
 from vtrr_django.db import procedures
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.leasing.shared_bucket import Refund, Reservation, SharedBucket, Wakeup
+from vtrr_django.domain.leasing.rate_bucket import Refund, Reservation, SharedBucket, Wakeup
 from vtrr_django.domain.settings.rates import check_rate, stored_rate
 from vtrr_django.engines.sql.procedures.source import install, prefix
-from vtrr_django.limits.buckets import BucketRow
+from vtrr_django.limits.rate_buckets import BucketRow
 from vtrr_django.models import RateBucket
 from vtrr_django.models.tables import JOB, PARTITION, QUEUE
 

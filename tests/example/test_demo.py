@@ -21,7 +21,7 @@ from example_project.environment import secret_key
 from tests import launcher, services
 from tests.own_redis import PROGRAM
 from tests.ports import claim_port
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 
 
 @pytest.fixture(params=["orm", "redis"])
@@ -47,7 +47,7 @@ def python(*arguments, **variables):
 
 def output_of(*arguments, **variables):
     with python(*arguments, **variables) as process:
-        status, out, err = process.end(2 * PATIENCE)
+        status, out, err = process.end(2 * WAIT_TIMEOUT)
     assert status == 0, out + err
     return out
 
@@ -65,7 +65,7 @@ def processes_of(data_dir):
 
 @pytest.mark.slow
 def test_the_demo_is_fair(engine, tmp_path):
-    command = ("-m", "example_project.demo", "--big=30", "--keep", f"--deadline={PATIENCE}")
+    command = ("-m", "example_project.demo", "--big=30", "--keep", f"--deadline={WAIT_TIMEOUT}")
 
     output = output_of(*command, VTRR_ENGINE=engine, TMPDIR=str(tmp_path))
 

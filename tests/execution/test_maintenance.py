@@ -3,7 +3,7 @@
 import time
 from unittest import mock
 
-from tests.worker.fakes import PATIENCE, MemorySource, burst, tune
+from tests.worker.fakes import WAIT_TIMEOUT, MemorySource, burst, tune
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.maintenance import MaintenanceThread
@@ -30,7 +30,7 @@ def test_a_worker_leases_only_after_its_first_reclaim(monkeypatch):
             self.put()
             return 1
 
-    tune(monkeypatch, first_reclaim_seconds=PATIENCE)
+    tune(monkeypatch, first_reclaim_seconds=WAIT_TIMEOUT)
     source = SlowReclaim()
     source.task(lambda context: None)
 

@@ -17,7 +17,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.health import check_health, probe
 from vtrr_django.queues.registry import all_queues, live_jobs
-from vtrr_django.stats.reader import Reader
+from vtrr_django.stats.reader import StatisticsReader
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -89,7 +89,9 @@ def test_a_database_that_is_down(settings, broken, monkeypatch, caplog):
     assert not logged(caplog), "An outage is not logged as a bug."
     assert findings(get_queue("other"))["store"].status == "ok"
     # It is not waited for a second time.
-    monkeypatch.setattr(Reader, "totals", lambda self: pytest.fail("the figures were asked for"))
+    monkeypatch.setattr(
+        StatisticsReader, "totals", lambda self: pytest.fail("the figures were asked for")
+    )
     assert findings(get_queue("q")) == found
 
 
@@ -147,8 +149,8 @@ def test_a_growing_outbox_is_a_warning(disposable_redis, settings, monkeypatch):
 @pytest.mark.parametrize(
     ("owner", "method", "finding"),
     [
-        (Reader, "workers", "database"),
-        (Reader, "totals", "database"),
+        (StatisticsReader, "workers", "database"),
+        (StatisticsReader, "totals", "database"),
         (SQLEngine, "partitions", "store"),
     ],
 )

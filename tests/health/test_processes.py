@@ -11,7 +11,7 @@ from vtrr_django.execution import maintenance
 def work(part):
     """Run a worker that hangs until the flag "lease" is set, and then in its first job."""
     maintenance.MEASURE_INTERVAL = 0.1
-    lease = part.queue.source.finish_and_lease
+    lease = part.queue.source.exchange
 
     def hang(*args, **options):
         part.wait_for("lease")
@@ -22,7 +22,7 @@ def work(part):
         part.say("run")
         part.wait_for("never")
 
-    part.queue.source.finish_and_lease = hang
+    part.queue.source.exchange = hang
     part.queue.worker(poll_interval=0.02, backoff_interval=0.02, worker_id="worker-9").run()
 
 

@@ -13,11 +13,11 @@ from tests.errors import invalid
 from tests.races.roles import Note, enqueue_notes
 from vtrr_django import ConfigurationError, Snooze, StoreUnavailable, get_queue
 from vtrr_django.domain.job import Outcome, OutcomeKind
-from vtrr_django.domain.leasing.waits import wait_of
+from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
-from vtrr_django.limits.buckets import BucketRow
+from vtrr_django.limits.rate_buckets import BucketRow
 from vtrr_django.testing import run_jobs
 
 pytestmark = one_sql_store
@@ -51,12 +51,12 @@ def test_empty_polls_spend_nothing_and_finishing_needs_no_token(make_queue):
     queue = make_queue(RATE="1/m burst 3")
     assert [queue.lease(5), queue.lease(5)] == [[], []]
     enqueue_notes(queue, "a", 10)
-    jobs = queue.lease(5)
-    assert len(jobs) == 3
-    acks = [Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token) for job in jobs]
-    done, more = queue.source.finish_and_lease(acks, 5, worker_id="w")
-    assert (done, more) == ([True] * 3, [])
-    for wait in (wait_of(jobs), wait_of(more)):
+    first = queue.source.lease(LeaseRequest((), 5, "w", 60))
+    assert len(first.jobs) == 3
+    acks = [Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token) for job in first.jobs]
+    second = queue.source.exchange(LeaseRequest(acks, 5, "w", 60))
+    assert (second.accepted, second.jobs) == ([True] * 3, [])
+    for wait in (first.wait, second.wait):
         assert (wait.seconds, wait.whole_queue) == (pytest.approx(55, abs=5), True)
     assert queue.depth().rate_limited
     advance_rate(queue, 61)

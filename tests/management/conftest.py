@@ -38,6 +38,6 @@ def only_mails(shop):
 
 
 @pytest.fixture
-def small_batches(monkeypatch):
+def small_chunks(monkeypatch):
     """Make vtrr_requeue handle two jobs at a time."""
-    monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.BATCH", 2)
+    monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.CHUNK", 2)

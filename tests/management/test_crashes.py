@@ -4,7 +4,6 @@ Leases last an hour here, so a job that waited for one to expire would fail its 
 """
 
 import signal
-from contextvars import copy_context
 from datetime import timedelta
 from itertools import product
 from unittest.mock import Mock
@@ -16,7 +15,7 @@ from tests.management.manage import call_worker, is_running, start_worker
 from tests.management.output import numbers
 from tests.races.waiting import until
 from vtrr_django.domain.job import LEASE_TIMEOUT
-from vtrr_django.domain.leasing.tokens import PREFIX
+from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues import recovery
@@ -275,9 +274,8 @@ def test_a_tenant_whose_jobs_all_crash_stops_interrupting_others(site):
 
 def test_the_jobs_of_a_dead_process_are_released_after_an_outage(site, monkeypatch):
     [job] = site.good()
-    queue, context = tasks.default, copy_context()
-    context.run(PREFIX.set, "dead")
-    context.run(queue.lease)
+    queue = tasks.default
+    queue.source.lease(LeaseRequest((), 1, "w", 60, token_prefix="dead"))
     answers = [StoreUnavailable("down"), queue.engine.leases_with_prefix("dead")]
     monkeypatch.setattr(queue.engine, "leases_with_prefix", Mock(side_effect=answers))
     monkeypatch.setattr(recovery, "RETRY_SECONDS", 0)

@@ -31,9 +31,9 @@ def progress(*arguments):
     ],
 )
 def test_the_steps_before_one_that_failed_are_told(
-    only_mails, monkeypatch, small_batches, arguments, method, done
+    only_mails, monkeypatch, small_chunks, arguments, method, done
 ):
-    monkeypatch.setattr(orm, "_BATCH_SIZE", 2)
+    monkeypatch.setattr(orm, "_CHUNK_SIZE", 2)
     requeues = method == "_requeue"
     ids = bury(only_mails, 6) if requeues else put(only_mails, 6)
     fail_at(monkeypatch, orm.SQLEngine, method, 3 if requeues else 2)

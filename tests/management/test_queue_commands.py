@@ -223,7 +223,7 @@ def test_reclaim_brings_back_every_lease_that_ran_out(shop, monkeypatch):
     put(shop, 5)
     expire(shop.mails.lease(5))
     reclaim = shop.mails.engine.reclaim
-    monkeypatch.setattr(shop.mails.engine, "reclaim", lambda: reclaim(2))
+    monkeypatch.setattr(shop.mails.engine, "reclaim_before", lambda deadline: reclaim(2))
     out = call("vtrr_reclaim")
     assert [numbers(line_with(out, name)) for name in ("mails", "uploads")] == [[5], [0]]
     assert counts(shop.mails, "ready", "claimed") == [5, 0]
@@ -333,7 +333,7 @@ def test_requeue_names_the_ids_that_are_no_dead_letters(only_mails):
     assert counts(only_mails.mails, "ready", "failed") == [1, 0], "the others are"
 
 
-def test_requeue_all_brings_each_back_once(only_mails, monkeypatch, small_batches):
+def test_requeue_all_brings_each_back_once(only_mails, monkeypatch, small_chunks):
     bury(only_mails, 5)
     mails, requeue = only_mails.mails, only_mails.mails.requeue
 

@@ -20,11 +20,11 @@ pytestmark = one_sql_store
 
 
 @pytest.fixture
-def small_batches(monkeypatch):
+def small_chunks(monkeypatch):
     for module in ("db.deleting", "engines.sql.erase", "queues.erase", "stats.erase"):
-        monkeypatch.setattr(f"vtrr_django.{module}.BATCH_SIZE", 2)
+        monkeypatch.setattr(f"vtrr_django.{module}.CHUNK_SIZE", 2)
     monkeypatch.setattr("vtrr_django.db.deleting.SCAN_SIZE", 3)
-    monkeypatch.setattr("vtrr_django.engines.redis.outbox.ARCHIVE_BATCH", 2)
+    monkeypatch.setattr("vtrr_django.engines.redis.outbox.ARCHIVE_CHUNK", 2)
 
 
 def fill(queue, *keys, n=1):
@@ -75,7 +75,7 @@ def test_keys_may_be_integers_and_uuids(make_queue, key):
 
 
 @pytest.mark.stores("sqlite", "mariadb", "redis", slow=["postgres"])
-def test_similar_keys_and_other_queues_are_kept(store, make_queue, small_batches):
+def test_similar_keys_and_other_queues_are_kept(store, make_queue, small_chunks):
     keys = ["a_b", "A_B", "a_b ", "a_", "a_bc", "axb"]
     other = make_queue()
     fill(other, "a_b")
@@ -95,7 +95,7 @@ def test_similar_keys_and_other_queues_are_kept(store, make_queue, small_batches
 
 
 @pytest.mark.stores("sqlite")
-def test_consecutive_rows_take_several_batches(make_queue, small_batches):
+def test_consecutive_rows_take_several_batches(make_queue, small_chunks):
     queue = make_queue()
     fill(queue, "acme", n=5)
     assert queue.erase("acme") == erased(5)
@@ -143,7 +143,7 @@ def test_an_expired_lease_is_not_running(store, make_queue):
     assert not queue.ack(job)
 
 
-def test_each_call_with_a_timeout_makes_progress(store, make_queue, small_batches):
+def test_each_call_with_a_timeout_makes_progress(store, make_queue, small_chunks):
     queue = make_queue()
     fill(queue, "acme", n=3)
     queue.resume("acme")
@@ -177,7 +177,7 @@ def test_an_outage_reports_the_progress(make_queue, monkeypatch):
 
 
 @pytest.mark.stores("sqlite")
-def test_sqlite_is_left_unlocked_between_batches(make_queue, monkeypatch, small_batches):
+def test_sqlite_is_left_unlocked_between_batches(make_queue, monkeypatch, small_chunks):
     queue, pauses = make_queue(), []
     put(queue.engine, *["acme"] * 6)
     monkeypatch.setattr("vtrr_django.queues.erase.time.sleep", pauses.append)

@@ -11,15 +11,15 @@ from django.apps import apps
 from django.contrib.auth.models import User
 
 from tests.admin.helpers import log_in, run
-from tests.contract.jobs import ack_all, end, job, put, take_batches
+from tests.contract.jobs import ack_all, end, job, put, take_prefetches
 from tests.races.roles import Note
-from vtrr_django.domain.job.progress import Report
-from vtrr_django.domain.leasing.turns import Standing
+from vtrr_django.domain.job.progress import ProgressReport
+from vtrr_django.domain.leasing.steps_turns import Standing
 from vtrr_django.domain.steps.state import Saved
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.models import RuntimeAverage
-from vtrr_django.schedules.run import Run
+from vtrr_django.schedules.run import ScheduleRun
 
 pytestmark = pytest.mark.extended
 
@@ -94,7 +94,7 @@ def use_everything(store, queue, key, admin):
     name = f"schedule{len(queue.schedules)}"
     schedule = queue.schedule(name, Note(), every=60, tenants=lambda: {key: "Not/A_Zone"})
     schedule.run_now()
-    Run(schedule)()
+    ScheduleRun(schedule)()
     queue.set_partition(key, share=2, limit=50, rate="1000/s")
     finish_jobs("archived-")
     queue.archive()
@@ -106,7 +106,9 @@ def use_everything(store, queue, key, admin):
         queue.publish(Note(), partition_key=key, unique="until_started")
         assert queue.retry(queue.lease()[0], delay=3600)
     put(engine, key, key)
-    assert all(ack_all(store.engine_named(queue.name), take_batches(engine, 2)))  # An old worker.
+    assert all(
+        ack_all(store.engine_named(queue.name), take_prefetches(engine, 2))
+    )  # An old worker.
     if store.name == "redis":
         engine.commands.call("HSET", engine.commands.keys["average"], key, "")
     else:
@@ -118,7 +120,7 @@ def use_everything(store, queue, key, admin):
     store.lapse(queue.name, "dead")
     [running] = queue.lease(1)
     queue.source.save_progress(
-        [Report(running.id, running.token, running.enqueued_at, key, (1, 2, key))]
+        [ProgressReport(running.id, running.token, running.enqueued_at, key, (1, 2, key))]
     )
     assert queue.source.steps().save([(running, {key: Saved(json.dumps(key))})])
     assert queue.source.steps()._claim(Standing(key, 1.0, 1.0, head_id=key))
@@ -135,7 +137,7 @@ def interrupt_bulk_enqueue(queue, key, monkeypatch):
     """Leave a committed enqueue in ``staged``, as if its process had died."""
     bulk = queue.engine._enqueuer.bulk
     with monkeypatch.context() as patch:
-        patch.setattr(bulk, "_store_batch", lambda *args: None)
+        patch.setattr(bulk, "_store_chunk", lambda *args: None)
         bulk.store([[job(key)], [job(key)]], {}, packable=True)
 
 

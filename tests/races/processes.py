@@ -17,7 +17,7 @@ from tests.races import child
 from tests.races.child import Plan
 from tests.races.journal import Journal
 from tests.races.suspend import resume, suspend
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 
 
 class ProcessGroup:
@@ -95,7 +95,7 @@ class ProcessGroup:
             for number, text in self.journal.said(what):
                 raise AssertionError(f"process {number}: {text}")
 
-    def join(self, *processes: Process, seconds: float = PATIENCE) -> None:
+    def join(self, *processes: Process, seconds: float = WAIT_TIMEOUT) -> None:
         """Wait until processes (all, if none is named) have ended well."""
         for process in processes or self._processes:
             until(lambda process=process: self._ended(process), "a process to end", seconds)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.contract.jobs import take_batches
+from tests.contract.jobs import take_prefetches
 from tests.contract.stores import Store
 from tests.races.breakpoints import wrap_step
 from tests.races.roles import Note, enqueue_notes
@@ -62,7 +62,7 @@ def test_concurrent_leases_neither_skip_a_tenant_nor_take_the_reserve(make_queue
     for key in "ab":
         enqueue_notes(queue, key, 30)
     for _ in range(5):
-        batches = together(*[lambda: take_batches(queue.engine, 1, capacity=5)] * 5)
+        batches = together(*[lambda: take_prefetches(queue.engine, 1, capacity=5)] * 5)
         jobs = [job for batch in batches for job in batch]
         assert sorted(job.partition_key for job in jobs) == ["a", "a", "b", "b"]
         assert all(queue.ack(job, runtime=1.0) for job in jobs)

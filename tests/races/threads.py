@@ -8,7 +8,7 @@ from typing import Any, Generic, TypeVar
 
 from django.db import connections
 
-from tests.races.waiting import PATIENCE
+from tests.races.waiting import WAIT_TIMEOUT
 
 T = TypeVar("T")
 
@@ -39,7 +39,7 @@ class Background(Generic[T]):
         self._thread.join(seconds)
         return not self.runs
 
-    def result(self, seconds: float = PATIENCE) -> T:
+    def result(self, seconds: float = WAIT_TIMEOUT) -> T:
         """Wait for the end; return what the function returned, or raise what it raised."""
         self._thread.join(seconds)
         assert not self.runs, f"a thread did not end within {seconds:.0f} s"
@@ -54,7 +54,7 @@ def together(*functions: Callable[[], T]) -> list[T]:
 
     def started(function: Callable[[], T]) -> Callable[[], T]:
         def run() -> T:
-            barrier.wait(PATIENCE)
+            barrier.wait(WAIT_TIMEOUT)
             return function()
 
         return run
@@ -93,11 +93,11 @@ class Halt:
     def _wait(self) -> None:
         if self._free.acquire(blocking=False):
             self._reached.set()
-            assert self._go.wait(PATIENCE), "nobody let the thread go on"
+            assert self._go.wait(WAIT_TIMEOUT), "nobody let the thread go on"
 
     def reached(self) -> None:
         """Wait until a thread has come to the place."""
-        assert self._reached.wait(PATIENCE), "no thread came to the place"
+        assert self._reached.wait(WAIT_TIMEOUT), "no thread came to the place"
 
     def go_on(self) -> None:
         """Let it go on."""

@@ -1,4 +1,4 @@
-"""Waiting for something to become true: with a deadline, never for a fixed time."""
+"""Poll for a condition with a deadline, instead of sleeping for a fixed time."""
 
 from __future__ import annotations
 
@@ -8,22 +8,20 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-PATIENCE = 120.0
-"""Seconds after which a wait is a failure; no test depends on how long a wait took."""
+WAIT_TIMEOUT = 120.0
+"""The default timeout in seconds. No test depends on how long a wait takes."""
 
 
-def until(look: Callable[[], T], what: str | Callable[[], str], seconds: float = PATIENCE) -> T:
-    """Return the first true answer of ``look``; ``what`` is waited for, or says so at the end.
-
-    Raises:
-        AssertionError: there was none in ``seconds``.
-    """
+def until(
+    check: Callable[[], T], what: str | Callable[[], str], seconds: float = WAIT_TIMEOUT
+) -> T:
+    """Return the first true result of ``check``. After ``seconds``, fail and describe ``what``."""
     deadline, pause = time.monotonic() + seconds, 0.005
     while True:
-        if found := look():
+        if found := check():
             return found
         if time.monotonic() >= deadline:
-            told = what if isinstance(what, str) else what()
-            raise AssertionError(f"waited {seconds:.0f} s in vain for {told}")
+            description = what if isinstance(what, str) else what()
+            raise AssertionError(f"Timed out after {seconds:.0f} s waiting for {description}")
         time.sleep(pause)
-        pause = min(0.1, 1.2 * pause)  # asking all the time would slow down what is waited for
+        pause = min(0.1, 1.2 * pause)  # Constant polling would slow down the other processes.

@@ -56,9 +56,13 @@ def test_three_workers_are_killed_across_a_clock_change(make_queue, clock, monke
         worker.schedule("s", Note(), cron="30 1,2 * * *", tenants=TENANTS.items)
         return worker
 
-    monkeypatch.setattr(run, "BATCH", 20)
+    monkeypatch.setattr(run, "CHUNK", 20)
     monkeypatch.setattr(run, "_MAX_PAUSE", 0)
-    for owner, function in ((run.Run, "load"), (run.Insertion, "write"), (run.Run, "_save_batch")):
+    for owner, function in (
+        (run.ScheduleRun, "load"),
+        (run.Insertion, "write"),
+        (run.ScheduleRun, "_save_chunk"),
+    ):
         monkeypatch.setattr(owner, function, dying_after(getattr(owner, function)))
     monkeypatch.setattr(scheduler._RunThread, "start", lambda self: self.work())
     workers = [new_worker() for _ in range(3)]
@@ -84,7 +88,7 @@ def test_three_workers_are_killed_across_a_clock_change(make_queue, clock, monke
 
 def work(part):
     """Run a worker with a schedule, and report each job."""
-    run.BATCH = 20
+    run.CHUNK = 20
 
     @part.queue.handler
     def note(message: Note):

@@ -198,7 +198,7 @@ def test_health_warns_until_a_worker_has_fired_an_overdue_schedule(make_queue):
 
 @pytest.mark.parametrize(("command", "left"), [("vtrr_reclaim", 3), ("burst", 0)])
 def test_short_lived_processes_finish_a_run(queue, clock, monkeypatch, command, left):
-    monkeypatch.setattr(run, "BATCH", 1)
+    monkeypatch.setattr(run, "CHUNK", 1)
     monkeypatch.setattr("vtrr_django.worker.supervisor.FIRST_RECLAIM_SECONDS", 60)
 
     @queue.handler

@@ -11,7 +11,7 @@ import pytest
 from tests.api.server import announced_url
 from tests.contrib.liteworks.files import File
 from tests.docs.pages import blocks
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 from vtrr_django import VTRRError
 from vtrr_django.liteworks import Liteworks, Worker, serve
 
@@ -110,7 +110,7 @@ def test_server_in_a_thread_shares_the_files_and_ends_with_the_program(programs)
     url = announced_url(program)
     job = {"task": "SendEmail", "kwargs": {"to": "ann@example.com"}}
     assert httpx.post(f"{url}/default/jobs", json=job).status_code == 401
-    httpx.post(f"{url}/default/jobs", json=job, auth=("", "s3cret"), timeout=PATIENCE)
+    httpx.post(f"{url}/default/jobs", json=job, auth=("", "s3cret"), timeout=WAIT_TIMEOUT)
     until(lambda: "ann@example.com" in program.out, "the job to run")
 
     program.signal(signal.SIGKILL)

@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from tests.contrib.liteworks.files import File, SendEmail, envelope
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.standalone.programs import VTRR
 from vtrr_django import UnknownQueueError
 from vtrr_django.client import RemoteQueue
@@ -23,7 +23,7 @@ WITH_SECRET = ("--host", "127.0.0.1", "--secret", SECRET)
 
 
 def get(url, secret=SECRET):
-    return httpx.get(url, auth=("anyone", secret), timeout=PATIENCE)
+    return httpx.get(url, auth=("anyone", secret), timeout=WAIT_TIMEOUT)
 
 
 def test_accepted_jobs_survive_a_killed_server(programs):

@@ -29,7 +29,7 @@ from vtrr_django.models import (
 from vtrr_django.stats import breakdowns, writer
 from vtrr_django.stats.counts import COUNTERS, MAX_PARTITIONS, MAX_WORKERS, OTHER_TENANTS, Counts
 from vtrr_django.stats.pruning import RETENTION, TENANT_RETENTION
-from vtrr_django.stats.reader import Reader
+from vtrr_django.stats.reader import StatisticsReader
 from vtrr_django.stats.recorder import Recorder
 from vtrr_django.stats.writer import MINUTE, StatsReport, Writer, floor
 
@@ -42,7 +42,7 @@ class Figures:
     def __init__(self, store: OrmStore, name: str) -> None:
         self.alias, self.name = store.alias, name
         self.stats_writer = Writer(name, Database(store.alias))
-        self.reader = Reader(name, Database(store.alias))
+        self.reader = StatisticsReader(name, Database(store.alias))
 
     def add(self, counted: Counts | None = None, worker_id: str = "", **more: Any) -> int | None:
         holding = more.pop("holding", {})

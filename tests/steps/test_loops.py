@@ -303,7 +303,7 @@ def test_a_stop_request_ends_the_loop_and_a_requeue_resumes_it(queue):
 @pytest.mark.parametrize("order", ["pk", Abs("pk")], ids=["cursor", "keys"])
 def test_memory_is_constant_and_no_item_makes_a_query(make_queue, count, order, monkeypatch):
     queue, queries = make_queue(LEASE_SECONDS=3600, TIME_SLICE=None), itertools.count()
-    monkeypatch.setattr("vtrr_django.execution.slices.MAX_INTERVAL", 3600)
+    monkeypatch.setattr("vtrr_django.execution.steps_saving.MAX_INTERVAL", 3600)
     monkeypatch.setattr("vtrr_django.db.steps_readers.CHUNK_SECONDS", 3600)
     with connection.cursor() as cursor:
         cursor.execute(

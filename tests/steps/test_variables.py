@@ -11,7 +11,7 @@ import pytest
 from django.contrib.auth.models import Group
 
 from tests.steps.helpers import fails, run
-from vtrr_django.domain.steps.variables import Variable
+from vtrr_django.domain.steps.variables import StateVariable
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 
@@ -127,7 +127,7 @@ def test_a_mistake_fails_the_job_without_a_retry(make_queue, task, problem):
 def test_snapshots_share_unchanged_parts_and_never_change():
     rng, taken = random.Random(1), []
     default = {name: [[n] for n in range(20)] for name in ("same", "list")}
-    variable = Variable("x", 0, default | {"dict": {}}, {}, lambda *args: None)
+    variable = StateVariable("x", 0, default | {"dict": {}}, {}, lambda *args: None)
     rows, index = variable.value["list"], variable.value["dict"]
     changes = [
         lambda n: rows.insert(n, [n]),

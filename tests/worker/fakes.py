@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.source import JobSource
@@ -30,13 +30,13 @@ INTERNALS = {
     "join_seconds": "worker.supervisor.JOIN_SECONDS",
     "progress_interval": "worker.supervisor.PROGRESS_INTERVAL",
     "shutdown_pause": "worker.shutdown.FIRST_PAUSE",
-    "suspect_pause": "execution.leases.SUSPECT_PAUSE",
+    "problem_pause": "execution.leases.PROBLEM_PAUSE",
     "limit_clock": "execution.time_limits.time",
     "first_pause": "execution.logs.FIRST_PAUSE",
     "longest_pause": "execution.logs.LONGEST_PAUSE",
     "turn_seconds": "worker.fetcher.TURN_SECONDS",
     "poll_clock": "worker.fetcher.time",
-    "batch_seconds": "worker.executor.BATCH_SECONDS",
+    "prefetch_seconds": "worker.executor.PREFETCH_SECONDS",
     "batch_clock": "worker.executor.time",
     "archive_interval": "execution.maintenance.ARCHIVE_INTERVAL",
     "first_measure": "execution.maintenance.FIRST_MEASURE",
@@ -66,7 +66,7 @@ class BlockedJob:
 
     def __call__(self, context: TaskContext) -> None:
         self.began.set()
-        self.go.wait(10 * PATIENCE)  # Longer than any test waits.
+        self.go.wait(10 * WAIT_TIMEOUT)  # Longer than any test waits.
 
 
 class Call(NamedTuple):
@@ -309,7 +309,7 @@ class Running:
         return self.worker._supervisor
 
     def end(self) -> WorkerSummary:
-        self._thread.join(PATIENCE)
+        self._thread.join(WAIT_TIMEOUT)
         assert self.ended, "the worker does not end"
         if self.error is not None:
             raise self.error
@@ -326,7 +326,7 @@ def running(sources: Sequence[MemorySource], **options: Any) -> Iterator[Running
         yield run
     finally:
         run.worker.stop()
-        run._thread.join(PATIENCE)
+        run._thread.join(WAIT_TIMEOUT)
         assert run.ended
 
 

@@ -95,7 +95,7 @@ def test_a_poll_that_reclaims_enqueues_on_a_queue_that_was_already_empty():
 
 
 def test_a_receiver_enqueues_after_an_outcome_was_saved_late(monkeypatch):
-    tune(monkeypatch, first_pause=0.001, suspect_pause=0.05)
+    tune(monkeypatch, first_pause=0.001, problem_pause=0.05)
     source = with_task()
     first, failures = source.put(), [ValueError(), ValueError(), StoreUnavailable()]
     finish = source._finish
@@ -136,7 +136,7 @@ def test_a_burst_waits_for_a_receiver_in_the_maintenance_thread():
 
 
 def test_a_burst_waits_for_a_receiver_in_the_lease_renewer(monkeypatch):
-    tune(monkeypatch, batch_seconds=0.5)
+    tune(monkeypatch, prefetch_seconds=0.5)
     source, saving, go = with_task(), threading.Event(), threading.Event()
     source.task(lambda context: saving.wait(60), name="slow")
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.clock import Clock
 from tests.worker.fakes import (
-    PATIENCE,
+    WAIT_TIMEOUT,
     Hanging,
     MemorySource,
     Running,
@@ -32,7 +32,7 @@ from vtrr_django.worker.fetcher import ExecutorState, Fetcher
 
 
 def test_batches_of_short_jobs_grow_up_to_prefetch(monkeypatch):
-    tune(monkeypatch, batch_seconds=60.0)
+    tune(monkeypatch, prefetch_seconds=60.0)
     source = MemorySource(prefetch=10)
     source.task(lambda context: None)
     source.put_many(40)
@@ -44,7 +44,7 @@ def test_batches_of_short_jobs_grow_up_to_prefetch(monkeypatch):
 def test_a_slow_batch_is_given_up_between_two_jobs(monkeypatch):
     clock = SimpleNamespace(ahead=0.0)
     clock.monotonic = lambda: time.monotonic() + clock.ahead
-    tune(monkeypatch, batch_clock=clock, batch_seconds=60.0)
+    tune(monkeypatch, batch_clock=clock, prefetch_seconds=60.0)
     source = MemorySource(prefetch=8)
 
     def job(context: TaskContext, seconds: float) -> None:
@@ -78,7 +78,7 @@ def test_an_idle_thread_runs_the_released_jobs(blocked):
 
 
 def test_a_slot_is_not_refilled_while_the_rest_of_its_batch_is_being_released(monkeypatch, blocked):
-    tune(monkeypatch, batch_seconds=0.2)
+    tune(monkeypatch, prefetch_seconds=0.2)
     overtaken, leased_at_refill = threading.Event(), []
 
     class Distant(MemorySource):
@@ -178,7 +178,7 @@ def test_few_jobs_wake_no_second_slot_for_nothing(monkeypatch):
     fetcher = make_fetcher(poll_interval=10.0)
     state = fetcher._queues[0]
     tune(monkeypatch, poll_clock=(clock := Clock()))
-    worker, helper = ExecutorState(batch_sizes={state.tracker: 4}), ExecutorState()
+    worker, helper = ExecutorState(prefetch_sizes={state.tracker: 4}), ExecutorState()
 
     def look(executor: ExecutorState, found: int) -> None:
         fetcher.succeeded(fetcher.next_turn(executor), found)
@@ -220,7 +220,7 @@ def test_a_job_behind_a_long_one_waits_for_a_poll_and_not_for_its_end(blocked):
 
 def test_all_slots_take_part(source):
     barrier = threading.Barrier(4)
-    source.task(lambda context: barrier.wait(PATIENCE))
+    source.task(lambda context: barrier.wait(WAIT_TIMEOUT))
     with running([source], concurrency=4, poll_interval=1000.0) as run:
         wait_until(lambda: idle_slots(run) == 4)
         source.put_many(4)
@@ -310,7 +310,7 @@ def short_pauses(monkeypatch):
         monkeypatch,
         first_pause=0.005,
         longest_pause=0.02,
-        suspect_pause=0.005,
+        problem_pause=0.005,
         shutdown_pause=0.005,
     )
 
@@ -320,7 +320,7 @@ def short_pauses(monkeypatch):
     "error", [StoreUnavailable("down"), OSError("odd"), SystemExit()], ids=repr
 )
 def test_each_job_runs_once_through_outages(source, error, caplog, monkeypatch):
-    tune(monkeypatch, batch_seconds=1000.0)  # A slow batch would be released.
+    tune(monkeypatch, prefetch_seconds=1000.0)  # A slow batch would be released.
     ran: Counter[str] = Counter()
 
     def job(context: TaskContext, breaks: bool) -> None:

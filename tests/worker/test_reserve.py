@@ -14,7 +14,7 @@ from vtrr_django import StoreUnavailable
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.leasing.demand import DEMAND, Demand
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.execution import maintenance
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -32,12 +32,8 @@ class Flood:
 def test_an_idle_worker_that_has_run_short_jobs_prefetches_no_new_ones(make_queue, monkeypatch):
     queue, done = make_queue(COST="runtime"), threading.Event()
     task = queue.task(lambda self, wait: wait and done.wait(30), name="t")
-    sizes, lease = [], queue.engine.finish_and_lease
-    monkeypatch.setattr(
-        queue.engine,
-        "finish_and_lease",
-        lambda outcomes, n, **more: sizes.append(n) or lease(outcomes, n, **more),
-    )
+    sizes, send = [], queue.engine.exchange
+    monkeypatch.setattr(queue.engine, "exchange", lambda one: sizes.append(one.count) or send(one))
     task.queue("short", [{"args": [False]}] * 50)
     with running([queue], hooks=DjangoHooks(), poll_interval=0.02) as run, ExitStack() as stack:
         stack.callback(done.set)
@@ -96,21 +92,16 @@ def test_outcomes_are_confirmed_although_the_lease_after_that_check_fails(make_q
     for key in "abc" * 4:
         queue.publish(Flood(), partition_key=key)
     first, *_ = queue.lease(7, "unknown")
-    send = queue.engine.finish_and_lease
+    send = queue.engine.exchange
 
-    def fail_without_outcomes(outcomes, n, **more):
-        if not outcomes:
+    def fail_without_outcomes(request):
+        if not request.outcomes:
             raise StoreUnavailable("The store is down.")
-        return send(outcomes, n, **more)
+        return send(request)
 
-    monkeypatch.setattr(queue.engine, "finish_and_lease", fail_without_outcomes)
-    outer = DEMAND.set(Demand(capacity=4))
-    try:
-        ack = outcome(OutcomeKind.ACK, first)
-        result = queue.source.finish_and_lease([ack], 1, worker_id="w", lease_seconds=60)
-    finally:
-        DEMAND.reset(outer)
-    assert result == ([True], [])
+    monkeypatch.setattr(queue.engine, "exchange", fail_without_outcomes)
+    request = LeaseRequest([outcome(OutcomeKind.ACK, first)], 1, "w", 60, capacity=4)
+    assert queue.source.exchange(request) == LeaseReply([True], [])
 
 
 def test_the_sum_has_live_workers_slots_and_the_leases_of_those_that_report_none(make_queue):

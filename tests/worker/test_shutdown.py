@@ -42,7 +42,7 @@ def test_stop_finishes_the_running_job_with_its_lease_renewed(blocked):
 
 
 def test_stop_gives_back_what_has_not_started_at_once(blocked, monkeypatch):
-    tune(monkeypatch, batch_seconds=1000.0)
+    tune(monkeypatch, prefetch_seconds=1000.0)
     source = MemorySource(prefetch=8)
     source.task(lambda context: None, name="short")
     source.task(blocked)
@@ -71,7 +71,7 @@ def test_stop_before_the_run_and_after_it(source):
 
 
 def test_a_job_may_stop_its_worker(monkeypatch):
-    tune(monkeypatch, batch_seconds=1000.0)
+    tune(monkeypatch, prefetch_seconds=1000.0)
     source = MemorySource(prefetch=100)
     worker = Worker([source])
 

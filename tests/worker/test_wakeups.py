@@ -16,7 +16,9 @@ from tests.worker.fakes import logged, running, wait_until
 from tests.worker.test_fetcher import make_fetcher
 from vtrr_django import get_queue
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.domain.leasing.waits import Wait
+from vtrr_django.domain.leasing.request import (
+    Wait,
+)
 from vtrr_django.engines.redis.listener import subscribe
 from vtrr_django.engines.sql import notify
 from vtrr_django.execution import listening

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Final
 
 from django.db import Error
@@ -13,7 +11,9 @@ from django.db import Error
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.schema import Schema
 from vtrr_django.domain.http.protocol import CONCURRENCY_HEADER
-from vtrr_django.domain.leasing.demand import DEMAND, REPORT_SECONDS, Demand
+from vtrr_django.domain.leasing.request import (
+    REPORT_SECONDS,
+)
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.queues.queue import Queue
 
@@ -45,22 +45,8 @@ def read_concurrency(call: ApiCall) -> int | None:
     return int(text)
 
 
-@contextmanager
-def demand_of(queue: Queue, worker_id: str, limit: int, concurrency: int | None) -> Iterator[None]:
-    """Treat a claim as one slot's batch if it has the header. Otherwise each job has a slot."""
-    demand = Demand()
-    if concurrency is not None:
-        demand = Demand((limit,), concurrency)
-        if queue.config.reserve:
-            _report(queue, worker_id, concurrency)
-    outer = DEMAND.set(demand)
-    try:
-        yield
-    finally:
-        DEMAND.reset(outer)
-
-
-def _report(queue: Queue, worker_id: str, slots: int) -> None:
+def report_slots(queue: Queue, worker_id: str, slots: int) -> None:
+    """Record a remote worker's slots, at most once in ``REPORT_SECONDS``."""
     key, now = (queue.name, worker_id), time.monotonic()
     if now - _reported_at.get(key, -math.inf) < REPORT_SECONDS:
         return

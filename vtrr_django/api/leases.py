@@ -12,15 +12,18 @@ from typing import Any
 
 from django.http import HttpResponse
 
-from vtrr_django.api.demand import demand_of, read_concurrency
+from vtrr_django.api.demand import read_concurrency, report_slots
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.maintenance import maintain
 from vtrr_django.api.polling import polls
 from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.api.tokens import decode_token, encode_token
-from vtrr_django.domain.http.protocol import MAX_CLAIMED_BYTES, job_to_json
-from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.leasing.waits import wait_of
+from vtrr_django.domain.http.protocol import MAX_CLAIMED_BYTES, inferred_fields, job_to_json
+from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.leasing.request import (
+    LeaseReply,
+    LeaseRequest,
+)
 from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import MAX_DELAY
@@ -33,6 +36,7 @@ from vtrr_django.execution.error_text import (
     storable,
 )
 from vtrr_django.execution.rejection import fallback_outcome
+from vtrr_django.limits.reserve import Exchange
 from vtrr_django.queues.queue import Queue
 
 Data = dict[str, Any]
@@ -43,11 +47,9 @@ _MAX_LOOKUPS = 10
 
 def claim(call: ApiCall) -> HttpResponse:
     """Lease jobs, and wait for them if requested."""
-    queue, data = call.queue, call.data
-    lease = partial(_lease, queue, data)
-    with demand_of(queue, data["worker_id"], _limit(queue, data), read_concurrency(call)):
-        jobs, retry_after = polls.poll(queue, lease, data.get("wait", 0), call.request)
-    return _jobs_response(queue, jobs, retry_after)
+    queue, wait = call.queue, call.data.get("wait", 0)
+    lease = partial(_lease, queue, _request(queue, call.data, read_concurrency(call)), wait)
+    return _jobs_response(queue, *polls.poll(queue, lease, wait, call.request))
 
 
 def finish(call: ApiCall) -> Any:
@@ -55,45 +57,32 @@ def finish(call: ApiCall) -> Any:
     queue, claim = call.queue, call.data.get("claim", {})
     concurrency = read_concurrency(call)
     requested = _outcomes(queue, call.data["outcomes"], claim.get("worker_id", ""))
-    if not claim:
-        outcomes = [outcome for outcome in requested if outcome is not None]
-        return {"done": _align(requested, _finish(queue, outcomes)), "jobs": []}
-    with demand_of(queue, claim["worker_id"], _limit(queue, claim), concurrency):
-        return _finish_and_claim(call, requested)
-
-
-def _finish_and_claim(call: ApiCall, requested: list[Outcome | None]) -> HttpResponse:
-    queue, claim = call.queue, call.data["claim"]
     outcomes = [outcome for outcome in requested if outcome is not None]
-    queue.recorder.seen(claim["worker_id"])
+    if not claim:
+        return {"done": _align(requested, _finish(queue, outcomes)), "jobs": []}
+    request, wait = _request(queue, claim, concurrency), claim.get("wait", 0)
+    queue.recorder.seen(request.worker_id)
 
-    def lease() -> list[LeasedJob]:
+    def lease() -> LeaseReply:
         try:
-            return _lease(queue, claim)
+            return _lease(queue, request, wait)
         except StoreUnavailable:
-            return []  # The outcomes are recorded, so the client must still get their results.
+            return LeaseReply()  # The outcomes are saved, so the client must get their results.
 
-    finish_and_lease = partial(
-        queue.source.finish_and_lease,
-        outcomes,
-        _limit(queue, claim),
-        worker_id=claim["worker_id"],
-        lease_seconds=claim.get("visibility_timeout"),
-    )
     try:
-        done, jobs = queue.source.with_grace(finish_and_lease)
+        reply = _with_grace(queue, queue.source.exchange, replace(request, outcomes=outcomes))
     except DataRejected:
-        done, jobs = _finish(queue, outcomes), lease()
+        done, reply = _finish(queue, outcomes), lease()
     else:
-        queue.source.dispatch_after(outcomes, done)
+        queue.source.dispatch_after(outcomes, done := reply.accepted)
         try:
-            jobs = queue.source.startable(jobs)
+            reply.jobs = queue.source.startable(reply.jobs)
         except StoreUnavailable:
-            jobs = []  # Their leases will expire.
+            reply = LeaseReply()  # The jobs' leases will expire.
     retry_after = None
-    if not jobs and claim.get("wait"):
-        jobs, retry_after = polls.poll(queue, lease, claim["wait"], call.request)
-    return _jobs_response(queue, jobs, retry_after, done=_align(requested, done))
+    if not reply.jobs and wait:
+        reply, retry_after = polls.poll(queue, lease, wait, call.request)
+    return _jobs_response(queue, reply, retry_after, done=_align(requested, done))
 
 
 def renew(call: ApiCall) -> Data:
@@ -118,20 +107,27 @@ def change(call: ApiCall) -> Data:
     return _finish_one(call, call.data["action"])
 
 
-def _limit(queue: Queue, claim: Data) -> int:
-    """Cap a claim's limit so that the response fits even if every payload has the maximum size."""
-    limit: int = claim.get("limit", 1)
-    return max(1, min(limit, MAX_CLAIMED_BYTES // queue.config.max_payload_bytes))
+def _request(queue: Queue, claim: Data, concurrency: int | None) -> LeaseRequest:
+    """Treat a claim as one slot's prefetch if it has the header. Otherwise each job has a slot."""
+    # The response must fit even if every payload has the maximum size.
+    count = max(1, min(claim.get("limit", 1), MAX_CLAIMED_BYTES // queue.config.max_payload_bytes))
+    seconds = queue.source.lease_seconds(claim.get("visibility_timeout"))
+    if concurrency and queue.config.reserve:
+        report_slots(queue, claim["worker_id"], concurrency)
+    prefetches = (count,) if concurrency else ()
+    return LeaseRequest((), count, claim["worker_id"], seconds, prefetches, concurrency or 0)
 
 
-def _lease(queue: Queue, claim: Data) -> list[LeasedJob]:
-    worker_id, seconds = claim["worker_id"], claim.get("visibility_timeout")
-    queue.recorder.seen(worker_id)
-    lease = partial(queue.lease, _limit(queue, claim), worker_id, lease_seconds=seconds)
-    jobs = queue.source.with_grace(lease)
-    if not jobs and claim.get("wait"):
+def _with_grace(queue: Queue, send: Exchange, request: LeaseRequest) -> LeaseReply:
+    return queue.source.with_grace(lambda until: send(replace(request, reclaim_deadline=until)))
+
+
+def _lease(queue: Queue, request: LeaseRequest, wait: float) -> LeaseReply:
+    queue.recorder.seen(request.worker_id)
+    reply = _with_grace(queue, queue.source.lease, request)
+    if not reply.jobs and wait:
         maintain(queue)
-    return jobs
+    return reply
 
 
 def _renew(call: ApiCall, leases: Sequence[Data]) -> list[bool]:
@@ -189,6 +185,7 @@ def _outcomes(queue: Queue, items: Sequence[Data], worker_id: str) -> list[Outco
             error_class=storable(item.get("error_class", ""), MAX_ERROR_CLASS),
             traceback=storable(item.get("traceback", ""), MAX_TRACEBACK),
             runtime=item.get("runtime"),
+            **inferred_fields(item),
         )
         if "result" in item and outcome.kind is OutcomeKind.ACK:
             outcome = _with_result(queue, outcome, item["result"])
@@ -247,20 +244,20 @@ def _done_or_409(call: ApiCall, done: bool) -> Data:
 
 
 def _jobs_response(
-    queue: Queue, jobs: list[LeasedJob], retry_after: int | None, **body: Any
+    queue: Queue, reply: LeaseReply, retry_after: int | None, **body: Any
 ) -> HttpResponse:
-    if wait := wait_of(jobs):
+    if wait := reply.wait:
         body["rate_limit"] = {"seconds": wait.seconds, "whole_queue": wait.whole_queue}
     if retry_after is not None:
         response = json_response({**body, "retry_after": retry_after, "jobs": []})
         response["Retry-After"] = str(retry_after)
         return response
-    items = [job_to_json(job, encode_token(job)) for job in jobs]
+    items = [job_to_json(job, encode_token(job)) for job in reply.jobs]
     with suppress(ValueError):
         return json_response({**body, "jobs": items})
     # Another program stored arguments that aren't valid JSON, such as NaN. Fail those jobs.
     valid = []
-    for job, item in zip(jobs, items, strict=True):
+    for job, item in zip(reply.jobs, items, strict=True):
         try:
             json_response(item)
         except ValueError as error:

@@ -11,7 +11,7 @@ from django.db import DEFAULT_DB_ALIAS
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.store import SHORT_TIMEOUT, Store, lock_timeout
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.http.signature import WINDOW
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import Nonce
@@ -24,8 +24,8 @@ RETENTION_SECONDS: Final = 3 * WINDOW
 """A timestamp is accepted for two windows. The third allows for clock skew between servers."""
 
 PRUNE_EVERY: Final = 100
-PRUNE_BATCH: Final = 1000
-"""The batch is larger than the interval, so pruning keeps up with any request rate."""
+PRUNE_CHUNK: Final = 1000
+"""The chunk is larger than the interval, so pruning keeps up with any request rate."""
 
 _MICROSECONDS = 1_000_000
 
@@ -69,8 +69,8 @@ def _delete_expired(cursor: Cursor) -> None:
     # Select first, without locks, because a range DELETE can block on adjacent rows.
     rows = cursor.rows(
         f"SELECT nonce FROM {TABLE} WHERE seen_at < %s ORDER BY seen_at LIMIT %s",
-        [cutoff, PRUNE_BATCH],
+        [cutoff, PRUNE_CHUNK],
     )
     nonces = [row[0] for row in rows]
-    for batch in batched(nonces, MAX_KEYS):
-        cursor.delete(TABLE, "nonce", batch)
+    for chunk in chunked(nonces, MAX_KEYS):
+        cursor.delete(TABLE, "nonce", chunk)

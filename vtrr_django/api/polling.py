@@ -12,14 +12,16 @@ from typing import Final
 from django.db import connections
 from django.http import HttpRequest
 
-from vtrr_django.api.wakeups import Wakeups
+from vtrr_django.api.wakeups import PollWakeups
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.pools import return_pooled_connections
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.leasing.waits import Wait, wait_of
+from vtrr_django.domain.leasing.request import (
+    LeaseReply,
+    Wait,
+)
 from vtrr_django.queues.queue import Queue
 
 DEFAULT_LIMIT: Final = 8
@@ -49,7 +51,7 @@ class LongPolls:
         """Start with no waiting requests, as in a forked process."""
         self._count = 0
         self._lock = threading.Lock()
-        self._wakeups = Wakeups()
+        self._wakeups = PollWakeups()
 
     def stop(self) -> None:
         """End all long polls and allow no more. Signal handlers call this, so it takes no lock."""
@@ -58,34 +60,33 @@ class LongPolls:
     def poll(
         self,
         queue: Queue,
-        lease: Callable[[], list[LeasedJob]],
+        lease: Callable[[], LeaseReply],
         seconds: float,
         request: HttpRequest,
-    ) -> tuple[list[LeasedJob], int | None]:
+    ) -> tuple[LeaseReply, int | None]:
         """Call ``lease`` until it returns jobs, the time is up or the client disconnects.
 
-        Return the jobs and, if the request wasn't allowed to wait, its ``Retry-After`` value.
+        Return the last reply and, if the request wasn't allowed to wait, its ``Retry-After`` value.
         """
         deadline = time.monotonic() + seconds
         if seconds > 0 and _is_disconnected(request):
-            return [], None
+            return LeaseReply(), None
         with untraced():
-            leased_at, jobs = time.monotonic(), lease()
-        if jobs or seconds <= 0:
-            return jobs, None
+            leased_at, reply = time.monotonic(), lease()
+        if reply.jobs or seconds <= 0:
+            return reply, None
         in_transaction = any(db.in_atomic_block for db in connections.all(initialized_only=True))
         with self._lock:
             if in_transaction or self._stopping or self._count >= self._limit():
-                return jobs, _retry_after(wait_of(jobs))
+                return reply, _retry_after(reply.wait)
             self._wakeups.watch(queue)
             self._count += 1
         try:
             hooks, interval = DjangoHooks(), _MIN_INTERVAL
-            while not jobs and (remaining := deadline - time.monotonic()) > 0:
+            while not reply.jobs and (remaining := deadline - time.monotonic()) > 0:
                 return_pooled_connections()
-                wait = wait_of(jobs)
-                pause = min(_pause(wait, leased_at, interval), remaining)
-                if wait and wait.whole_queue:
+                pause = min(_pause(reply.wait, leased_at, interval), remaining)
+                if reply.wait and reply.wait.whole_queue:
                     time.sleep(pause)  # New jobs cannot start earlier.
                 else:
                     self._wakeups.wait(queue.name, pause)
@@ -93,9 +94,9 @@ class LongPolls:
                     break
                 with untraced():
                     hooks.before_store()
-                    leased_at, jobs = time.monotonic(), lease()
+                    leased_at, reply = time.monotonic(), lease()
                 interval = min(interval * _BACKOFF, _MAX_INTERVAL)
-            return jobs, None
+            return reply, None
         finally:
             with self._lock:
                 self._count -= 1

@@ -14,8 +14,8 @@ from vtrr_django.domain import values
 from vtrr_django.domain.calls.job_options import ITEM_KEYS
 from vtrr_django.domain.http import protocol as http_protocol
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.job.keys import PREFIXES
 from vtrr_django.domain.job.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
+from vtrr_django.domain.job.unique_keys import PREFIXES
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
 

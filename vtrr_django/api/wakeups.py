@@ -17,7 +17,7 @@ LINGER_SECONDS = 2.0
 """How long the connections stay open after the last claim, in case its worker comes back."""
 
 
-class Wakeups:
+class PollWakeups:
     """One process's listeners, one for each store. The caller's lock guards all but ``wait``."""
 
     def __init__(self) -> None:

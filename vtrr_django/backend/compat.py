@@ -6,6 +6,7 @@ On Django 6, a project can use both. Each has its own classes, exceptions and si
 from __future__ import annotations
 
 import inspect
+import sys
 from functools import cache
 from importlib import import_module
 from typing import Any
@@ -48,11 +49,9 @@ import_module(f"{DEFAULT.package}.checks")  # This registers the check that call
 
 def task_package(value: object) -> str | None:
     """Return the package that a task belongs to, or None if the value is not a task."""
-    for base in type(value).__mro__:  # isinstance() would evaluate a lazy object.
-        if base.__name__ == "Task":
-            package = str(base.__module__).rpartition(".")[0]
-            if package in (DJANGO, BACKPORT):
-                return package
+    for package in (DJANGO, BACKPORT):  # isinstance() would evaluate a lazy object.
+        if issubclass(type(value), getattr(sys.modules.get(f"{package}.base"), "Task", ())):
+            return package
     return None
 
 

@@ -12,8 +12,8 @@ from django.utils.module_loading import import_string
 from vtrr_django.backend.compat import task_package
 from vtrr_django.backend.task import FairMixin, run_options, with_options
 from vtrr_django.domain.job import LeasedJob, NewJob
-from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.job.unique_keys import is_unique
 
 
 def import_task(path: str) -> Any:

@@ -115,7 +115,7 @@ class TaskRun(Runnable):
     def _finish(self, lease: Lease, outcome: Outcome) -> None:
         result, signals = self._result, self._framework.signals
         # The project's receivers may read the stored result. Django's own receiver only logs, so
-        # without others, the outcome can be saved with the rest of its batch.
+        # without others, the outcome can be saved with the rest of its prefetch.
         if len(signals.task_finished.receivers) > 1:
             lease.tracker.save_now(lease, outcome)
             outcome = lease.outcome or outcome  # It failed if the store rejected its result.

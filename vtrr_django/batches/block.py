@@ -34,11 +34,11 @@ from vtrr_django.domain.steps.run import Steps
 from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.backlog import check_backlog
-from vtrr_django.limits.drafts import duplicates
 from vtrr_django.limits.pending import JobIndex
+from vtrr_django.limits.unique_drafts import duplicates
 
 
-class _Commit:
+class _RollbackMarker:
     """An ``on_commit`` callback that shows whether an inner ``atomic()`` block was rolled back."""
 
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
@@ -84,7 +84,7 @@ class BatchBlock:
         self._queue = queue
         self._fields, self._parent = fields, parent  # Without fields, it extends the parent's.
         self._count = self._size = 0
-        self._calls: list[tuple[BaseQueue, Sequence[NewJob], _Commit | None]] = []
+        self._calls: list[tuple[BaseQueue, Sequence[NewJob], _RollbackMarker | None]] = []
         self._indexes: dict[BaseQueue, JobIndex] = defaultdict(JobIndex)
         self._depths: dict[str, int] | None = None
         self._stack = ExitStack()
@@ -140,7 +140,7 @@ class BatchBlock:
         commit = None
         for alias in (DEFAULT_DB_ALIAS, queue.config.database):
             if len(connections[alias].atomic_blocks) > (self._depths or {}).get(alias, 0):
-                commit = _Commit(connections[alias])
+                commit = _RollbackMarker(connections[alias])
         if not self.record.is_in_step():
             self._outside_steps += jobs
         self._calls.append((queue, jobs, commit))

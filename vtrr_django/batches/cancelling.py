@@ -8,18 +8,18 @@ from functools import partial
 from vtrr_django.core.running_jobs import RunningJobs
 from vtrr_django.core.unique.merging import PAGE_SIZE, apply
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.batch_status import owner_options, owners
 from vtrr_django.domain.job.merging import Change
 from vtrr_django.domain.job.progress import STOP_OPTION
 from vtrr_django.engines.base import Engine
-from vtrr_django.limits.drafts import needs_drafts
+from vtrr_django.limits.unique_drafts import needs_drafts
 from vtrr_django.models.batches import CANCELLED, PENDING, BatchMember
 
 
 def cancel_members(engine: Engine, store: Store, batch_id: str, ids: Sequence[str]) -> None:
     """Cancel or stop these members. Those that are skipped stay pending for the next call."""
-    for page in batched(ids, PAGE_SIZE):
+    for page in chunked(ids, PAGE_SIZE):
         own, shared = _withdraw(engine, batch_id, page) if engine.merges_jobs else (page, [])
         if shared:
             members = BatchMember.objects.using(store.alias).filter(batch=batch_id, state=PENDING)

@@ -19,7 +19,7 @@ from django.db.models.functions import Coalesce
 
 from vtrr_django.batches.callback import callback_is_live, load_callback
 from vtrr_django.batches.cancelling import cancel_members
-from vtrr_django.batches.reading import PAGE_SIZE, Reader
+from vtrr_django.batches.reading import PAGE_SIZE, BatchReader
 from vtrr_django.core.base import BaseQueue, logger
 from vtrr_django.core.enqueue import Exempt, Insertion
 from vtrr_django.db.cursor import Cursor
@@ -27,7 +27,7 @@ from vtrr_django.db.deleting import delete_rows
 from vtrr_django.db.fields import InstantField, from_microseconds
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
@@ -45,7 +45,7 @@ from vtrr_django.models.batches import (
 _HISTORY = {tables.RESULT: COMPLETED, tables.COMPLETED: COMPLETED, tables.FAILED: FAILED}
 
 
-class Batches(Reader):
+class Batches(BatchReader):
     """Reads, finishes and deletes a queue's batches. Many processes can do so at once.
 
     After ``seconds``, it leaves the remaining batches in ``Engine.changed_batches``.
@@ -74,7 +74,7 @@ class Batches(Reader):
 
     def finish(self, ids: Collection[str]) -> int:
         """Check these batches. Return how many have finished now."""
-        pages = batched(list(ids), PAGE_SIZE)
+        pages = chunked(list(ids), PAGE_SIZE)
         return sum(self._check(self.batches.filter(id__in=page)) for page in pages)
 
     def _check(self, batches: QuerySet[Batch]) -> int:

@@ -10,6 +10,8 @@ from vtrr_django.domain.context.current_batch import OPEN_BATCH, warn_if_in_batc
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job.batch_status import BatchStatus
 
+_PACKAGES = ("django.tasks", "django_tasks")
+
 
 class OtherResults:
     """The results of the tasks that a batch's block has passed to other backends."""
@@ -34,7 +36,7 @@ class OtherResults:
 
 def watch_other_backends() -> None:
     """Report tasks to the open batch, for each package of the Tasks framework that is in use."""
-    for package in ("django.tasks", "django_tasks"):
+    for package in _PACKAGES:
         if package in sys.modules:
             import_module(f"{package}.signals").task_enqueued.connect(_on_enqueued)
 
@@ -51,8 +53,11 @@ def has_other_backend(task: Any) -> bool:
 
 def runs_immediately(task: Any) -> bool:
     """Return whether a value is a Django task that uses either package's ``ImmediateBackend``."""
-    bases = type(task.get_backend()).__mro__ if hasattr(task, "module_path") else ()
-    return any(base.__name__ == "ImmediateBackend" for base in bases)
+    backend = (
+        task.get_backend() if hasattr(task, "module_path") else None
+    )  # This imports its class.
+    modules = (sys.modules.get(f"{package}.backends.immediate") for package in _PACKAGES)
+    return any(isinstance(backend, module.ImmediateBackend) for module in modules if module)
 
 
 def call_back(task: Any, batch: BatchStatus) -> None:

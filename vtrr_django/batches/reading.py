@@ -21,7 +21,7 @@ _FIELDS = ("id", "queue", "partition_key", "name", "callback")
 _TIMES = ("created_at", "cancel_requested_at", "finished_at")
 
 
-class Reader:
+class BatchReader:
     """The batches in one queue's database. Their members may be in other queues."""
 
     def __init__(self, queue: BaseQueue) -> None:

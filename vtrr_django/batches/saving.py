@@ -17,10 +17,10 @@ from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LeasedJob, MatchedId, NewJob
 from vtrr_django.domain.job.batch_status import BatchStatus, owner_options, owners
-from vtrr_django.domain.job.keys import is_unique
+from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.sql.partition_rows import current_period
 from vtrr_django.models.batches import (
@@ -160,7 +160,7 @@ class _Addition:
         self._add_members(cursor, ids - self._new)
         members = BatchMember.objects.using(self.queue.config.database)
         members = members.filter(queue=self.queue.name, batch__in=list(self._states))
-        for merged in batched(list(self._new - ids), MAX_KEYS):
+        for merged in chunked(list(self._new - ids), MAX_KEYS):
             members.filter(job_id__in=merged).delete()
 
     def _member_ids(self) -> set[str]:

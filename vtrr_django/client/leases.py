@@ -5,17 +5,22 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from itertools import compress
 from typing import Any
 
-from vtrr_django.client.serialization import batches, dump, dump_list
+from vtrr_django.client.serialization import chunks, dump, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.domain.http import protocol as limits
 from vtrr_django.domain.http.protocol import outcome_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
-from vtrr_django.domain.job.progress import MAX_TEXT_LENGTH, Report
-from vtrr_django.domain.leasing.waits import wait_of
+from vtrr_django.domain.job.progress import MAX_TEXT_LENGTH, ProgressReport
+from vtrr_django.domain.leasing import released
+from vtrr_django.domain.leasing.request import (
+    LeaseReply,
+    LeaseRequest,
+)
 from vtrr_django.domain.values import Duration, Key, check_integer, check_seconds, check_worker_id
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import storable
@@ -37,7 +42,7 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
     The worker only counts the job as ``lost`` if its lease could have expired by then.
 
     Attributes:
-        wait: Seconds that :meth:`finish_and_lease` long-polls if it has no outcomes to report.
+        wait: Seconds that :meth:`exchange` long-polls if it has no outcomes to report.
     """
 
     def __init__(self, transport: Transport) -> None:
@@ -98,34 +103,39 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
 
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
         """Report outcomes, and return for each whether its lease was still held."""
-        return self._transport.run(self._finish(outcomes))[0]
+        return self._transport.run(self._finish(outcomes)).accepted
 
     async def afinish(self, outcomes: Sequence[Outcome]) -> list[bool]:
         """Asynchronous version of :meth:`finish`."""
-        return (await self._transport.arun(self._finish(outcomes)))[0]
+        return (await self._transport.arun(self._finish(outcomes))).accepted
 
     # Workers call the following methods. They don't retry, because a worker has its own backoff
     # and must be able to stop promptly.
 
     def check_access(self) -> None:
         """Raise ConfigurationError if the server rejects the secret or the queue's name."""
+        content = dump_list("outcomes", [], claim=None)
         with contextlib.suppress(StoreUnavailable):
-            self._transport.run(self._finish_batch([], None, retry=False))
+            self._transport.run(self._transport.request("finish", content, retry=False)).leased()
 
     def finish_and_lease(
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
     ) -> tuple[list[bool], list[LeasedJob]]:
-        """Report outcomes and lease up to ``n`` more jobs, usually in one request."""
-        self._worker_id = worker_id
-        claim = self._claim(min(n, limits.MAX_CLAIMED), worker_id, None) if n else None
-        done: list[bool] = []
-        if claim and not outcomes:
-            jobs = self._transport.run(self._poll(claim))
+        seconds = self.config.lease_seconds
+        return released.call_exchange(self.exchange, outcomes, n, worker_id, seconds)
+
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
+        """Report outcomes and lease more jobs, usually in one HTTP request."""
+        self._worker_id, n = request.worker_id, min(request.count, limits.MAX_CLAIMED)
+        claim = self._claim(n, request.worker_id, None) if n else None
+        if claim and not request.outcomes:
+            flow = self._poll(claim, request.capacity)
         else:
-            done, jobs = self._transport.run(self._finish(outcomes, claim, retry=False))
-        if limit := wait_of(jobs):  # The worker polls at this time, so it must not sleep longer.
-            self._next_poll_at = min(self._next_poll_at, time.monotonic() + limit.seconds)
-        return done, jobs
+            flow = self._finish(request.outcomes, claim, retry=False, slots=request.capacity)
+        reply = self._transport.run(flow)
+        if reply.wait:  # The worker polls at this time, so it must not sleep longer.
+            self._next_poll_at = min(self._next_poll_at, time.monotonic() + reply.wait.seconds)
+        return reply
 
     def renew_many(
         self, renewals: Sequence[Renewal], lease_seconds: Duration | None = None
@@ -150,7 +160,7 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
             raise ValidationError("atomic", "A remote queue cannot run atomic tasks.")
         super()._register(runnable)
 
-    def save_progress(self, reports: Sequence[Report]) -> None:
+    def save_progress(self, reports: Sequence[ProgressReport]) -> None:
         """Report the progress of running jobs."""
         items = [
             {"id": job_id, "token": token, "done": done, "total": total, "text": text}
@@ -166,10 +176,10 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
 
     def _report(self, items: Sequence[dict[str, Any]]) -> Flow[list[bool]]:
         stop: list[bool] = []
-        for batch in batches(list(map(dump, items)), limits.MAX_RENEWALS):
-            content = dump_list("jobs", batch)
+        for chunk in chunks(list(map(dump, items)), limits.MAX_RENEWALS):
+            content = dump_list("jobs", chunk)
             body = yield from self._transport.request("progress", content, retry=False)
-            stop += body.get_list("stop", bool, len(batch))
+            stop += body.get_list("stop", bool, len(chunk))
         return stop
 
     def reclaim(self) -> int:
@@ -210,51 +220,46 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
         while True:
             content = dump({**claim, "wait": wait})
             body = yield from self._transport.request("claim", content, idempotent=False, wait=wait)
-            jobs, remaining = body.jobs(), deadline - time.monotonic()
-            if jobs or not wait or remaining <= 0:
-                return jobs
+            reply, remaining = body.leased(), deadline - time.monotonic()
+            if reply.jobs or not wait or remaining <= 0:
+                return reply.jobs
             # The server responded early because it has too many long polls or is stopping.
             delay = max(body.retry_after(), MIN_POLL_INTERVAL)
-            if limit := wait_of(jobs):
-                delay = min(delay, max(limit.seconds, MIN_RATE_PAUSE))
+            if reply.wait:
+                delay = min(delay, max(reply.wait.seconds, MIN_RATE_PAUSE))
             yield min(delay, remaining)
             wait = max(0.0, deadline - time.monotonic()) if delay < remaining else 0.0
 
-    def _poll(self, claim: dict[str, Any]) -> Flow[list[LeasedJob]]:
+    def _poll(self, claim: dict[str, Any], slots: int) -> Flow[LeaseReply]:
         """Claim jobs for a worker. Honor ``retry_after``, but sleep at most ``wait`` per call."""
         wait = self.wait
         delay = self._next_poll_at - time.monotonic()
         if wait and delay > 0:
             yield min(delay, wait)
             if delay > wait:
-                return []
+                return LeaseReply()
         content = dump({**claim, "wait": wait})
-        body = yield from self._transport.request("claim", content, retry=False, wait=wait)
+        body = yield from self._transport.request(
+            "claim", content, retry=False, wait=wait, slots=slots
+        )
         if wait:
             self._next_poll_at = time.monotonic() + body.retry_after()
-        return body.jobs()
+        return body.leased()
 
     def _finish(
-        self, outcomes: Sequence[Outcome], claim: dict[str, Any] | None = None, retry: bool = True
-    ) -> Flow[tuple[list[bool], list[LeasedJob]]]:
-        """Report outcomes in batches, and send the claim with the last batch."""
-        items = [dump(outcome_to_json(outcome)) for outcome in outcomes]
-        done: list[bool] = []
-        jobs: list[LeasedJob] = []
-        for batch in batches(items, limits.MAX_OUTCOMES):
-            is_last = len(done) + len(batch) == len(items)
-            results, jobs = yield from self._finish_batch(batch, claim if is_last else None, retry)
-            done += results
-        return done, jobs
-
-    def _finish_batch(
-        self, batch: Sequence[bytes], claim: dict[str, Any] | None, retry: bool
-    ) -> Flow[tuple[list[bool], list[LeasedJob]]]:
-        content = dump_list("outcomes", batch, claim=claim)
-        body = yield from self._transport.request(
-            "finish", content, idempotent=not claim, retry=retry
-        )
-        return body.get_list("done", bool, len(batch)), body.jobs()
+        self, outcomes: Sequence[Outcome], claim: dict[str, Any] | None = None, **options: Any
+    ) -> Flow[LeaseReply]:
+        """Report outcomes in chunks, and send the claim with the last chunk."""
+        items, reply = [dump(outcome_to_json(outcome)) for outcome in outcomes], LeaseReply()
+        for chunk in chunks(items, limits.MAX_OUTCOMES):
+            last = claim if len(reply.accepted) + len(chunk) == len(items) else None
+            content = dump_list("outcomes", chunk, claim=last)
+            body = yield from self._transport.request(
+                "finish", content, idempotent=not last, **options
+            )
+            accepted = reply.accepted + body.get_list("done", bool, len(chunk))
+            reply = replace(body.leased(), accepted=accepted)
+        return reply
 
     def _renew(
         self,
@@ -271,8 +276,8 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
             for item in renewals
         ]
         done: list[bool] = []
-        for batch in batches(items, limits.MAX_RENEWALS):
-            content = dump_list("leases", batch, **extra)
+        for chunk in chunks(items, limits.MAX_RENEWALS):
+            content = dump_list("leases", chunk, **extra)
             body = yield from self._transport.request("renew", content, retry=retry)
-            done += body.get_list("done", bool, len(batch))
+            done += body.get_list("done", bool, len(chunk))
         return done

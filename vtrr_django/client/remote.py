@@ -10,7 +10,7 @@ from typing import Any, Self
 from vtrr_django.client.connections import Connections
 from vtrr_django.client.leases import RemoteLeases
 from vtrr_django.client.options import check_base_url, check_http_options, check_secret
-from vtrr_django.client.serialization import batches, dump, dump_job, dump_list
+from vtrr_django.client.serialization import chunks, dump, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
 from vtrr_django.domain.context.current_batch import warn_if_in_batch
@@ -183,23 +183,23 @@ class RemoteQueue(RemoteLeases):
 
     def _send_jobs(self, jobs: Sequence[NewJob], path: str) -> Flow[list[str]]:
         ids: list[str] = []
-        for batch in batches(map(dump_job, jobs), MAX_JOBS_PER_REQUEST if path else 1):
-            content = dump_list("jobs", batch) if path else batch[0]
+        for chunk in chunks(map(dump_job, jobs), MAX_JOBS_PER_REQUEST if path else 1):
+            content = dump_list("jobs", chunk) if path else chunk[0]
             try:
                 body = yield from self._transport.request("jobs", content)
             except QuotaExceeded as error:
                 error.done = len(ids)
                 if not is_successor(current_job(), [job.id for job in jobs]):
                     raise
-                body = yield from self._send_successor(batch[0], error)
+                body = yield from self._send_successor(chunk[0], error)
             except ValidationError as error:
                 match = _JOB_PATH.match(error.path)
                 if match is None or not path:
                     raise
-                # Report the position in the caller's list, not in this batch.
+                # Report the position in the caller's list, not in this chunk.
                 item_path = f"{path}[{len(ids) + int(match[1])}]{error.path[match.end() :]}"
                 raise ValidationError(item_path, error.problem) from error
-            ids += body.get_list("ids", str, len(batch))
+            ids += body.get_list("ids", str, len(chunk))
         return ids
 
     def _send_successor(self, job: bytes, refusal: QuotaExceeded) -> Flow[Any]:

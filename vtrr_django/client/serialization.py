@@ -1,4 +1,4 @@
-"""Encode and batch request bodies, and decode response bodies."""
+"""Encode request bodies in chunks, and decode response bodies."""
 
 from __future__ import annotations
 
@@ -8,15 +8,18 @@ from datetime import UTC, datetime
 from typing import Any, Final, TypeVar
 
 from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS
-from vtrr_django.domain.chunks import batched_by_size
+from vtrr_django.domain.chunks import chunked_by_size
 from vtrr_django.domain.http.protocol import job_from_json, time_from_text, time_to_text
-from vtrr_django.domain.job import LeasedJob, NewJob
-from vtrr_django.domain.leasing.waits import Wait, with_wait
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.leasing.request import (
+    LeaseReply,
+    Wait,
+)
 from vtrr_django.exceptions import ConfigurationError
 
 T = TypeVar("T")
 
-BATCH_BYTES: Final = 900_000
+CHUNK_BYTES: Final = 900_000
 """Keeps requests below nginx's default limit of 1 MiB. A larger item is sent alone."""
 
 MAX_RETRY_AFTER: Final = 60.0
@@ -24,9 +27,9 @@ MAX_RETRY_AFTER: Final = 60.0
 _REQUIRED_COUNTS: Final = ("ready", "claimed", "scheduled", "failed", "completed")
 
 
-def batches(items: Iterable[bytes], max_items: int) -> Iterator[list[bytes]]:
+def chunks(items: Iterable[bytes], max_items: int) -> Iterator[list[bytes]]:
     """Split encoded items into groups that each fit in one request."""
-    return batched_by_size(items, len, max_size=BATCH_BYTES, max_items=max_items)
+    return chunked_by_size(items, len, max_size=CHUNK_BYTES, max_items=max_items)
 
 
 def dump(body: object) -> bytes:
@@ -65,7 +68,7 @@ class ResponseBody:
             raise self._error(f"The {name!r} list has length {len(items)}, not {length}.")
         return items
 
-    def jobs(self) -> list[LeasedJob]:
+    def leased(self) -> LeaseReply:
         """Return the leased jobs, with the wait of any rate limit."""
         try:
             jobs = [job_from_json(job) for job in self.get_list("jobs", dict)]
@@ -73,10 +76,10 @@ class ResponseBody:
             raise self._error("The jobs have an unknown format.") from error
         limit = self._data.get("rate_limit")
         if not isinstance(limit, dict) or type(limit.get("seconds")) not in (int, float):
-            return jobs
+            return LeaseReply(jobs=jobs)
         # This response and the next request are in transit for about one request's duration.
-        seconds = min(limit["seconds"], MAX_RETRY_AFTER) - self._duration
-        return with_wait(jobs, Wait(seconds, whole_queue=limit.get("whole_queue") is True))
+        seconds = max(0.0, min(limit["seconds"], MAX_RETRY_AFTER) - self._duration)
+        return LeaseReply([], jobs, Wait(seconds, whole_queue=limit.get("whole_queue") is True))
 
     def retry_after(self) -> float:
         """Return the seconds to wait before the next long poll, which is usually 0."""

@@ -21,7 +21,6 @@ from vtrr_django.client.errors import parse_response
 from vtrr_django.client.serialization import ResponseBody
 from vtrr_django.domain.http.protocol import CONCURRENCY_HEADER
 from vtrr_django.domain.http.signature import signed_headers
-from vtrr_django.domain.leasing.demand import DEMAND
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.throttles import parse_retry_after
 
@@ -31,16 +30,17 @@ CONNECT_TIMEOUT: Final = 5.0
 _NOT_SENT: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
 
 
-class Request(NamedTuple):
+class HttpCall(NamedTuple):
     """A POST request, or a GET request if it has no content."""
 
     route: str
     content: bytes
     wait: float
+    slots: int
 
 
 T = TypeVar("T")
-Flow = Generator[Request | float, Any, T]
+Flow = Generator[HttpCall | float, Any, T]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -62,17 +62,18 @@ class Transport:
         idempotent: bool = True,
         retry: bool = True,
         wait: float = 0.0,
+        slots: int = 0,
     ) -> Flow[ResponseBody]:
         """Make a request, retrying temporary failures with exponential backoff and jitter.
 
         A request that isn't idempotent is only retried if it can't have reached the server.
-        ``wait`` extends the read timeout for a long poll.
+        ``wait`` extends the read timeout for a long poll. ``slots`` is a worker's concurrency.
         """
         deadline = time.monotonic() + (self.retry_seconds if retry else 0.0)
         backoff = MIN_BACKOFF
         while True:
             sent_at = time.monotonic()
-            result = yield Request(route, content, wait)
+            result = yield HttpCall(route, content, wait, slots)
             try:
                 data = parse_response(
                     result,
@@ -107,8 +108,8 @@ class Transport:
         except StopIteration as stop:
             return cast("T", stop.value)
 
-    def _perform(self, step: Request | float) -> httpx.Response | httpx.RequestError | None:
-        if not isinstance(step, Request):
+    def _perform(self, step: HttpCall | float) -> httpx.Response | httpx.RequestError | None:
+        if not isinstance(step, HttpCall):
             time.sleep(step)
             return None
         while True:
@@ -121,8 +122,8 @@ class Transport:
                 if not client.is_closed:  # Otherwise another thread closed it, so use a new one.
                     raise
 
-    async def _aperform(self, step: Request | float) -> httpx.Response | httpx.RequestError | None:
-        if not isinstance(step, Request):
+    async def _aperform(self, step: HttpCall | float) -> httpx.Response | httpx.RequestError | None:
+        if not isinstance(step, HttpCall):
             await asyncio.sleep(step)
             return None
         if not self.connections.supports_async:
@@ -137,7 +138,7 @@ class Transport:
                 if not client.is_closed:
                     raise
 
-    def _build(self, client: httpx.Client | httpx.AsyncClient, step: Request) -> httpx.Request:
+    def _build(self, client: httpx.Client | httpx.AsyncClient, step: HttpCall) -> httpx.Request:
         connect = min(CONNECT_TIMEOUT, self.timeout)
         request = client.build_request(
             "POST" if step.content else "GET",
@@ -146,8 +147,8 @@ class Transport:
             headers={"content-type": "application/json"} if step.content else None,
             timeout=httpx.Timeout(self.timeout, connect=connect, read=self.timeout + step.wait),
         )
-        if slots := DEMAND.get().capacity:  # Older servers would reject a new field in the body.
-            request.headers[CONCURRENCY_HEADER] = str(slots)
+        if step.slots:  # Older servers would reject a new field in the body.
+            request.headers[CONCURRENCY_HEADER] = str(step.slots)
         # Every attempt needs a new nonce. An httpx.Auth would replace the one in http_options.
         if self.secret is not None:
             headers = signed_headers(self.secret, request.method, request.url.path, step.content)

@@ -21,11 +21,11 @@ from vtrr_django.connections.pools import queue_for_pools, return_pooled_connect
 T = TypeVar("T")
 
 
-class _ThreadState(threading.local):
+class _AsyncJobState(threading.local):
     opened: set[BaseDatabaseWrapper] | None = None
 
 
-_thread = _ThreadState()
+_thread = _AsyncJobState()
 
 
 def _record(connection: BaseDatabaseWrapper, **_: Any) -> None:

@@ -39,14 +39,14 @@ in_worker_job: ContextVar[bool] = ContextVar("vtrr_in_worker_job", default=False
 """Whether the current job's connections belong to a worker, and not to the job's caller."""
 
 
-class _ThreadState(threading.local):
+class _HookState(threading.local):
     borrowed = 0
     prepared = False
     has_connected = False  # Until then, jobs skip the slow lookup of their connections.
     last_job_at = 0.0
 
 
-_thread = _ThreadState()
+_thread = _HookState()
 _keeping_threads: WeakSet[threading.Thread] = WeakSet()
 
 

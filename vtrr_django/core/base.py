@@ -22,7 +22,7 @@ from vtrr_django.domain.job import Reclaimed
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.limits.controls import Limits
+from vtrr_django.limits.controls import QueueLimits
 from vtrr_django.limits.plans import look_up_plans
 from vtrr_django.stats.recorder import Recorder
 from vtrr_django.tasks.registry import TaskRegistry
@@ -46,7 +46,7 @@ class BaseQueue(TaskRegistry):
         self.has_django_tasks = False  # Set when this process enqueues one, or a trigger finds one.
         self.has_django_limits = False  # The same, for one that has its own time limits.
         self.recorder = Recorder()
-        self.limits = Limits(self)
+        self.limits = QueueLimits(self)
         self._holds_for: Callable[[], str] | None = None
         self._held_config: tuple[QueueConfig, QueueConfig] | None = None
 

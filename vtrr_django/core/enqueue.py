@@ -17,22 +17,22 @@ from vtrr_django.core import events
 from vtrr_django.core.atomic import require_database
 from vtrr_django.core.base import BaseQueue, logger
 from vtrr_django.core.dispatch import dispatch_on_commit
-from vtrr_django.core.unique.requests import Commit, repeat_after_commit, store_requests
+from vtrr_django.core.unique.requests import CommittedRequests, repeat_after_commit, store_requests
 from vtrr_django.db.store import in_transaction, is_manual
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import MatchedId, NewJob
-from vtrr_django.domain.job.keys import is_unique
+from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, VTRRError
 from vtrr_django.execution.logs import job_label
 from vtrr_django.limits.backlog import check_backlog, compare_backlogs, read_limits
-from vtrr_django.limits.drafts import duplicates
 from vtrr_django.limits.pending import PendingEnqueue
 from vtrr_django.limits.plans import Declared, read_declared
 from vtrr_django.limits.settings import read_each
+from vtrr_django.limits.unique_drafts import duplicates
 from vtrr_django.tasks.items import Items
 
 CHUNK = 500
@@ -118,7 +118,7 @@ def _store_in_chunks(queue: BaseQueue, jobs: Sequence[NewJob], exempt: Exempt) -
     full = compare_backlogs(engine, jobs, limits, current_job())
     errors: dict[str, VTRRError] = unreadable | {error.partition_key: error for error in full}
     ids: list[str] = []
-    for chunk in batched([job for job in jobs if job.partition_key not in errors], CHUNK):
+    for chunk in chunked([job for job in jobs if job.partition_key not in errors], CHUNK):
         declared = Declared.union([settings[job.partition_key] for job in chunk])
         ids += store(queue, chunk, None, exempt, declared)
     if error := next(iter(errors.values()), None):
@@ -187,7 +187,7 @@ class Insertion:
 
     def run_after_commit(self) -> list[str]:
         """Call :meth:`run` once the default database has committed, but return the ids now."""
-        name, commit = self.queue.name, Commit.of(connections[DEFAULT_DB_ALIAS])
+        name, commit = self.queue.name, CommittedRequests.of(connections[DEFAULT_DB_ALIAS])
         pending = PendingEnqueue(
             name, self.jobs, lambda: self._run_for(commit.unhandled(name, self.jobs))
         )

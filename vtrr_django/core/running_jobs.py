@@ -12,11 +12,11 @@ from django.db.models import QuerySet
 
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.db.deleting import BATCH_SIZE, delete_rows, scan
+from vtrr_django.db.deleting import CHUNK_SIZE, delete_rows, scan
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.merging import StoredJob, has_yielded
 from vtrr_django.domain.job.progress import (
@@ -25,7 +25,7 @@ from vtrr_django.domain.job.progress import (
     STOP_OPTION,
     UNKNOWN_TIME,
     Progress,
-    Report,
+    ProgressReport,
 )
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import change_options
@@ -59,7 +59,7 @@ class RunningJobs:
         times = map(to_microseconds, (enqueued_at, datetime.now(UTC)))
         return [self.engine.name, job_id, partition_key, *times]
 
-    def save_progress(self, reports: Sequence[Report]) -> None:
+    def save_progress(self, reports: Sequence[ProgressReport]) -> None:
         """Save the reports whose leases are still held."""
         wanted = {report.job_id: report for report in reports}
 
@@ -144,7 +144,7 @@ class RunningJobs:
     def merged_into(self, ids: Sequence[str]) -> dict[str, str]:
         """Map the ids of those jobs that were merged to the jobs that replaced them."""
         found: dict[str, str] = {}
-        for page in batched(ids, BATCH_SIZE):
+        for page in chunked(ids, CHUNK_SIZE):
             rows = self._merged.filter(id__in=page).values_list("id", "merged_into")
             found.update(self.store.with_retries(partial(list, rows)))
         return found
@@ -161,12 +161,12 @@ class RunningJobs:
             ids: list[str] = self.store.with_retries(
                 partial(list, old.values_list(field, flat=True))
             )
-            for page in batched(ids, BATCH_SIZE):
+            for page in chunked(ids, CHUNK_SIZE):
                 if ended := set(page) - self.engine.live_ids(page):
                     self.store.with_retries(old.filter(**{f"{field}__in": ended}).delete)
 
     def erase(self, key: str) -> Iterator[dict[str, int]]:
-        """Delete a tenant's rows, and yield after each batch."""
+        """Delete a tenant's rows, and yield after each chunk."""
         for model in (*_KEPT, JobStep):
             for rows in scan(self.store, model, self.engine.name, key):
                 delete_rows(self.store, model._meta.db_table, "seq", [seq for (seq,) in rows])

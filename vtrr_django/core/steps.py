@@ -16,14 +16,14 @@ from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.unique.merging import apply
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.db.deleting import BATCH_SIZE
+from vtrr_django.db.deleting import CHUNK_SIZE
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.worker_session import default_session
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LeasedJob, QueueStats
 from vtrr_django.domain.job.merging import Change
-from vtrr_django.domain.leasing.turns import Standing, Standings, next_turn
+from vtrr_django.domain.leasing.steps_turns import Standing, Standings, next_turn
 from vtrr_django.domain.steps.state import KEYS_PREFIX, STEPS_OPTION, Saved, dump_saved, load_saved
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob, JobStep, YieldClaim
@@ -133,7 +133,7 @@ class StepRows:
 
     def delete(self, ids: Sequence[str]) -> None:
         """Delete the steps of those jobs that are not waiting or running."""
-        for page in batched(ids, BATCH_SIZE):
+        for page in chunked(ids, CHUNK_SIZE):
             if ended := set(page) - self.queue.engine.live_ids(page):
                 self._store.with_retries(self._rows().filter(id__in=ended).delete)
 
@@ -149,7 +149,7 @@ class StepRows:
             .distinct()
         )
         ids: list[str] = self._store.with_retries(partial(list, unused.all()))
-        for page in batched(ids, BATCH_SIZE):
+        for page in chunked(ids, CHUNK_SIZE):
             if ended := set(page) - engine.live_ids(page):
                 # One of them may have failed since the query, or still be in Redis's outbox.
                 waiting = engine.transaction_alias is None and engine.depth().outbox

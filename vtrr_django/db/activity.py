@@ -39,7 +39,7 @@ _MYSQL: Final = """
 """
 
 
-class Activity(enum.Enum):
+class SessionActivity(enum.Enum):
     """What the server is doing for a session."""
 
     IDLE = "idle"
@@ -52,7 +52,7 @@ class Activity(enum.Enum):
 class ServerSession:
     """A session as the server describes it. ``seconds`` is the age of its state, if known."""
 
-    activity: Activity
+    activity: SessionActivity
     seconds: float | None
     runs_our_sql: bool
 
@@ -82,7 +82,7 @@ class Inspector:
                 self.is_pooled = session != self._id
             else:
                 age = None if seconds is None else float(seconds)
-                found[session] = ServerSession(Activity(activity), age, bool(is_ours))
+                found[session] = ServerSession(SessionActivity(activity), age, bool(is_ours))
         return found
 
     def cancel(self, session: int) -> None:

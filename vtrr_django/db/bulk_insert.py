@@ -6,7 +6,7 @@ import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from vtrr_django.db.cursor import Cursor, insert_batches, placeholders
+from vtrr_django.db.cursor import Cursor, insert_chunks, placeholders
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.db.limits import text_length
 
@@ -28,13 +28,13 @@ def insert_rows(cursor: Cursor, tables: Sequence[Table], rows: Sequence[Sequence
     if not rows:
         return 0
     inserted = 0
-    for batch in [rows] if cursor.dialect.serial else insert_batches(rows, text_length):
+    for chunk in [rows] if cursor.dialect.serial else insert_chunks(rows, text_length):
         if cursor.dialect.json_rows:
-            inserted += _insert_as_json(cursor, tables, batch)
+            inserted += _insert_as_json(cursor, tables, chunk)
             continue
         for table in tables[:-1]:
-            _insert_as_values(cursor, table, [row[: len(table.columns)] for row in batch])
-        inserted += _insert_as_values(cursor, tables[-1], batch)
+            _insert_as_values(cursor, table, [row[: len(table.columns)] for row in chunk])
+        inserted += _insert_as_values(cursor, tables[-1], chunk)
     return inserted
 
 

@@ -12,7 +12,7 @@ from vtrr_django.db import planner
 from vtrr_django.db.deadlines import allow_for
 from vtrr_django.db.dialect import MYSQL, Dialect
 from vtrr_django.db.limits import check_packet, raise_if_rejected, text_length
-from vtrr_django.domain.chunks import batched, batched_by_size
+from vtrr_django.domain.chunks import chunked, chunked_by_size
 from vtrr_django.exceptions import DataRejected
 
 T = TypeVar("T")
@@ -87,11 +87,11 @@ class Cursor:
             return found
 
     def rows_in(self, sql: str, params: Sequence[Any], values: Sequence[Any]) -> list[Row]:
-        """Run a query that ends with ``IN`` for any number of values, in batches."""
+        """Run a query that ends with ``IN`` for any number of values, in chunks."""
         return [
             row
-            for batch in batched(values, MAX_KEYS)
-            for row in self.rows(f"{sql} {placeholders(batch)}", [*params, *batch])
+            for chunk in chunked(values, MAX_KEYS)
+            for row in self.rows(f"{sql} {placeholders(chunk)}", [*params, *chunk])
         ]
 
     def run(self, sql: str, params: Sequence[Any] = (), *, reserve: int = 0) -> int:
@@ -124,7 +124,7 @@ class Cursor:
                 check_packet(self._connection, sql, row, 0)
         try:
             if hasattr(self._connection.connection, "pgconn"):
-                return sum(self._run_joined(sql, b) for b in insert_batches(params, text_length))
+                return sum(self._run_joined(sql, b) for b in insert_chunks(params, text_length))
             self._raw.executemany(sql, params)
         except (DataError, OperationalError) as error:
             raise_if_rejected(error, params)
@@ -155,7 +155,7 @@ class Cursor:
         except DataRejected:
             if len(items) == 1 or self.dialect is not MYSQL:
                 raise
-        halves = batched(items, (len(items) + 1) // 2)
+        halves = chunked(items, (len(items) + 1) // 2)
         return sum(self.insert(half, statement, reserve=reserve) for half in halves)
 
     def delete(self, table: str, column: str, values: Sequence[Any], condition: str = "") -> int:
@@ -182,9 +182,9 @@ def placeholders(values: Sized) -> str:
     return "(" + ", ".join(["%s"] * len(values)) + ")"
 
 
-def insert_batches(items: Iterable[T], length: Callable[[T], int]) -> Iterator[list[T]]:
+def insert_chunks(items: Iterable[T], length: Callable[[T], int]) -> Iterator[list[T]]:
     """Split rows into INSERTs that fit MariaDB's default ``max_allowed_packet`` of 16 MiB.
 
     ``length`` returns the number of characters in a row. Escaping can double it.
     """
-    return batched_by_size(items, length, max_size=2 * 1024 * 1024, max_items=500)
+    return chunked_by_size(items, length, max_size=2 * 1024 * 1024, max_items=500)

@@ -25,7 +25,7 @@ from typing import Any, Final
 from django.db.utils import DatabaseErrorWrapper, OperationalError
 
 from vtrr_django.db import activity, failover, sessions
-from vtrr_django.db.activity import Activity, Inspector, LoginFailed, ServerSession
+from vtrr_django.db.activity import Inspector, LoginFailed, ServerSession, SessionActivity
 from vtrr_django.domain.context.repeatable import is_repeatable, repeatable
 from vtrr_django.domain.forks import at_fork
 
@@ -54,7 +54,7 @@ class NoReply(OperationalError):
 
 
 @dataclass(eq=False)
-class _Wait:
+class _Silence:
     """A time without traffic during one call to a driver.
 
     Attributes:
@@ -76,7 +76,7 @@ class _Wait:
         return time.monotonic() - self.since
 
 
-class Watch(DatabaseErrorWrapper):
+class ConnectionWatch(DatabaseErrorWrapper):
     """Replaces a connection's ``wrap_database_errors``, which surrounds each call to its driver.
 
     Attributes:
@@ -92,7 +92,7 @@ class Watch(DatabaseErrorWrapper):
         self.candidate: Any = None
         self._depth = self._calls = 0
         self._is_repeatable, self._called_at = False, 0.0
-        self._wait = _Wait()
+        self._wait = _Silence()
         self._seen: Any = None
         self._closed: Any = None
         self._reason = ""
@@ -152,7 +152,7 @@ class Watch(DatabaseErrorWrapper):
             wait.ticks += 1
             if (wait.calls, wait.traffic) != (calls, traffic):
                 ask_at = SILENT_SECONDS + self.allowance / TICK
-                self._wait = _Wait(calls, traffic, self._is_repeatable, ask_at, self._called_at)
+                self._wait = _Silence(calls, traffic, self._is_repeatable, ask_at, self._called_at)
             elif wait.reason and calls == self._calls:
                 self._closed, self._reason = driver, wait.reason
                 borrowed.shutdown(socket.SHUT_RDWR)
@@ -164,14 +164,14 @@ class Watch(DatabaseErrorWrapper):
                 if not _start_thread(self._ask, wait, driver):
                     wait.ask_at = 0
 
-    def _ask(self, wait: _Wait, driver: Any) -> None:
+    def _ask(self, wait: _Silence, driver: Any) -> None:
         try:
             wait.reason = self._find_reason(wait, driver)
         except Exception:  # This proves nothing about the call.
             logger.debug("Could not check on a slow statement.", exc_info=True)
         wait.ask_at = wait.ticks + SILENT_SECONDS
 
-    def _find_reason(self, wait: _Wait, driver: Any) -> str:
+    def _find_reason(self, wait: _Silence, driver: Any) -> str:
         """Return the reason to close the connection, or ""."""
         try:
             with activity.inspect(self.django, max(ANSWER_SECONDS, wait.ticks) * TICK) as server:
@@ -186,7 +186,7 @@ class Watch(DatabaseErrorWrapper):
             raise
 
     def _check_session(
-        self, server: Inspector, wait: _Wait, session_id: int, session: ServerSession | None
+        self, server: Inspector, wait: _Silence, session_id: int, session: ServerSession | None
     ) -> str:
         if session is None:
             return _NOT_RUNNING
@@ -195,13 +195,13 @@ class Watch(DatabaseErrorWrapper):
         if wait is not self._wait or wait.calls != self._calls:
             return ""
         match session.activity:
-            case Activity.LOCKED if autocommit and wait.ticks >= LOCKED_SECONDS:
+            case SessionActivity.LOCKED if autocommit and wait.ticks >= LOCKED_SECONDS:
                 self._closed, self._reason = self.driver, _LOCKED
                 server.cancel(session_id)
                 return _LOCKED
-            case Activity.SENDING if wait.traffic is not None:
+            case SessionActivity.SENDING if wait.traffic is not None:
                 return _NOT_RUNNING
-            case Activity.IDLE:
+            case SessionActivity.IDLE:
                 # If it has been idle all along, the statement could still arrive.
                 may_arrive = (session.seconds or 0) >= silent_for - 1
                 if may_arrive and not (autocommit and wait.is_repeatable):
@@ -210,13 +210,13 @@ class Watch(DatabaseErrorWrapper):
         return ""
 
 
-def _check_behind_pooler(server: Inspector, wait: _Wait) -> str:
+def _check_behind_pooler(server: Inspector, wait: _Silence) -> str:
     """Look for any statement that may be the call's, now that the pooler has served a later one."""
     if not wait.is_repeatable:
         return ""  # It may be waiting in another instance of the pooler.
     _sleep(TICK)
     for session in server.read().values():
-        is_busy = session.activity in (Activity.RUNNING, Activity.LOCKED)
+        is_busy = session.activity in (SessionActivity.RUNNING, SessionActivity.LOCKED)
         fits = session.seconds is None or TICK / 2 <= session.seconds <= wait.seconds + 1
         if is_busy and session.runs_our_sql and fits:
             return ""
@@ -224,11 +224,11 @@ def _check_behind_pooler(server: Inspector, wait: _Wait) -> str:
     return _NOT_RUNNING
 
 
-def watch(connection: Any) -> Watch:
+def watch(connection: Any) -> ConnectionWatch:
     """Return the watch of a connection to a server, and install it the first time."""
     found = connection.wrap_database_errors
-    if not isinstance(found, Watch):
-        found = connection.wrap_database_errors = Watch(connection)
+    if not isinstance(found, ConnectionWatch):
+        found = connection.wrap_database_errors = ConnectionWatch(connection)
         vars(connection).setdefault("is_usable", found.is_usable)
         if not connection.settings_dict["OPTIONS"].get("pool"):
             vars(connection).setdefault("get_new_connection", found.get_new_connection)
@@ -261,14 +261,14 @@ def allow_for(connection: Any, characters: int) -> None:
         watch(connection).allowance = characters // _SLOWEST_RATE
 
 
-class _Monitor:
+class _DeadlineThread:
     """Runs a thread while any of our calls is in progress."""
 
     def __init__(self) -> None:
         self.reset()
 
     def reset(self) -> None:
-        self.waiting: set[Watch] = set()
+        self.waiting: set[ConnectionWatch] = set()
         self.running = False
         self._lock = threading.RLock()
 
@@ -305,5 +305,5 @@ def _start_thread(function: Callable[..., object], *arguments: object) -> bool:
     return False
 
 
-_monitor = _Monitor()
+_monitor = _DeadlineThread()
 at_fork(after_in_child=_monitor.reset)

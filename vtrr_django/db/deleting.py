@@ -11,7 +11,7 @@ from django.db.models import Model
 from vtrr_django.db.cursor import Row
 from vtrr_django.db.store import Store
 
-BATCH_SIZE = 200
+CHUNK_SIZE = 200
 
 SCAN_SIZE = 10_000
 """The number of rows that one query reads from a table without an index on the tenant."""
@@ -20,7 +20,7 @@ SCAN_SIZE = 10_000
 def scan(
     store: Store, model: type[Model], queue: str, key: str, *columns: str
 ) -> Iterator[list[Row]]:
-    """Yield batches of a tenant's primary keys and ``columns``, without using another index."""
+    """Yield chunks of a tenant's primary keys and ``columns``, without using another index."""
     table = model._default_manager.using(store.alias).order_by("pk")
     pks, after = table.values_list("pk", flat=True), 0
     last = store.with_retries(pks.last) or 0
@@ -29,9 +29,9 @@ def scan(
         # A condition on the queue could select an index that has all of the queue's rows.
         window = table.filter(pk__range=(start, end), partition_key=key)
         rows: list[Row] = store.with_retries(
-            partial(list, window.values_list("queue", "pk", *columns)[:BATCH_SIZE])
+            partial(list, window.values_list("queue", "pk", *columns)[:CHUNK_SIZE])
         )
-        after = rows[-1][1] if len(rows) == BATCH_SIZE else end
+        after = rows[-1][1] if len(rows) == CHUNK_SIZE else end
         if ours := [row[1:] for row in rows if row[0] == queue]:
             yield ours
 

@@ -20,7 +20,7 @@ from django.db.models.query import (
 )
 from django.db.models.utils import create_namedtuple_class
 
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 
 logger = logging.getLogger("vtrr_django.worker")
 
@@ -164,7 +164,7 @@ class Rows:
             if len(self._query.alias_map) > 1 and (queryset._fields or self._query.annotations):
                 return []  # Joined values depend on the filter.
             queryset.query.clear_where()
-        pages = (queryset.filter(pk__in=page) for page in batched(keys, _MAX_KEYS))
+        pages = (queryset.filter(pk__in=page) for page in chunked(keys, _MAX_KEYS))
         return [pair for page in pages for pair in self._with_keys(page)]
 
     def _with_keys(self, queryset: Any, size: int | None = None) -> list[tuple[Any, Any]]:

@@ -20,13 +20,13 @@ from vtrr_django.db.steps_changes import ModelArguments
 from vtrr_django.db.steps_readers import queryset_reader
 from vtrr_django.domain.payloads.sizes import MAX_DEPTH
 from vtrr_django.domain.steps.codec import CODEC, Unsupported
-from vtrr_django.domain.steps.items import LoopCall, Reader
+from vtrr_django.domain.steps.items import ItemReader, LoopCall
 from vtrr_django.domain.steps.orm import Arguments, Orm
 from vtrr_django.domain.steps.state import refuse
 
 
 @dataclass
-class _Place:
+class _InstanceLocation:
     """An instance in a result, which has its key at ``path``. An unsaved one has no ``alias``.
 
     Attributes:
@@ -44,7 +44,7 @@ class _Place:
 class DjangoOrm(Orm):
     """A step's instances are read again by their keys, and get their unsaved changes back."""
 
-    def reader_of(self, call: LoopCall, items: Any) -> Reader | None:
+    def reader_of(self, call: LoopCall, items: Any) -> ItemReader | None:
         items = items.all() if isinstance(items, BaseManager) else items
         return queryset_reader(call, items) if isinstance(items, QuerySet) else None
 
@@ -52,7 +52,7 @@ class DjangoOrm(Orm):
         return ModelArguments(inputs)
 
     def dump_instances(self, name: str, result: object) -> tuple[object, str]:
-        places: list[_Place] = []
+        places: list[_InstanceLocation] = []
         instances: list[Model] = []
 
         def dump(value: object, path: list[Any]) -> object:
@@ -67,7 +67,7 @@ class DjangoOrm(Orm):
             alias = None if value._state.adding or value.pk is None else value._state.db
             fields: Any = value._meta.concrete_fields
             relations = [one.name for one in fields if one.is_relation and one.is_cached(value)]
-            places.append(_Place(value._meta.label, alias, path, relations))
+            places.append(_InstanceLocation(value._meta.label, alias, path, relations))
             instances.append(value)
             return value.pk if alias else None
 
@@ -80,7 +80,7 @@ class DjangoOrm(Orm):
         return keys, CODEC.dump([list(astuple(one)) for one in places]) if places else ""
 
     def load_instances(self, result: Any, text: str) -> Any:
-        places = [_Place(*one) for one in CODEC.load(text)]
+        places = [_InstanceLocation(*one) for one in CODEC.load(text)]
         root, related = [result], defaultdict(list)
         for place, row in zip(places, _read(result, places), strict=True):
             stored = _attributes(row) if place.alias and place.changes else {}
@@ -107,7 +107,7 @@ def _attributes(instance: Model) -> dict[str, Any]:
     return found
 
 
-def _read(result: Any, places: Sequence[_Place]) -> list[Any]:
+def _read(result: Any, places: Sequence[_InstanceLocation]) -> list[Any]:
     """Return an instance for each place, with one query for each model."""
     wanted: dict[tuple[Any, str | None], dict[int, Any]] = defaultdict(dict)
     for index, place in enumerate(places):

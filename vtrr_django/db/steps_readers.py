@@ -15,11 +15,11 @@ from uuid import uuid4
 
 from vtrr_django.db.querysets import Rows
 from vtrr_django.db.steps_changes import ItemRows, with_changes
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.steps.codec import CODEC, Unsupported
 from vtrr_django.domain.steps.elements import Elements
 from vtrr_django.domain.steps.identity import identity
-from vtrr_django.domain.steps.items import Awaiting, LoopCall, Reader
+from vtrr_django.domain.steps.items import Awaiting, ItemReader, LoopCall
 from vtrr_django.domain.steps.orm import Changes
 from vtrr_django.domain.steps.scopes import Scope
 from vtrr_django.domain.steps.state import KEYS_PREFIX, Saved, load_value
@@ -36,7 +36,7 @@ _PAGES_PER_SAVE: Final = 10
 _MAX_SPOOLED_BYTES: Final = 256 * 1024
 
 
-def queryset_reader(call: LoopCall, queryset: Any) -> Reader:
+def queryset_reader(call: LoopCall, queryset: Any) -> ItemReader:
     """Return a queryset's reader. A loop that has begun keeps its way, and so its order."""
     rows, saved = Rows(queryset), call.saved
     if not rows.is_divisible():
@@ -51,7 +51,7 @@ def _load_key(text: str) -> Any:
     return tuple(key) if isinstance(key, list) else key  # It is a composite key.
 
 
-class _Row(NamedTuple):
+class _ListedRow(NamedTuple):
     """A row, the number of listed keys up to it, and whether an earlier run has begun it."""
 
     key: Any
@@ -60,11 +60,11 @@ class _Row(NamedTuple):
     has_begun: bool = False
 
 
-class _KeyedRows(Reader):
+class _KeyedRows(ItemReader):
     """Rows that are read a few at a time. Unfinished ones come first, even if they have changed."""
 
     _items: Rows
-    _current: list[_Row]
+    _current: list[_ListedRow]
 
     def start(self) -> Awaiting[None]:
         yield from ()
@@ -77,7 +77,9 @@ class _KeyedRows(Reader):
         if saved.details.get("begun"):
             begun = CODEC.load(saved.details["begun"])
         found, number = self._reload(begun), saved.details.get("index", 0)
-        self._rows = deque(_Row(key, found[key], number, True) for key in begun if key in found)
+        self._rows = deque(
+            _ListedRow(key, found[key], number, True) for key in begun if key in found
+        )
         exist = [key in found for key in begun[: self._length()]]
         if saved.inner and not all(exist):
             if any(exist):
@@ -91,7 +93,7 @@ class _KeyedRows(Reader):
         """Prepare to read the rows after a key. In the first run, find the loop's end."""
 
     @abstractmethod
-    def _query(self, size: int) -> list[_Row]:
+    def _query(self, size: int) -> list[_ListedRow]:
         """Read up to this many rows, and set ``_is_last``."""
 
     def _reload(self, keys: Sequence[Any]) -> dict[Any, Any]:
@@ -144,7 +146,7 @@ class _KeyedRows(Reader):
             )
         return True
 
-    def _details(self, unfinished: list[_Row]) -> dict[str, Any]:
+    def _details(self, unfinished: list[_ListedRow]) -> dict[str, Any]:
         begun = [
             row.key for row in (*unfinished, *takewhile(lambda row: row.has_begun, self._rows))
         ]
@@ -181,10 +183,10 @@ class _RowsByCursor(_KeyedRows):
         self._last, self._end = last_key, _load_key(self.position.end)
         self._is_last = self._end is None
 
-    def _query(self, size: int) -> list[_Row]:
+    def _query(self, size: int) -> list[_ListedRow]:
         pairs = self._items.read_after(self._direction, self._last, self._end, size + 1)
         self._check_distinct([key for key, _ in pairs])  # The extra row may repeat the last one.
-        rows = [_Row(key, value) for key, value in pairs[:size]]
+        rows = [_ListedRow(key, value) for key, value in pairs[:size]]
         self._last, self._is_last = rows[-1].key if rows else None, len(pairs) <= size
         return rows
 
@@ -218,7 +220,7 @@ class _RowsByKeys(_KeyedRows):
             self._call.keeper.after_commit(self._save_keys)
 
     def _save_keys(self) -> None:
-        for numbers in batched(range(len(self._offsets)), _PAGES_PER_SAVE):
+        for numbers in chunked(range(len(self._offsets)), _PAGES_PER_SAVE):
             pages = {self._page_name(n): Saved(details={"keys": self._page(n)}) for n in numbers}
             self._call.keeper.save_keys(pages)
 
@@ -235,7 +237,7 @@ class _RowsByKeys(_KeyedRows):
             self._refuse("The list of its rows was not saved. Restart the job.")
         return str(page.details["keys"])
 
-    def _query(self, size: int) -> list[_Row]:
+    def _query(self, size: int) -> list[_ListedRow]:
         if not self._keys:
             number, offset = divmod(self._index, KEYS_PER_PAGE)
             self._keys = CODEC.load(self._page(number))[offset:]
@@ -245,7 +247,7 @@ class _RowsByKeys(_KeyedRows):
         found, numbered = dict(pairs), enumerate(keys, self._index + 1)
         self._index += len(keys)
         self._is_last = self._index >= (self.position.total or 0)
-        return [_Row(key, found[key], number) for number, key in numbered if key in found]
+        return [_ListedRow(key, found[key], number) for number, key in numbered if key in found]
 
 
 class _WholeRows(Elements):

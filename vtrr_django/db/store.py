@@ -194,7 +194,7 @@ class Store:
         return self.connection.ops.adapt_datetimefield_value(field_time(microseconds))
 
     def time_adapter(self) -> Callable[[int], Any]:
-        """Return a faster :meth:`adapt_time` for one batch of jobs, which share most times."""
+        """Return a faster :meth:`adapt_time` for one chunk of jobs, which share most times."""
         connection = self.connection
         if self.dialect.serial and settings.USE_TZ and connection.timezone is UTC:
             return cache(lambda microseconds: str(_NAIVE_EPOCH + timedelta(0, 0, microseconds)))

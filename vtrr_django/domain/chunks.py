@@ -1,4 +1,4 @@
-"""Limit the items of one call, and split them into batches that fit in a statement or request."""
+"""Limit the items of one call, and split them into chunks that fit in a statement or request."""
 
 from __future__ import annotations
 
@@ -34,27 +34,27 @@ def check_total_size(size: int, count: int, path: str) -> None:
         )
 
 
-def batched(values: Sequence[T], max_items: int) -> Iterator[Sequence[T]]:
+def chunked(values: Sequence[T], max_items: int) -> Iterator[Sequence[T]]:
     """Yield consecutive slices of up to ``max_items`` values."""
     for start in range(0, len(values), max_items):
         yield values[start : start + max_items]
 
 
-def batched_by_size(
+def chunked_by_size(
     items: Iterable[T], size: Callable[[T], int], *, max_size: int, max_items: int | None = None
 ) -> Iterator[list[T]]:
-    """Yield batches of up to ``max_items`` items whose sizes total at most ``max_size``.
+    """Yield chunks of up to ``max_items`` items whose sizes total at most ``max_size``.
 
-    An oversized item gets its own batch. The input is read one item ahead.
+    An oversized item gets its own chunk. The input is read one item ahead.
     """
-    batch: list[T] = []
+    chunk: list[T] = []
     total = 0
     for item in items:
         item_size = size(item)
-        if batch and (total + item_size > max_size or len(batch) == max_items):
-            yield batch
-            batch, total = [], 0
-        batch.append(item)
+        if chunk and (total + item_size > max_size or len(chunk) == max_items):
+            yield chunk
+            chunk, total = [], 0
+        chunk.append(item)
         total += item_size
-    if batch:
-        yield batch
+    if chunk:
+        yield chunk

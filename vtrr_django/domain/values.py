@@ -9,6 +9,7 @@ from __future__ import annotations
 import enum
 import json
 import re
+import sys
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from typing import Any, TypeAlias
@@ -305,7 +306,5 @@ def simplify(value: object) -> Any:
 
 def _is_lazy_string(kind: type) -> bool:
     # The domain doesn't import Django. A lazy() class has the methods of its result's type.
-    return hasattr(kind, "casefold") and any(
-        (base.__module__, base.__name__) == ("django.utils.functional", "Promise")
-        for base in kind.__mro__
-    )
+    promise = getattr(sys.modules.get("django.utils.functional"), "Promise", ())
+    return hasattr(kind, "casefold") and issubclass(kind, promise)

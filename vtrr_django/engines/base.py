@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, NoReturn
 
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import (
     Due,
     Expiry,
@@ -29,8 +29,10 @@ from vtrr_django.domain.job import (
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus, unfinished_status
+from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
-from vtrr_django.domain.leasing.turns import Standings
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
+from vtrr_django.domain.leasing.steps_turns import Standings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
@@ -66,13 +68,13 @@ class Engine(ABC):
     """The database whose open transaction an enqueue joins, if any."""
 
     counts_together: bool = False
-    """Whether :meth:`depths`, :meth:`dues` and :meth:`each_job` batch their queries."""
+    """Whether :meth:`depths`, :meth:`dues` and :meth:`each_job` combine their queries."""
 
     limits_rates: bool = False
     """Whether :meth:`set_rate`, :meth:`declare` and :meth:`throttle` are implemented."""
 
     has_unique_jobs: bool = False
-    """Whether it has :meth:`take_msg_id`, and keys from ``job.keys`` match only live jobs."""
+    """Whether it has :meth:`take_msg_id`, and keys from ``unique_keys`` match only live jobs."""
 
     merges_jobs: bool = False
     """Whether :meth:`read_jobs` and :meth:`change_jobs` are implemented."""
@@ -166,14 +168,28 @@ class Engine(ABC):
         """
         self._unsupported("merging jobs")
 
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
+        """Save the request's outcomes and then lease jobs, in one round trip if possible.
+
+        Queues lease only through this method. The default calls :meth:`finish_and_lease`, or just
+        :meth:`lease` if there are no outcomes. See ``domain.leasing.released`` for their context.
+        """
+        outcomes, n, worker_id = request.outcomes, request.count, request.worker_id
+
+        def call() -> released.Result:
+            seconds = request.lease_seconds
+            if n and not outcomes:
+                return [], self.lease(n, worker_id=worker_id, lease_seconds=seconds)
+            return self.finish_and_lease(outcomes, n, worker_id=worker_id, lease_seconds=seconds)
+
+        return released.call_released(request, call)
+
     @abstractmethod
     def lease(self, n: int, *, worker_id: str, lease_seconds: float) -> list[LeasedJob]:
         """Lease up to ``n`` jobs in fair order.
 
         This first promotes a limited number of due jobs and reclaims expired leases. One
-        partition's due jobs must not keep another's from being promoted. Each token starts with
-        ``domain.tokens.PREFIX``. If a rate or throttle holds jobs back, attach the time until the
-        first of them may start with ``domain.waits.with_wait``.
+        partition's due jobs must not keep another's from being promoted.
         """
 
     @abstractmethod
@@ -210,12 +226,17 @@ class Engine(ABC):
         """Make leases last at least ``seconds`` from now, so that their workers can reconnect.
 
         Skip those that expired more than ``gap`` seconds ago, or have not been renewed since their
-        last grace period. Also reclaim nothing after ``domain.contact.RECLAIM_DEADLINE``.
+        last grace period.
         """
 
     @abstractmethod
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         """Reclaim up to ``limit`` expired leases, promote due jobs and recover from crashes."""
+
+    def reclaim_before(self, deadline: float) -> list[Reclaimed]:
+        """Like :meth:`reclaim`, but reclaim no lease after this ``time.monotonic()``."""
+        with released.in_context(LeaseRequest(reclaim_deadline=deadline)):
+            return self.reclaim()
 
     def leases_with_prefix(self, prefix: str) -> dict[str, str]:
         """Map each lease token that starts with ``prefix`` to its job's id.
@@ -302,7 +323,7 @@ class Engine(ABC):
         """Set a partition's share or concurrency limit. This also affects waiting jobs."""
 
     def set_rate(self, partition_key: str, rate: Rate | None) -> None:
-        """Set a partition's own rate, or remove it. ``domain.limits`` has the rules."""
+        """Set a partition's own rate, or remove it. ``domain.leasing.limits`` has the rules."""
         self._unsupported("rates for tenants")
 
     def declare(self, plans: Mapping[str, Plan]) -> None:
@@ -324,10 +345,10 @@ class Engine(ABC):
     def erase(self, partition_key: str) -> Iterator[Mapping[str, int]]:
         """Delete a partition's finished jobs, and then its records unless it has live jobs.
 
-        Work in short batches, and yield after each with the number of "completed", "failed" or
+        Work in small chunks, and yield after each with the number of "completed", "failed" or
         "results" that it deleted. The default only deletes failed jobs and resets the settings.
         """
-        for ids in batched(self.failed_job_ids(partition_key), 200):
+        for ids in chunked(self.failed_job_ids(partition_key), 200):
             yield {"failed": len(self.discard(ids))}
         found = self.partitions(partition_key=partition_key)
         if not any(one.ready or one.scheduled or one.leased for one in found):
@@ -469,7 +490,7 @@ class Engine(ABC):
     def live_ids(self, ids: Sequence[str]) -> set[str]:
         """Return the ids that belong to ready, scheduled or running jobs.
 
-        The default reads one job at a time. Override it to read them in batches.
+        The default reads one job at a time. Override it to read them in chunks.
         """
         return {job_id for job_id in ids if self.job(job_id) is not None}
 

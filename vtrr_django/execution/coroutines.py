@@ -114,7 +114,7 @@ class _Coroutine:
             self._task.cancel()
 
 
-class _ThreadState:
+class _CoroutineState:
     """The coroutines that a thread is waiting for. Eager Celery jobs can nest them.
 
     There is no lock, because an asynchronous exception could leave it locked.
@@ -132,14 +132,14 @@ class _ThreadState:
             pass
 
 
-_threads: dict[int, _ThreadState] = {}
+_threads: dict[int, _CoroutineState] = {}
 _interrupting = fork_safe_lock()
 """Only watchdog threads take this lock, and they are never interrupted."""
 
 
 def run(function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any) -> object:
     """Run a coroutine function in a new event loop and return its result."""
-    thread, coroutine = _threads.setdefault(threading.get_ident(), _ThreadState()), _Coroutine()
+    thread, coroutine = _threads.setdefault(threading.get_ident(), _CoroutineState()), _Coroutine()
     try:
         thread.stack.append(coroutine)  # Interrupts now go to the coroutine.
         thread.deliver_pending_exception()
@@ -170,7 +170,7 @@ def interrupt(ident: int, exception: type[BaseException], outer: int = 0) -> boo
 
     ``outer`` is the thread's :func:`depth` when the job started. Return False if it isn't safe now.
     """
-    thread = _threads.setdefault(ident, _ThreadState())
+    thread = _threads.setdefault(ident, _CoroutineState())
     with _interrupting:
         thread.being_interrupted = True
         try:
@@ -203,7 +203,9 @@ def interrupt_own(exception: type[BaseException]) -> bool:
     return thread is not None and _interrupt_coroutine(thread, exception, 0)
 
 
-def _interrupt_coroutine(thread: _ThreadState, exception: type[BaseException], outer: int) -> bool:
+def _interrupt_coroutine(
+    thread: _CoroutineState, exception: type[BaseException], outer: int
+) -> bool:
     selected = thread.stack[outer : outer + 1]  # Slicing is atomic.
     for coroutine in selected:
         coroutine.interrupt(exception)

@@ -32,7 +32,7 @@ class NoHooks:
         """Run in the job's thread after each job, whatever its outcome."""
 
     def before_store(self) -> None:
-        """Run before a thread uses the store after idling, an error or a slow batch.
+        """Run before a thread uses the store after idling, an error or a slow prefetch.
 
         An exception is treated as an error from the store.
         """

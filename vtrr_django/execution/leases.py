@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import islice
 from typing import TypeVar
 
@@ -16,9 +16,12 @@ from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.batch_status import owners
-from vtrr_django.domain.leasing.demand import DEMAND, Demand
-from vtrr_django.domain.leasing.tokens import PREFIX, new_prefix
-from vtrr_django.domain.leasing.waits import Wait, wait_of
+from vtrr_django.domain.leasing.request import (
+    LeaseReply,
+    LeaseRequest,
+    Wait,
+    new_prefix,
+)
 from vtrr_django.domain.steps.run import Steps
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
@@ -34,7 +37,7 @@ MAX_PENDING_PER_CALL = 100
 MAX_UNANSWERED = 10
 """In a long outage, only the first calls have reached the store."""
 
-SUSPECT_PAUSE = 1.0
+PROBLEM_PAUSE = 1.0
 MAX_SAVE_ATTEMPTS = 5
 """How often saving one outcome may fail while the store accepts other calls."""
 
@@ -69,7 +72,7 @@ class Lease:
         saved: The store already has the outcome.
         unanswered: A call with the outcome got no reply, so the store may have it.
         dropped_as: The reason given to :meth:`LeaseTracker.drop`.
-        batch: Is the same object for jobs that must run one after another, in one slot.
+        prefetch: Is the same object for jobs that must run one after another, in one slot.
         in_transaction: ``TENANT_SCOPE`` has opened a transaction around the job.
         steps: Set once the job has called ``step()``, ``iterate()`` or ``state()``.
     """
@@ -86,7 +89,7 @@ class Lease:
     saved: bool = False
     unanswered: bool = False
     dropped_as: str = ""
-    batch: object = None
+    prefetch: object = None
     save_attempts: int = 0
     in_transaction: bool = False
     steps: Steps | None = None
@@ -116,7 +119,7 @@ class LeaseTracker:
 
     If a call to the store fails, its outcomes stay pending and are sent with a later call. After
     an error other than ``StoreUnavailable``, or if it has a large result, one of them may be the
-    cause. These suspects are sent separately, so that they don't block the rest.
+    cause. Those *problem outcomes* are sent separately, so that they don't block the rest.
 
     If the store rejects an outcome, or it keeps failing while its lease can be renewed, its
     :func:`fallback_outcome` is saved instead. If that fails too, the lease is left to expire.
@@ -156,17 +159,17 @@ class LeaseTracker:
         self._lock = threading.Lock()
         self._held: set[Lease] = set()
         self._pending: deque[Lease] = deque()
-        self._suspects: deque[Lease] = deque()
-        self._suspects_due = 0.0
+        self._problems: deque[Lease] = deque()
+        self._problems_due = 0.0
         self._unanswered_prefixes: deque[str] = deque()
         self._counts: Counter[str] = Counter()
 
     def finish_and_lease(
-        self, finished: list[Lease], *batches: int, stale: bool = False
+        self, finished: list[Lease], *prefetches: int, stale: bool = False
     ) -> list[Lease]:
         """Save the outcomes of ``finished`` and lease jobs in one call.
 
-        ``batches`` has the number of jobs for each free slot. ``Demand.slots()`` divides them.
+        ``prefetches`` has the number of jobs for each free slot. ``assign_slots()`` divides them.
         Pass ``stale`` if this thread's connections have been idle and need a check.
         """
         if self._pending:
@@ -175,18 +178,18 @@ class LeaseTracker:
             with untraced(), repeatable():
                 if stale:
                     self.hooks.before_store()
-                if any(batches):
+                if any(prefetches):
                     self.recover()
-                if self._suspects:
-                    self._save_suspects()
-                return self._save(finished, batches)
+                if self._problems:
+                    self._save_problems()
+                return self._save(finished, prefetches)
         except StoreUnavailable:
             for lease in finished:
                 is_large = lease.outcome and len(lease.outcome.result or "") > LARGE_RESULT
-                (self._suspects if is_large else self._pending).append(lease)
+                (self._problems if is_large else self._pending).append(lease)
             raise
         except BaseException:
-            self._suspects.extend(finished)
+            self._problems.extend(finished)
             raise
 
     def recover(self) -> None:
@@ -203,11 +206,11 @@ class LeaseTracker:
                 self._unanswered_prefixes.appendleft(prefix)
                 raise
 
-    def _save(self, finished: Sequence[Lease], batches: Sequence[int] = ()) -> list[Lease]:
+    def _save(self, finished: Sequence[Lease], prefetches: Sequence[int] = ()) -> list[Lease]:
         """Send outcomes together, or one at a time if the store rejects any of them."""
         finished = [lease for lease in finished if not lease.saved]
         try:
-            return self._send(finished, batches)
+            return self._send(finished, prefetches)
         except DataRejected:
             if not finished:
                 raise
@@ -217,7 +220,7 @@ class LeaseTracker:
             except DataRejected as error:
                 self._send_fallback(lease, error)
             lease.saved = True
-        return self._send([], batches)
+        return self._send([], prefetches)
 
     def _send_fallback(self, lease: Lease, error: BaseException) -> None:
         original = lease.outcome
@@ -235,31 +238,31 @@ class LeaseTracker:
             extra=lease.log_extra,
         )
 
-    def _send(self, finished: Sequence[Lease], batches: Sequence[int] = ()) -> list[Lease]:
-        count = sum(batches)
+    def _send(self, finished: Sequence[Lease], prefetches: Sequence[int] = ()) -> list[Lease]:
+        count = sum(prefetches)
         if not finished and not count:
             return []
         outcomes = [lease.outcome or lease.release_outcome() for lease in finished]
-        send = partial(self.source.finish_and_lease, outcomes, count, worker_id=self.worker_id)
-        demand = Demand(tuple(filter(None, batches)), self.slots)
-        prefix = self._prefix + new_prefix()
-        outer_prefix, outer_demand = PREFIX.set(prefix), DEMAND.set(demand)
+        sizes, prefix = tuple(filter(None, prefetches)), self._prefix + new_prefix()
+        lease_for = self.worker_id, self.config.lease_seconds
+
+        def send(deadline: float = math.inf) -> LeaseReply:
+            request = LeaseRequest(outcomes, count, *lease_for, sizes, self.slots, prefix, deadline)
+            return self.source.exchange(request)
+
         try:
-            results, jobs = self.source.with_grace(send) if count and self.grants_grace else send()
+            reply = self.source.with_grace(send) if count and self.grants_grace else send()
         except StoreUnavailable:
             for lease in finished:
                 lease.unanswered = True
             if count and len(self._unanswered_prefixes) < MAX_UNANSWERED:
                 self._unanswered_prefixes.append(prefix)
             raise
-        finally:
-            PREFIX.reset(outer_prefix)
-            DEMAND.reset(outer_demand)
         now = time.monotonic()
-        leases = [Lease(job, self, now) for job in jobs]
-        self.settle(finished, outcomes, results, leases)
-        if wait := wait_of(jobs):
-            self.on_wait(wait)
+        leases = [Lease(job, self, now) for job in reply.jobs]
+        self.settle(finished, outcomes, reply.accepted, leases)
+        if reply.wait:
+            self.on_wait(reply.wait)
         return leases
 
     def report_slots(self) -> None:
@@ -267,7 +270,7 @@ class LeaseTracker:
         self.source.report_slots(self.worker_id, self.slots or len(self.held()))
 
     def save_now(self, lease: Lease, outcome: Outcome) -> None:
-        """Save an outcome ahead of its batch. If that fails, it is saved with the batch."""
+        """Save an outcome ahead of its prefetch. If that fails, it is saved with the prefetch."""
         if lease.saved:
             return
         lease.outcome = outcome
@@ -309,20 +312,20 @@ class LeaseTracker:
                 logger.warning(message, label(lease.job), extra=lease.log_extra)
             lease.lost = True
 
-    def _save_suspects(self) -> None:
-        """Save each suspect in a separate call. Raise an exception only in an outage."""
-        if time.monotonic() < self._suspects_due:
+    def _save_problems(self) -> None:
+        """Save each problem outcome in a separate call. Raise an exception only in an outage."""
+        if time.monotonic() < self._problems_due:
             return
-        self._suspects_due = time.monotonic() + SUSPECT_PAUSE
-        for lease in islice(drain(self._suspects), min(len(self._suspects), MAX_PENDING_PER_CALL)):
+        self._problems_due = time.monotonic() + PROBLEM_PAUSE
+        for lease in islice(drain(self._problems), min(len(self._problems), MAX_PENDING_PER_CALL)):
             ended = False
             try:
-                ended = self._save_suspect(lease)
+                ended = self._save_problem(lease)
             finally:
                 if not ended:
-                    self._suspects.append(lease)
+                    self._problems.append(lease)
 
-    def _save_suspect(self, lease: Lease) -> bool:
+    def _save_problem(self, lease: Lease) -> bool:
         """Try to save an outcome. Return False if it should be tried again."""
         try:
             self._save([lease])
@@ -359,7 +362,7 @@ class LeaseTracker:
     @property
     def has_pending(self) -> bool:
         """Whether any outcomes are waiting to be saved."""
-        return bool(self._pending or self._suspects)
+        return bool(self._pending or self._problems)
 
     def flush(self) -> None:
         """Try to save the pending outcomes. Log an error instead of raising it."""

@@ -17,7 +17,9 @@ from typing import Final
 
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
-from vtrr_django.domain.leasing.demand import REPORT_SECONDS
+from vtrr_django.domain.leasing.request import (
+    REPORT_SECONDS,
+)
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -49,7 +51,7 @@ PRUNE_INTERVAL = 60.0
 FIRST_MEASURE = 1.0
 FIRST_PRUNE = 5.0
 
-BATCH_SECONDS: Final = 0.5
+FINISH_BATCHES_SECONDS: Final = 0.5
 """How long one step works on batches, so that it doesn't delay the others."""
 
 STOP_SECONDS: Final = 3.0
@@ -63,7 +65,7 @@ BEAT_INTERVAL: Final = 60.0
 
 
 @dataclass
-class Step:
+class MaintenanceStep:
     """One step for one queue. ``due`` is a ``time.monotonic()`` timestamp."""
 
     action: Callable[[], object]
@@ -106,7 +108,7 @@ def create_steps(
     run: RunStep | None = None,
     tracker: LeaseTracker | None = None,
     hooks: WorkerHooks | None = None,
-) -> dict[str, Step]:
+) -> dict[str, MaintenanceStep]:
     """Return a queue's steps by name, in order. A remote queue has none.
 
     Args:
@@ -122,19 +124,24 @@ def create_steps(
     extra = {"queue": source.name} | ({"worker_id": worker_id} if worker_id else {})
     call = run or (lambda source, action: action())
 
-    def reclaim() -> int:
-        count = queue.reclaim_and_dispatch() if run is None else queue.reclaim()
-        if count:
+    def reclaim(deadline: float) -> int:
+        if count := source.reclaim_before(deadline, dispatch=run is None):
             leases = pluralize(count, "expired lease")
             logger.info("Reclaimed %s on queue %s.", leases, source.name, extra=extra)
         return count
+
+    def reclaim_with_grace() -> None:
+        source.with_grace(lambda deadline: call(source, partial(reclaim, deadline)))
 
     def fire() -> None:
         steps["fire"].due = queue.scheduler.tick() + time.monotonic()
 
     def finish(changed_only: bool = False) -> None:
         call(
-            source, partial(queue.finish_batches, changed_only=changed_only, seconds=BATCH_SECONDS)
+            source,
+            partial(
+                queue.finish_batches, changed_only=changed_only, seconds=FINISH_BATCHES_SECONDS
+            ),
         )
 
     def archive() -> None:
@@ -146,7 +153,7 @@ def create_steps(
     actions: dict[str, tuple[Callable[[], object] | None, float, float]] = {
         "recover": (tracker.recover if tracker else None, 0.0, source.config.lease_seconds / 6),
         "slots": (reserving.report_slots if reserving else None, 0.0, REPORT_SECONDS),
-        "reclaim": (partial(source.with_grace, partial(call, source, reclaim)), 0.0, interval),
+        "reclaim": (reclaim_with_grace, 0.0, interval),
         "fire": (fire if queue.scheduler.schedules else None, 0.0, RETRY_SECONDS),
         "archive": (archive, 0.0, ARCHIVE_INTERVAL),
         "stop": (tracker.monitor.poll if tracker else None, 0.0, interval),
@@ -154,11 +161,11 @@ def create_steps(
         "measure": (partial(queue.measure, worker_id, beat=beat), FIRST_MEASURE, MEASURE_INTERVAL),
         "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
     }
-    steps: dict[str, Step] = {}
+    steps: dict[str, MaintenanceStep] = {}
     for name, (action, first_delay, every) in actions.items():
         if action is not None:
             outage = Outage(f"{STEPS[name]} for queue {source.name}", extra, logging.WARNING)
-            steps[name] = Step(action, every, now + first_delay, outage, hooks)
+            steps[name] = MaintenanceStep(action, every, now + first_delay, outage, hooks)
     return steps
 
 
@@ -212,7 +219,7 @@ class MaintenanceThread(BackgroundThread):
             tracker.slots = 0
         self.run_now("slots")
 
-    def steps(self, names: Iterable[str] = STEPS) -> list[Step]:
+    def steps(self, names: Iterable[str] = STEPS) -> list[MaintenanceStep]:
         """Order by step, then by queue, so that slow history writes delay no queue's reclaim."""
         return [steps[name] for name in names for steps in self._queues if name in steps]
 

@@ -14,13 +14,13 @@ from queue import Empty, SimpleQueue
 from typing import Any, Final, TypeVar
 
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.job.progress import LISTENERS, Report, Values, has_stop_option
+from vtrr_django.domain.job.progress import LISTENERS, ProgressReport, Values, has_stop_option
 from vtrr_django.exceptions import JobStopped, StoreUnavailable
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage
-from vtrr_django.execution.slices import Slices
 from vtrr_django.execution.source import JobSource
+from vtrr_django.execution.steps_saving import Slices
 from vtrr_django.execution.threads import BackgroundThread
 
 T = TypeVar("T")
@@ -32,7 +32,7 @@ MAX_WAIT: Final = 0.5
 
 
 @dataclass(slots=True)
-class Watch:
+class JobWatch:
     """One attempt's latest and saved progress, and whether it knows that it should stop."""
 
     job: LeasedJob
@@ -40,8 +40,10 @@ class Watch:
     saved: Values | None = None
     noticed: bool = False
 
-    def report(self, values: Values, token: str | None) -> Report:
-        return Report(self.job.id, token, self.job.enqueued_at, self.job.partition_key, values)
+    def report(self, values: Values, token: str | None) -> ProgressReport:
+        return ProgressReport(
+            self.job.id, token, self.job.enqueued_at, self.job.partition_key, values
+        )
 
 
 class Monitor(BackgroundThread):
@@ -65,7 +67,7 @@ class Monitor(BackgroundThread):
         self.outage = Outage(f"saving progress for queue {source.name}", log_extra, logging.WARNING)
         self._starting, self._saving, self._polling = (threading.Lock() for _ in range(3))
         self.enabled = self.has_run_members = False
-        self.watches: dict[str, Watch] = {}
+        self.watches: dict[str, JobWatch] = {}
         self.requests: Mapping[str, datetime] = {}
         self._polled_at = self._wait_until = self._due = -math.inf
         store = source.step_store()
@@ -135,9 +137,9 @@ class Monitor(BackgroundThread):
         if self.enabled and self._starting.acquire(blocking=False):
             self.start()
 
-    def _watch(self, job: LeasedJob) -> Watch:
+    def _watch(self, job: LeasedJob) -> JobWatch:
         self._start_once()
-        return self.watches.setdefault(job.token, Watch(job))
+        return self.watches.setdefault(job.token, JobWatch(job))
 
     def should_stop(self, job: LeasedJob) -> bool:
         """Return whether this process has received a request to stop a job."""
@@ -150,7 +152,7 @@ class Monitor(BackgroundThread):
         return watch is not None and watch.noticed
 
     def end(self, job: LeasedJob, token: str | None, connections: Callable[[], Any]) -> None:
-        """Stop watching a job, and save its last progress. See :class:`Report` for ``token``."""
+        """Stop watching a job, and save its last progress. See :class:`ProgressReport` for ``token``."""
         watch = self.watches.pop(job.token, None)
         if watch is None or (values := watch.values) is None:
             return

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from functools import partial
 
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import Renewal
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import Outage, label, logger
@@ -133,8 +133,8 @@ class RenewalSchedule:
             and not (lease.committing and lease.outcome is None)
         ]
         try:
-            for batch in batched(leases, RENEWALS_PER_CALL):
-                self._renew(batch, now)
+            for chunk in chunked(leases, RENEWALS_PER_CALL):
+                self._renew(chunk, now)
         except BaseException as exc:  # noqa: BLE001 - other queues still need their renewals
             pause = self._outage.failed(exc)
             if self._due <= now:  # Another thread must not postpone the renewer's next attempt.

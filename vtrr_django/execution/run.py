@@ -14,9 +14,9 @@ from typing import Any
 
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.context.current_tenant import set_job_tenant
-from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Outcome, OutcomeKind
-from vtrr_django.domain.job.keys import is_unique
+from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome, OutcomeKind
 from vtrr_django.domain.job.progress import LISTENERS
+from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.domain.steps.calls import RESUMABLE
 from vtrr_django.domain.steps.run import UNREACHED
@@ -39,7 +39,7 @@ from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.job_options import RestoredContext, check_expiry
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.resuming import open_steps
+from vtrr_django.execution.steps_yielding import open_steps
 from vtrr_django.execution.time_limits import Watchdog
 
 UNKNOWN_TASK_DELAY = 5.0
@@ -62,7 +62,7 @@ class Runner:
         try:
             runnable = self.resolve(lease)
             if runnable is None:
-                lease.outcome = postpone(lease, UNKNOWN_TASK)
+                lease.outcome = postpone(lease, UNKNOWN_TASK, Cause.UNKNOWN_TASK)
             elif (lease.job.options is None or _decode_arguments(lease)) and (
                 lease.job.msg_id is None or _start_unique(lease)
             ):
@@ -384,7 +384,8 @@ def _stopped(lease: Lease, exc: BaseException) -> Outcome:
     logger.warning("Job %s was stopped.", label(lease.job), extra=lease.log_extra)
     stopped = JobStopped(*exc.args) if isinstance(exc, JobStopped) else JobStopped()
     stopped.__cause__ = exc.__cause__ if isinstance(exc, JobStopped) else exc
-    return make_outcome(OutcomeKind.FAIL, lease, exc=stopped.with_traceback(exc.__traceback__))
+    stopped.__traceback__ = exc.__traceback__
+    return make_outcome(OutcomeKind.FAIL, lease, exc=stopped, cause=Cause.STOPPED)
 
 
 def _retry_delay(lease: Lease, exc: BaseException, runnable: Runnable) -> float | None:
@@ -422,9 +423,10 @@ def fail(lease: Lease, exc: BaseException, reason: str = "") -> Outcome:
     return make_outcome(OutcomeKind.FAIL, lease, reason=reason, exc=exc)
 
 
-def postpone(lease: Lease, reason: str) -> Outcome:
+def postpone(lease: Lease, reason: str, cause: Cause | None = None) -> Outcome:
     """Return the outcome of a job that this worker cannot run now. It doesn't use a retry."""
-    return make_outcome(OutcomeKind.SNOOZE, lease, delay=UNKNOWN_TASK_DELAY, reason=reason)
+    delay = UNKNOWN_TASK_DELAY
+    return make_outcome(OutcomeKind.SNOOZE, lease, delay=delay, reason=reason, cause=cause)
 
 
 def make_outcome(
@@ -434,6 +436,7 @@ def make_outcome(
     delay: float = 0.0,
     reason: str = "",
     exc: BaseException | None = None,
+    cause: Cause | None = None,
 ) -> Outcome:
     """Build an outcome with the job's run time and the details of its exception."""
     details = {} if exc is None else error_text.describe_exception(exc)
@@ -446,5 +449,7 @@ def make_outcome(
         delay=delay,
         job=lease.job,
         runtime=lease.runtime or 0.0,
+        before_start=not lease.runtime,
+        cause=cause,
         **details,
     )

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
-from vtrr_django.domain.job.progress import Report
-from vtrr_django.domain.leasing.contact import Contact
+from vtrr_django.domain.job.progress import ProgressReport
+from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
+from vtrr_django.domain.leasing.outage_grace import Contact
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable
-from vtrr_django.execution.slices import StepStore
+from vtrr_django.execution.steps_saving import StepStore
 
 T = TypeVar("T")
 
@@ -87,6 +91,11 @@ class JobSource(ABC):
         """The registered tasks and handlers, by name."""
         return {}
 
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
+        """Save outcomes and lease more jobs. The default calls :meth:`finish_and_lease`."""
+        call = partial(self.finish_and_lease, worker_id=request.worker_id)
+        return released.call_released(request, partial(call, request.outcomes, request.count))
+
     @abstractmethod
     def finish_and_lease(
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
@@ -106,16 +115,23 @@ class JobSource(ABC):
         """Return what runs a job, or None."""
 
     @abstractmethod
-    def save_progress(self, reports: Sequence[Report]) -> None:
+    def save_progress(self, reports: Sequence[ProgressReport]) -> None:
         """Save the progress of jobs whose leases are still held."""
 
     @abstractmethod
     def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]:
         """Return the ``enqueued_at`` of at least those of these jobs that should stop, by id."""
 
-    def with_grace(self, operation: Callable[[], T]) -> T:
-        """Lease or reclaim, after giving other workers time to recover from a possible outage."""
-        return operation() if self.contact is None else self.contact.call(self.config, operation)
+    def with_grace(self, operation: Callable[[float], T]) -> T:
+        """Call an operation that leases or reclaims, as :meth:`Contact.call` does."""
+        contact = self.contact
+        return operation(math.inf) if contact is None else contact.call(self.config, operation)
+
+    def reclaim_before(self, deadline: float, *, dispatch: bool = False) -> int:
+        """Reclaim expired leases and return their number. ``dispatch`` sends Celery triggers."""
+        if (queue := self.maintained) is None:
+            return 0
+        return queue.reclaim_and_dispatch() if dispatch else queue.reclaim()
 
     def release_unreceived(self, prefix: str) -> None:  # noqa: B027 - it is optional
         """Release the leases with this token prefix, which a call took before it lost its reply."""

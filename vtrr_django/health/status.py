@@ -20,8 +20,8 @@ from vtrr_django.health.workers import (
     within_max_wait,
 )
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.overview import OUTAGE_ERRORS, Activity, Overview, has_waiting_jobs
-from vtrr_django.stats.reader import Reader, SeenWorker
+from vtrr_django.reports.overview import OUTAGE_ERRORS, Overview, QueueActivity, has_waiting_jobs
+from vtrr_django.stats.reader import SeenWorker, StatisticsReader
 
 QUEUE_STATES: Final = ("unavailable", "paused", "no_workers", "rate_limited", "blocked", "active")
 TENANT_STATES: Final = (
@@ -146,7 +146,9 @@ def queue_notes(overview: Overview) -> list[str]:
     return notes
 
 
-def _no_worker_notes(queue: Queue, stats: QueueStats, activity: Activity, due: Due) -> list[str]:
+def _no_worker_notes(
+    queue: Queue, stats: QueueStats, activity: QueueActivity, due: Due
+) -> list[str]:
     jobs = _unserved_jobs(queue, stats, due) + stats.scheduled
     if not jobs:
         return []
@@ -184,7 +186,7 @@ def _no_worker_notes(queue: Queue, stats: QueueStats, activity: Activity, due: D
 
 def stall_notes(
     overview: Overview,
-    reader: Reader,
+    reader: StatisticsReader,
     workers: Sequence[SeenWorker],
     tenants: Sequence[PartitionStats],
 ) -> list[str]:

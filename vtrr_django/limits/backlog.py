@@ -16,9 +16,9 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_INT32, check_integer
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import QuotaExceeded
-from vtrr_django.limits.drafts import duplicates, open_drafts
 from vtrr_django.limits.pending import JobIndex, pending_jobs
 from vtrr_django.limits.settings import read_setting
+from vtrr_django.limits.unique_drafts import duplicates, open_drafts
 
 COUNT_MARGIN: Final = 10_000
 """How far beyond its limit a backlog is counted. It may be older than the limit, and any size."""

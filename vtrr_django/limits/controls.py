@@ -13,8 +13,8 @@ from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.base import Engine, Unset
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.limits.limiter import Limiter
 from vtrr_django.limits.plans import declared_shares, logger, update_plans
+from vtrr_django.limits.rate_limiter import Limiter
 from vtrr_django.limits.settings import read_each
 from vtrr_django.limits.throttles import throttle
 from vtrr_django.stats.unblocking import is_blocked, is_unblocked
@@ -22,7 +22,7 @@ from vtrr_django.stats.unblocking import is_blocked, is_unblocked
 MAX_PLAN_UPDATES: Final = 1000
 
 
-class _Queue(Protocol):
+class _LimitedQueue(Protocol):
     name: str
 
     @property
@@ -31,13 +31,13 @@ class _Queue(Protocol):
     @property
     def engine(self) -> Engine: ...
 
-    def sibling(self, name: str) -> _Queue: ...
+    def sibling(self, name: str) -> _LimitedQueue: ...
 
 
-class Limits:
+class QueueLimits:
     """Controls when a queue's jobs start. A ``key`` of None stands for the whole queue."""
 
-    def __init__(self, queue: _Queue) -> None:
+    def __init__(self, queue: _LimitedQueue) -> None:
         self._queue = queue
         self._limiter: Limiter | None = None
 

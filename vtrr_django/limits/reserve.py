@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 
 from django.db import Error
 
 from vtrr_django.db.store import Store
-from vtrr_django.domain.job import LeasedJob, Outcome
-from vtrr_django.domain.leasing.demand import DEMAND
+from vtrr_django.domain.leasing.request import (
+    LeaseReply,
+    LeaseRequest,
+)
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import StoreUnavailable
 
-Result = tuple[list[bool], list[LeasedJob]]
-Send = Callable[[Sequence[Outcome], int], Result]
+Exchange = Callable[[LeaseRequest], LeaseReply]
 
 
 class Reserve:
@@ -33,40 +34,31 @@ class Reserve:
             capacity.save_slots(store, engine.name, worker_id, slots)
         self._total, self._is_too_low = capacity.read_slots(store, engine.name), False
 
-    def lease(self, engine: Engine, send: Send, outcomes: Sequence[Outcome], n: int) -> Result:
-        """Call ``send``. If it finds every known slot busy, check the sum and try again.
+    def exchange(self, engine: Engine, send: Exchange, request: LeaseRequest) -> LeaseReply:
+        """Send a request with all workers' slots. If all seem busy, count again and retry.
 
         A worker may just have been added. Otherwise the leases are those of a dead worker, or of
         one that reports no slots, and nothing is reserved until the next report.
         """
-        own = DEMAND.get().capacity
-        (done, jobs), busy = self._send(engine, send, outcomes, n)
-        if jobs or not own or busy < self._capacity(engine, own):
-            return done, jobs
+        own, reply = request.capacity, send(self._with_capacity(engine, request))
+        if reply.jobs or not own or reply.busy_slots < self._capacity(engine, own):
+            return reply
         try:
             self.report(engine)
         except (StoreUnavailable, Error) as error:  # Redis can lease without the database.
             engine.on_left_undone(error)
-        self._is_too_low = busy >= self._capacity(engine, own)
+        self._is_too_low = reply.busy_slots >= self._capacity(engine, own)
         try:
-            return done, self._send(engine, send, [], n)[0][1]
+            second = send(self._with_capacity(engine, replace(request, outcomes=())))
         except StoreUnavailable:
-            if not outcomes:
+            if not request.outcomes:
                 raise
-            return done, []  # The caller must learn that its outcomes were saved.
+            second = LeaseReply()  # The caller must learn that its outcomes were saved.
+        return replace(second, accepted=reply.accepted)
 
     def _capacity(self, engine: Engine, own: int) -> int:
         return max(own, self._total, engine.config.max_concurrency)
 
-    def _send(
-        self, engine: Engine, send: Send, outcomes: Sequence[Outcome], n: int
-    ) -> tuple[Result, int]:
-        """Also return the number of busy slots, or 0 if the engine didn't count them."""
-        own = DEMAND.get()
-        known = own.capacity and not self._is_too_low
-        demand = replace(own, capacity=self._capacity(engine, own.capacity) if known else 0, busy=0)
-        outer = DEMAND.set(demand)
-        try:
-            return send(outcomes, n), demand.busy
-        finally:
-            DEMAND.reset(outer)
+    def _with_capacity(self, engine: Engine, request: LeaseRequest) -> LeaseRequest:
+        known = request.capacity and not self._is_too_low
+        return replace(request, capacity=self._capacity(engine, request.capacity) if known else 0)

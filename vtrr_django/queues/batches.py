@@ -22,7 +22,7 @@ from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Key
 from vtrr_django.execution.error_text import storable
-from vtrr_django.execution.maintenance import BATCH_SECONDS
+from vtrr_django.execution.maintenance import FINISH_BATCHES_SECONDS
 from vtrr_django.queues.estimates import estimate_batches
 from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectableQueue, checked_key
 
@@ -134,7 +134,7 @@ class BatchingQueue(InspectableQueue):
         if self.engine.changed_batches:
             after_commit(
                 self.config.database,
-                lambda: self.finish_batches(changed_only=True, seconds=BATCH_SECONDS),
+                lambda: self.finish_batches(changed_only=True, seconds=FINISH_BATCHES_SECONDS),
             )
 
     def _batches(self, seconds: float = math.inf) -> Batches:

@@ -1,4 +1,4 @@
-"""Erase a tenant: pause it, delete its data in batches, and remove the pause if no job is left.
+"""Erase a tenant: pause it, delete its data in chunks, and remove the pause if no job is left.
 
 Each step finds its own work, so a call that was interrupted is completed by the next one.
 """
@@ -17,7 +17,7 @@ from django.http import QueryDict
 from vtrr_django.batches.finishing import Batches
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.running_jobs import RunningJobs
-from vtrr_django.db.deleting import BATCH_SIZE
+from vtrr_django.db.deleting import CHUNK_SIZE
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.current_job import current_job
@@ -51,7 +51,7 @@ def erase(
             engine.pause(key)
             engine.reclaim()  # Jobs of dead workers are not running.
             was_running = _running(engine, key)
-            finished = _run(_batches(queue, store, key, measure), store, deleted, deadline)
+            finished = _run(_chunks(queue, store, key, measure), store, deleted, deadline)
             if finished and not was_running and not engine.partitions(partition_key=key):
                 return Erasure(done=True, running=(), **deleted)
             if (running := _running(engine, key)) or not finished:
@@ -77,11 +77,11 @@ def _check_caller(store: Store, queue: str, key: str) -> None:
 
 
 def _run(
-    batches: Iterator[Mapping[str, int]], store: Store, deleted: Counter[str], deadline: float
+    chunks: Iterator[Mapping[str, int]], store: Store, deleted: Counter[str], deadline: float
 ) -> bool:
-    """Run batches and add up their counts. Return False if the deadline stopped them."""
+    """Run chunks and add up their counts. Return False if the deadline stopped them."""
     started = time.monotonic()
-    for counts in batches:
+    for counts in chunks:
         deleted.update(counts)
         if (now := time.monotonic()) >= deadline:
             return False
@@ -91,7 +91,7 @@ def _run(
     return True
 
 
-def _batches(
+def _chunks(
     queue: BaseQueue, store: Store, key: str, measure: Callable[[], None]
 ) -> Iterator[Mapping[str, int]]:
     engine = queue.engine
@@ -118,7 +118,7 @@ def _running(engine: Engine, key: str) -> tuple[str, ...]:
 def _job_ids(engine: Engine, state: State, key: str) -> Iterator[list[str]]:
     after = None
     while True:
-        page = engine.jobs(state, partition_key=key, after=after, limit=BATCH_SIZE)
+        page = engine.jobs(state, partition_key=key, after=after, limit=CHUNK_SIZE)
         if page.jobs:
             yield [job.id for job in page.jobs]
         if (after := page.next) is None:

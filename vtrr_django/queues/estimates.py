@@ -12,7 +12,7 @@ from vtrr_django.queues.inspect import InspectableQueue
 from vtrr_django.stats.counts import MAX_PARTITIONS
 
 if TYPE_CHECKING:
-    from vtrr_django.stats.reader import Activity
+    from vtrr_django.stats.reader import TenantActivity
 
 
 def forecast(
@@ -20,7 +20,7 @@ def forecast(
     depth: QueueStats,
     keys: Collection[str],
     known: Sequence[PartitionStats] = (),
-) -> tuple[Forecast, Activity]:
+) -> tuple[Forecast, TenantActivity]:
     """Load what the estimates of some tenants need. ``known`` has their counts, if available."""
     tenants = [*known]
     if not known or any(tenant.ready for tenant in known):

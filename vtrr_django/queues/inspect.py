@@ -22,7 +22,7 @@ from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
 
 if TYPE_CHECKING:
-    from vtrr_django.stats.reader import Reader
+    from vtrr_django.stats.reader import StatisticsReader
 
 
 MAX_PER_PAGE = 1000
@@ -138,11 +138,11 @@ class InspectableQueue(BaseQueue):
         }
 
     @property
-    def figures(self) -> Reader:
+    def figures(self) -> StatisticsReader:
         """A reader for the statistics that :meth:`measure` has saved."""
-        from vtrr_django.stats.reader import Reader  # noqa: PLC0415 - it imports models
+        from vtrr_django.stats.reader import StatisticsReader  # noqa: PLC0415 - it imports models
 
-        return Reader(self.name, self._database())
+        return StatisticsReader(self.name, self._database())
 
     def partitions(
         self, partition_key: Key | None = None, *, limit: int = 1000

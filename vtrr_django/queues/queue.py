@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Any
@@ -13,6 +14,7 @@ from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.job.erasure import Erasure
+from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration, Key, check_queue_name
 from vtrr_django.execution.worker_id import process_worker_id
@@ -95,7 +97,7 @@ class Queue(ControlledQueue, FinishMixin):
         return enqueue(self, items, task=task, partition_key=partition_key, **options)
 
     def put_each(self, name: str, items: Sequence[tuple[str, Mapping[str, Any]]]) -> list[str]:
-        """Validate jobs for many tenants, enqueue them in batches and return their ids.
+        """Validate jobs for many tenants, enqueue them in chunks and return their ids.
 
         Args:
             name: The task or message name. Arguments are not checked against its signature.
@@ -106,7 +108,7 @@ class Queue(ControlledQueue, FinishMixin):
             QuotaExceeded: A tenant's jobs were skipped. Those of all tenants within their limits
                 were stored, and the exception's ``done`` is their number.
             ConfigurationError: The same, because a function in the settings failed for a tenant.
-            StoreUnavailable: The database or Redis is unavailable. Earlier batches were stored.
+            StoreUnavailable: The database or Redis is unavailable. Earlier chunks were stored.
         """
         named = [{**item, "task": name, "partition_key": key} for key, item in items]
         return enqueue(self, named, exempt=Exempt.ALL_OR_NONE)
@@ -179,7 +181,8 @@ class Queue(ControlledQueue, FinishMixin):
             worker_id = process_worker_id()
         else:
             worker_id = checks.check_worker_id(worker_id, "worker_id")
-        return self.source.lease(n, worker_id, self.source.lease_seconds(lease_seconds))
+        seconds = self.source.lease_seconds(lease_seconds)
+        return self.source.lease(LeaseRequest((), n, worker_id, seconds)).jobs
 
     def renew(
         self, job: Leased, *, runtime: Duration | None = None, lease_seconds: Duration | None = None
@@ -218,19 +221,14 @@ class Queue(ControlledQueue, FinishMixin):
 
     def reclaim(self) -> int:
         """Reclaim expired leases and make due jobs ready. Return the number of expired leases."""
-        reclaimed = self.engine.reclaim()
-        self.recorder.record_reclaim()
-        return len(reclaimed)
+        return self.source.reclaim_before(math.inf)
 
     def reclaim_and_dispatch(self) -> int:
         """Call :meth:`reclaim`, then send triggers for ready jobs if Celery runs the queue.
 
         Return the number of expired leases.
         """
-        _ = self.dispatcher  # Fail before the first write if Celery is missing.
-        reclaimed = self.reclaim()
-        self._dispatch_waiting()
-        return reclaimed
+        return self.source.reclaim_before(math.inf, dispatch=True)
 
     def archive(self) -> int:
         """Move finished jobs from Redis to the history tables and return their number.
@@ -290,7 +288,7 @@ class Queue(ControlledQueue, FinishMixin):
 
         Args:
             partition_key: The tenant. It must not be None or "".
-            timeout: Stop after the first batch that ends this many seconds from now.
+            timeout: Stop after the first chunk that ends this many seconds from now.
 
         Raises:
             ValidationError: An argument is invalid, or a job tried to erase its own tenant.

@@ -6,10 +6,10 @@ import hashlib
 import time
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
 
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Expiry, LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.leasing.suspects import (
     is_last_attempt,
 )
@@ -118,17 +118,15 @@ class _OneJob(LocalSource):
         super().__init__(queue, queue)
         self._jobs, self._renewal = [job], _transfer(job, prefix)
 
-    def finish_and_lease(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, **options: Any
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        if outcomes or not self._jobs:
-            return super().finish_and_lease(outcomes, 0, worker_id=worker_id)
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
+        if request.outcomes or not self._jobs:
+            return super().exchange(replace(request, count=0))
         [renewed] = self.renew_many([self._renewal])
         job = replace(self._jobs[0], token=self._renewal.new_token or "")
         if is_last_attempt(job, self.config):
             self.mark_stopping({job.token: job.id}, stopping=False)
         self._jobs.clear()
         if not renewed:
-            return [], []
-        self.queue.recorder.adopt_lease(job, worker_id, self.config.lease_seconds)
-        return [], [job]
+            return LeaseReply()
+        self.queue.recorder.adopt_lease(job, request.worker_id, self.config.lease_seconds)
+        return LeaseReply(jobs=[job])

@@ -10,10 +10,10 @@ from typing import Final
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.keys import is_unique, request_key
 from vtrr_django.domain.job.merging import revived
+from vtrr_django.domain.job.unique_keys import is_unique, request_key
 from vtrr_django.domain.payloads.payload import change_options, load_options, load_payload
 from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.engines.base import Engine
@@ -25,7 +25,7 @@ _CHUNK: Final = 1000
 def requeue_failed(
     queue: BaseQueue, ids: Sequence[str] | None, limit: int, partition_key: str | None = None
 ) -> list[str]:
-    """Implement ``Queue.requeue()``. ``SHARES`` is read for each batch before it is requeued."""
+    """Implement ``Queue.requeue()``. ``SHARES`` is read for each chunk before it is requeued."""
     engine, shares = queue.engine, queue.config.shares
     _ = queue.dispatcher  # Fail before the first write if Celery is missing.
     Store(queue.config.database).lock_for_writing()
@@ -36,10 +36,10 @@ def requeue_failed(
     requeued: list[str] = []
     with count_progress(lambda: len(requeued)):
         if ids is None:
-            batches = _oldest(engine, limit, requeued)
+            chunks = _oldest(engine, limit, requeued)
         else:
-            batches = (engine.dead_letters(batch) for batch in batched(ids, _CHUNK))
-        for jobs in filter(None, batches):
+            chunks = (engine.dead_letters(chunk) for chunk in chunked(ids, _CHUNK))
+        for jobs in filter(None, chunks):
             declared = engine.shares_of({job.partition_key for job in jobs})
             requeued += engine.requeue([job.id for job in jobs], shares=declared)
     return requeued
@@ -64,13 +64,13 @@ def _requeue_tenant(queue: BaseQueue, partition_key: str, limit: int) -> list[st
     ids = iter(queue.engine.failed_job_ids(partition_key))
     requeued: list[str] = []
     with count_progress(lambda: len(requeued)):
-        while batch := list(islice(ids, min(_CHUNK, limit - len(requeued)))):
-            requeued += requeue_failed(queue, batch, limit)
+        while chunk := list(islice(ids, min(_CHUNK, limit - len(requeued)))):
+            requeued += requeue_failed(queue, chunk, limit)
     return requeued
 
 
 def _oldest(engine: Engine, limit: int, requeued: Sequence[str]) -> Iterator[list[NewJob]]:
-    """Yield batches of the oldest failed jobs until the caller has requeued ``limit`` of them.
+    """Yield chunks of the oldest failed jobs until the caller has requeued ``limit`` of them.
 
     Jobs that the caller could not requeue are locked by another process, and are skipped.
     """

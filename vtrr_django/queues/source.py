@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from itertools import compress
@@ -24,16 +25,20 @@ from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.successors import FAN_OUT_OPTION, is_fan_out
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.job.progress import Report
-from vtrr_django.domain.leasing.contact import Contact
+from vtrr_django.domain.job.progress import ProgressReport
+from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
-from vtrr_django.domain.leasing.waits import wait_of, with_wait
+from vtrr_django.domain.leasing.outage_grace import Contact
+from vtrr_django.domain.leasing.request import (
+    LeaseReply,
+    LeaseRequest,
+)
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration
 from vtrr_django.exceptions import Snooze, StoreUnavailable, is_yield
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.source import JobSource, Maintained
-from vtrr_django.limits.reserve import Reserve, Send
+from vtrr_django.limits.reserve import Reserve
 from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.stats.recorder import EndedLeases
 from vtrr_django.tasks.task import Runnable
@@ -78,38 +83,41 @@ class LocalSource(JobSource):
     def report_slots(self, worker_id: str, slots: int) -> None:
         self._reserve.report(self.queue.engine, worker_id, slots)
 
-    def lease(self, n: int, worker_id: str, seconds: float) -> list[LeasedJob]:
-        """Lease up to ``n`` jobs that may start."""
+    def lease(self, request: LeaseRequest) -> LeaseReply:
+        """Lease jobs for a caller without a ``Runner``, and postpone those that may not start."""
         for _ in range(MAX_LEASE_ATTEMPTS):
-            leased = self._lease(n, worker_id, seconds)
-            if (jobs := self.startable(leased)) or not leased:
+            reply = self._send(request)
+            self.contact.begin()
+            self.queue.recorder.leased(
+                leased := reply.jobs, request.worker_id, request.lease_seconds
+            )
+            reply.jobs = self.startable(leased)
+            if reply.jobs or not leased:
                 break
-        return jobs
+        return reply
 
-    def _lease(self, n: int, worker_id: str, seconds: float) -> list[LeasedJob]:
-        if self.config.rate or self.config.reserve:
-            _, jobs = self._sender(worker_id, seconds)([], n)
-        else:
-            jobs = self.queue.engine.lease(n, worker_id=worker_id, lease_seconds=seconds)
-        self.contact.begin()
-        self.queue.recorder.leased(jobs, worker_id, seconds)
-        return jobs
-
-    def _sender(self, worker_id: str, seconds: float) -> Send:
-        """Return the engine's ``finish_and_lease()``, with the queue's ``RATE`` and ``RESERVE``."""
+    def _send(self, request: LeaseRequest) -> LeaseReply:
+        """Pass a request to the engine, within the queue's ``RATE`` and ``RESERVE``."""
         engine = self.queue.engine
-        limiter = engine.config.rate and self.queue.limits.limiter
-        send: Send = partial(
-            (limiter or engine).finish_and_lease, worker_id=worker_id, lease_seconds=seconds
-        )
-        return partial(self._reserve.lease, engine, send) if engine.config.reserve else send
+        send = ((engine.config.rate and self.queue.limits.limiter) or engine).exchange
+        if engine.config.reserve:
+            return self._reserve.exchange(engine, send, request)
+        return send(request)
 
     def startable(self, jobs: list[LeasedJob]) -> list[LeasedJob]:
         """Return the leased jobs that may start, and postpone the unique jobs that must wait."""
         started = [self.start_unique(job) for job in jobs]
         if postponed := [one for one in started if isinstance(one, Outcome)]:
             self.finish(postponed)
-        return with_wait([one for one in started if isinstance(one, LeasedJob)], wait_of(jobs))
+        return [one for one in started if isinstance(one, LeasedJob)]
+
+    def reclaim_before(self, deadline: float, *, dispatch: bool = False) -> int:
+        dispatcher = self.queue.dispatcher if dispatch else None  # Without Celery, fail first.
+        reclaimed = self.queue.engine.reclaim_before(deadline)
+        self.queue.recorder.record_reclaim()
+        if dispatcher is not None:
+            after_commit(self.queue.engine.transaction_alias, dispatcher.dispatch_waiting)
+        return len(reclaimed)
 
     def lease_seconds(self, given: Duration | None) -> float:
         """Validate the length of a lease, which defaults to ``LEASE_SECONDS``."""
@@ -137,23 +145,27 @@ class LocalSource(JobSource):
         worker_id: str,
         lease_seconds: Duration | None = None,
     ) -> tuple[list[bool], list[LeasedJob]]:
-        """Save outcomes and lease up to ``n`` more jobs in one transaction."""
         seconds = self.lease_seconds(lease_seconds)
-        engine = self.queue.engine
-        unknown = events.read_unknown_jobs(self.queue, engine, self.queue.recorder, outcomes)
-        send = self._sender(worker_id, seconds)
+        return released.call_exchange(self.exchange, outcomes, n, worker_id, seconds)
+
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
+        """Save outcomes and lease more jobs in one transaction."""
+        queue, outcomes, worker_id = self.queue, request.outcomes, request.worker_id
+        unknown = events.read_unknown_jobs(queue, queue.engine, queue.recorder, outcomes)
         # The lease must not wait for tokens that are about to be refunded.
-        refunds_first = bool(engine.config.rate and n) and any(one.is_unstarted for one in outcomes)
-        done, jobs = send(outcomes, 0 if refunds_first else n)
-        if not all(done):
-            done = lost_replies.confirm(self.queue, outcomes, done, worker_id)
+        is_limited = queue.engine.config.rate and request.count
+        refunds_first = is_limited and any(one.is_unstarted for one in outcomes)
+        reply = self._send(replace(request, count=0) if refunds_first else request)
+        if not all(done := reply.accepted):
+            done = lost_replies.confirm(queue, outcomes, done, worker_id)
         ended = self._record(outcomes, done)
         if refunds_first:
             with self._report_errors():
-                _, jobs = send([], n)
-        self.queue.recorder.leased(jobs, worker_id, seconds)
-        events.finished(self.queue, outcomes, done, ended, unknown, worker_id=worker_id)
-        return done, jobs
+                reply = self._send(replace(request, outcomes=()))
+        queue.recorder.leased(reply.jobs, worker_id, request.lease_seconds)
+        events.finished(queue, outcomes, done, ended, unknown, worker_id=worker_id)
+        reply.accepted = done
+        return reply
 
     def _record(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> EndedLeases:
         """Count saved outcomes. Jobs that never started don't use up the ``RATE``."""
@@ -176,7 +188,7 @@ class LocalSource(JobSource):
     def dispatch_after(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> None:
         """Send Celery triggers for jobs that can run now that these leases have ended.
 
-        :meth:`finish_and_lease` doesn't do this, because its caller may run those jobs itself.
+        :meth:`exchange` doesn't do this, because its caller may run those jobs itself.
         """
         ended = [outcome for outcome, accepted in zip(outcomes, done, strict=True) if accepted]
         if not ended or (dispatcher := self.queue.dispatcher) is None:
@@ -231,7 +243,7 @@ class LocalSource(JobSource):
     def members_ended(self, batch_ids: Iterable[str]) -> None:
         self.queue.engine.changed_batches.update(batch_ids)
 
-    def save_progress(self, reports: Sequence[Report]) -> None:
+    def save_progress(self, reports: Sequence[ProgressReport]) -> None:
         self.running_jobs().save_progress(reports)
 
     def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]:

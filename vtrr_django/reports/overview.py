@@ -27,7 +27,7 @@ OUTAGE_ERRORS: Final = (StoreUnavailable, ConfigurationError)
 
 
 @dataclass(kw_only=True, slots=True)
-class Activity:
+class QueueActivity:
     """A queue's finished jobs and workers, according to its database.
 
     Attributes:
@@ -59,7 +59,7 @@ class Overview:
     stats: QueueStats | None = None
     limits: QueueStats | None = None
     due: Due = field(default_factory=Due)
-    activity: Activity | None = None
+    activity: QueueActivity | None = None
     error: str = ""
     history_error: str = ""
 
@@ -129,7 +129,7 @@ def has_waiting_jobs(stats: QueueStats) -> bool:
 
 def count_history(
     store: Store, names: Sequence[str], *, completed: bool = False
-) -> dict[str, Activity]:
+) -> dict[str, QueueActivity]:
     """Count the failed jobs of several queues in one query, without minutes or workers.
 
     Completed jobs are much more numerous, so their count is 0 unless ``completed`` is set.
@@ -145,7 +145,7 @@ def count_history(
     now = from_microseconds(store.now())
     values = zip(names, row[0::3], row[1::3], row[2::3], strict=True)
     return {
-        name: Activity(
+        name: QueueActivity(
             now=now,
             completed=int(completed),
             failed=int(failed),
@@ -157,7 +157,7 @@ def count_history(
 
 def _load_activity(
     store: Store, names: Sequence[str], *, count_completed: bool
-) -> dict[str, Activity]:
+) -> dict[str, QueueActivity]:
     result = count_history(store, names, completed=count_completed)
     now = result[names[0]].now
     start = floor(now, MINUTE) - HOUR

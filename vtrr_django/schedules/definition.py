@@ -18,7 +18,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.ids import derived_job_id
 from vtrr_django.domain.periodic.timetable import Timetable, check_zone
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.schedules.tenants import Tenant, tenants_function
+from vtrr_django.schedules.tenants import ScheduleTenant, tenants_function
 from vtrr_django.tasks.task import Runnable
 from vtrr_django.tasks.validation import new_jobs
 
@@ -60,7 +60,7 @@ class Definition:
         self._item = item
         [sample] = new_jobs([item], max_bytes=_MAX_BYTES, resolve=self._resolve)
         self.task_name, self._payload = sample.task_name, sample.payload
-        self.only_tenant = Tenant.of(name, sample.partition_key)
+        self.only_tenant = ScheduleTenant.of(name, sample.partition_key)
         source = getattr(tenants, "__code__", tenants)
         self.identity = (item, timetable, self._zone, source, self.spread)
 
@@ -107,7 +107,9 @@ class Definition:
         unit = next((unit for unit, size in _UNITS.items() if not seconds % size), "s")
         return f"every {seconds / _UNITS.get(unit, 1):.12g} {unit}"
 
-    def jobs(self, due: Sequence[tuple[Tenant, datetime]], elapsed: float | None) -> list[NewJob]:
+    def jobs(
+        self, due: Sequence[tuple[ScheduleTenant, datetime]], elapsed: float | None
+    ) -> list[NewJob]:
         """Build a job for each tenant and due time. Building one again gives it the same id.
 
         ``elapsed`` is how many seconds of the spread have passed. None means no spread.

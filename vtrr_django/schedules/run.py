@@ -1,7 +1,7 @@
-"""One run of a schedule: enqueue the jobs that are due, in batches.
+"""One run of a schedule: enqueue the jobs that are due, in chunks.
 
-Each batch is committed with the position of its last tenant, so any worker can continue the run.
-Redis cannot join that transaction. If a crash repeats a batch there, the jobs' ids prevent
+Each chunk is committed with the position of its last tenant, so any worker can continue the run.
+Redis cannot join that transaction. If a crash repeats a chunk there, the jobs' ids prevent
 duplicates.
 """
 
@@ -26,14 +26,14 @@ from vtrr_django.execution import error_text
 from vtrr_django.limits.backlog import compare_backlogs, read_limits
 from vtrr_django.limits.settings import read_each
 from vtrr_django.schedules.schedule import Schedule
-from vtrr_django.schedules.tenants import Tenant, load_tenants
+from vtrr_django.schedules.tenants import ScheduleTenant, load_tenants
 
 if TYPE_CHECKING:
     from vtrr_django.models import ScheduleState
 
 logger = logging.getLogger("vtrr_django.schedules")
 
-BATCH: Final = 500
+CHUNK: Final = 500
 
 MIN_RETRY, MAX_RETRY = timedelta(seconds=5), timedelta(minutes=10)
 """A failed run waits for as long as it is late, within these limits, or for its next due time."""
@@ -41,8 +41,8 @@ MIN_RETRY, MAX_RETRY = timedelta(seconds=5), timedelta(minutes=10)
 _MAX_PAUSE: Final = 0.25
 
 
-class Run:
-    """One process's part in a run. Set ``stopping`` to end it after the current batch."""
+class ScheduleRun:
+    """One process's part in a run. Set ``stopping`` to end it after the current chunk."""
 
     def __init__(self, schedule: Schedule) -> None:
         self.schedule = schedule
@@ -65,14 +65,14 @@ class Run:
             jobs, names = pluralize(self._count, "job"), (schedule.name, schedule.queue.name)
             logger.info("Enqueued %s for schedule %s on queue %s.", jobs, *names, extra=self._extra)
 
-    def load(self) -> tuple[list[Tenant], ValidationError | None]:
+    def load(self) -> tuple[list[ScheduleTenant], ValidationError | None]:
         """Return the schedule's tenants, and an error if some are invalid."""
         schedule = self.schedule
         if schedule.tenants is None:
             return [schedule.only_tenant], None
         return load_tenants(schedule.name, schedule.tenants)
 
-    def _enqueue(self, tenants: list[Tenant], skipped: ValidationError | None) -> None:
+    def _enqueue(self, tenants: list[ScheduleTenant], skipped: ValidationError | None) -> None:
         schedule, until = self.schedule, None
         zones = sorted({tenant.zone for tenant in tenants}) if schedule.timetable.cron else None
         end = {"zones": zones, "claimed_until": None, "retry_at": None} | _error_columns(skipped)
@@ -86,7 +86,7 @@ class Run:
                     return
             elif row.run_until != until:
                 return  # Another worker has finished this run.
-            saved = self._save_batch(row, now, tenants, end)
+            saved = self._save_chunk(row, now, tenants, end)
             if saved and row.run_until is None:
                 if skipped is not None:
                     self._log_error(skipped)
@@ -97,17 +97,17 @@ class Run:
             if schedule.store.dialect.serial or not saved:  # SQLite's writers poll for the lock.
                 time.sleep(min(time.monotonic() - started, _MAX_PAUSE))
 
-    def _save_batch(
-        self, row: ScheduleState, now: datetime, tenants: list[Tenant], end: dict[str, Any]
+    def _save_chunk(
+        self, row: ScheduleState, now: datetime, tenants: list[ScheduleTenant], end: dict[str, Any]
     ) -> bool:
-        """Enqueue the next batch. After the last one, also save the values in ``end``."""
+        """Enqueue the next chunk. After the last one, also save the values in ``end``."""
         schedule, until = self.schedule, row.run_until or now
         due_time = cache(partial(schedule.due_time, row, until))
         start = bisect_right(tenants, row.position, key=lambda tenant: tenant.digest)
         pairs = ((one, at) for one in islice(tenants, start, None) if (at := due_time(one.zone)))
-        due = list(islice(pairs, BATCH))
+        due = list(islice(pairs, CHUNK))
         values = end | {"handled_until": until, "run_until": None, "position": ""}
-        if len(due) == BATCH:
+        if len(due) == CHUNK:
             values = {"run_until": until, "position": due[-1][0].digest}
         times = [at for _, at in due] if tenants else [due_time("")]
         values["last_run_at"] = max(filter(None, [*times, row.last_run_at]), default=None)

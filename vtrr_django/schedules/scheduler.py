@@ -13,7 +13,7 @@ from vtrr_django.domain.periodic.timetable import Timetable
 from vtrr_django.domain.values import check_task_name
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.threads import StoreThread
-from vtrr_django.schedules.run import Run, logger
+from vtrr_django.schedules.run import ScheduleRun, logger
 from vtrr_django.schedules.schedule import Schedule, schedule_rows
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ class _RunThread(StoreThread):
 
     def __init__(self, schedule: Schedule) -> None:
         super().__init__(name=f"vtrr-schedule-{schedule.name}", daemon=True)
-        self.work = Run(schedule)
+        self.work = ScheduleRun(schedule)
 
     def run(self) -> None:
         hooks = DjangoHooks()
@@ -108,7 +108,7 @@ class Scheduler:
         if (start := max(work, row.retry_at or work)) > now:
             return (start - now).total_seconds()
         if not schedule.may_block:
-            Run(schedule)()
+            ScheduleRun(schedule)()
         elif (row.claimed_until or now) > now:
             return 2 * BUSY_POLL_SECONDS
         elif schedule.save(row, claimed_until=now + length):
@@ -123,7 +123,7 @@ class Scheduler:
             thread.join(max(0.0, deadline - time.monotonic()))
             if thread.is_alive():
                 thread.work.stopping = True
-                thread.join(BUSY_POLL_SECONDS)  # Its current batch has locked the row.
+                thread.join(BUSY_POLL_SECONDS)  # Its current chunk has locked the row.
                 schedule = thread.work.schedule
                 schedule.save(schedule.read()[0], claimed_until=None)
                 logger.warning("Left the run of schedule %s to another worker.", schedule.name)

@@ -15,7 +15,7 @@ from vtrr_django.domain.values import check_partition_key, describe
 from vtrr_django.exceptions import ValidationError
 
 
-class Tenant(NamedTuple):
+class ScheduleTenant(NamedTuple):
     """A tenant of one schedule. A ``zone`` of "" stands for the schedule's.
 
     ``digest`` is a stable hash. It decides the order of tenants, and their delay within a spread.
@@ -26,7 +26,7 @@ class Tenant(NamedTuple):
     zone: str
 
     @classmethod
-    def of(cls, schedule: str, key: str, zone: str = "") -> Tenant:
+    def of(cls, schedule: str, key: str, zone: str = "") -> ScheduleTenant:
         return cls(hashlib.sha256(f"{schedule}\0{key}".encode()).hexdigest()[:32], key, zone)
 
 
@@ -46,21 +46,23 @@ def tenants_function(value: object, path: str = "tenants") -> Any:
     return function
 
 
-def load_tenants(schedule: str, function: object) -> tuple[list[Tenant], ValidationError | None]:
+def load_tenants(
+    schedule: str, function: object
+) -> tuple[list[ScheduleTenant], ValidationError | None]:
     """Return the valid tenants in order, and an error if there were others."""
     entries = tenants_function(function)()
     if isinstance(entries, Mapping):
         entries = entries.items()
     if isinstance(entries, str | bytes) or not isinstance(entries, Iterable):
         raise ValidationError("tenants()", f"Must return tenant keys, not {describe(entries)}.")
-    tenants: dict[str, Tenant] = {}
+    tenants: dict[str, ScheduleTenant] = {}
     first, invalid = None, 0
     for index, entry in enumerate_limited(entries, "tenants()"):
         is_row = isinstance(entry, tuple | list) and len(entry) in (1, 2)
         key, zone, *_ = (*entry, None) if is_row else (entry, None)
         try:
             key = check_partition_key(key, f"tenants()[{index}]", required=True)
-            tenants[key] = Tenant.of(schedule, key, check_zone(zone, f"Tenant {key}"))
+            tenants[key] = ScheduleTenant.of(schedule, key, check_zone(zone, f"Tenant {key}"))
         except ValidationError as error:
             first, invalid = first or error, invalid + 1
     if first is not None:

@@ -16,7 +16,7 @@ from vtrr_django.stats.counts import (
     OTHER_TASKS,
     OTHER_TENANTS,
     TaskCounts,
-    Tenant,
+    TenantCounts,
 )
 from vtrr_django.stats.statements import (
     ADD_TASK_TOTALS,
@@ -30,7 +30,7 @@ from vtrr_django.stats.statements import (
 
 
 def add_tenants(
-    cursor: Cursor, queue: str, at: int, now: int, tenants: Mapping[str, Tenant]
+    cursor: Cursor, queue: str, at: int, now: int, tenants: Mapping[str, TenantCounts]
 ) -> None:
     """Update the samples that began ``at``. Near the limit, only the busiest tenants get one."""
     sql = f"SELECT partition_key, waits, finishes FROM {TENANTS} WHERE queue = %s AND at = %s"
@@ -47,7 +47,7 @@ def add_tenants(
         overflow.update(new_keys[max(0, MAX_PARTITIONS - count) :])
     separate = {key: tenant for key, tenant in tenants.items() if key not in overflow}
     if overflow:
-        separate[OTHER_TENANTS] = rest = Tenant()
+        separate[OTHER_TENANTS] = rest = TenantCounts()
         for key in overflow | (tenants.keys() & {OTHER_TENANTS}):
             rest.merge(tenants[key])
     rows, slot = [], (now - at) // (SLOT // MICROSECOND)

@@ -28,7 +28,7 @@ MAX_ATTEMPTS: Final = 50
 
 
 @dataclass(slots=True)
-class Tenant:
+class TenantCounts:
     """One tenant's activity."""
 
     leases: int = 0
@@ -38,7 +38,7 @@ class Tenant:
     worker_seconds: float = 0.0
     waits: Histogram = field(default_factory=Histogram)
 
-    def merge(self, other: Tenant) -> None:
+    def merge(self, other: TenantCounts) -> None:
         self.leases += other.leases
         self.completed += other.completed
         self.failed += other.failed
@@ -67,7 +67,7 @@ class TaskCounts:
         self.runs.merge(other.runs)
 
 
-class Attempt(NamedTuple):
+class RetriedAttempt(NamedTuple):
     """A failed attempt that will be retried. ``at`` is monotonic time. Unknown values are ""."""
 
     job_id: str
@@ -101,10 +101,10 @@ class Counts:
     refused: int = 0
     waits: Histogram = field(default_factory=Histogram)
     runs: Histogram = field(default_factory=Histogram)
-    tenants: dict[str, Tenant] = field(default_factory=dict)
+    tenants: dict[str, TenantCounts] = field(default_factory=dict)
     tasks: dict[str, TaskCounts] = field(default_factory=dict)
     workers: dict[str, int] = field(default_factory=dict)
-    attempts: deque[Attempt] = field(default_factory=lambda: deque(maxlen=MAX_ATTEMPTS))
+    attempts: deque[RetriedAttempt] = field(default_factory=lambda: deque(maxlen=MAX_ATTEMPTS))
     reclaim_ran: bool = False
     unknown_task: bool = False
 
@@ -113,13 +113,13 @@ class Counts:
         """Whether no job changed state."""
         return not (self.tenants or any(getattr(self, name) for name in COUNTERS))
 
-    def tenant(self, partition_key: str) -> Tenant:
+    def tenant(self, partition_key: str) -> TenantCounts:
         """Return a tenant's counters, creating them if necessary."""
         found = self.tenants.get(partition_key)
         if found is None:
             if len(self.tenants) >= MAX_PARTITIONS:
                 partition_key = OTHER_TENANTS
-            found = self.tenants.setdefault(partition_key, Tenant())
+            found = self.tenants.setdefault(partition_key, TenantCounts())
         return found
 
     def task(self, name: str | None) -> TaskCounts:

@@ -1,4 +1,4 @@
-"""Delete a tenant's statistics. Each function yields after a batch that changed something."""
+"""Delete a tenant's statistics. Each function yields after a chunk that changed something."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from functools import partial
 
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.db.deleting import BATCH_SIZE, delete_rows, scan
+from vtrr_django.db.deleting import CHUNK_SIZE, delete_rows, scan
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.models import PartitionSample
@@ -43,10 +43,10 @@ def erase_attempts(store: Store, engine: Engine) -> Iterator[dict[str, int]]:
     Attempts have no tenant column, and those of a pruned or cancelled job could be any tenant's.
     """
     attempts = store.read(f"SELECT id, job_id FROM {ATTEMPTS} WHERE queue = %s", [engine.name])
-    for batch in batched(attempts, BATCH_SIZE):
-        gone = _missing_jobs(store, engine, {job_id for _, job_id in batch})
+    for chunk in chunked(attempts, CHUNK_SIZE):
+        gone = _missing_jobs(store, engine, {job_id for _, job_id in chunk})
         if gone:
-            delete_rows(store, ATTEMPTS, "id", [pk for pk, job_id in batch if job_id in gone])
+            delete_rows(store, ATTEMPTS, "id", [pk for pk, job_id in chunk if job_id in gone])
             yield {}
 
 

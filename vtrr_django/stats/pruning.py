@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Final
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.stats.counts import MAX_WORKERS
 from vtrr_django.stats.statements import (
     ATTEMPTS,
@@ -52,7 +52,7 @@ def trim(cursor: Cursor, queue: str) -> None:
 def _keep_newest(cursor: Cursor, queue: str, table: str, column: str, limit: int) -> None:
     newest_first = f"SELECT {column} FROM {table} WHERE queue = %s ORDER BY {column} DESC"
     for (cutoff,) in cursor.rows(f"{newest_first} LIMIT 1 OFFSET %s", [queue, limit]):
-        # Delete them all, because mass failures can add more than one batch per minute.
+        # Delete them all, because mass failures can add more than one chunk per minute.
         while _delete_before(cursor, queue, table, column, cutoff) == _MAX_ROWS:
             pass
 
@@ -63,6 +63,6 @@ def _delete_before(cursor: Cursor, queue: str, table: str, column: str, cutoff: 
         f"SELECT id FROM {table} WHERE queue = %s AND {column} < %s LIMIT %s",
         [queue, cutoff, _MAX_ROWS],
     )
-    for ids in batched([row[0] for row in rows], MAX_KEYS):
+    for ids in chunked([row[0] for row in rows], MAX_KEYS):
         cursor.delete(table, "id", ids, f" AND {column} < {cutoff}")
     return len(rows)

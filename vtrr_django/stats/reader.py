@@ -15,7 +15,7 @@ from django.db.models import BigIntegerField, Case, ExpressionWrapper, F, Sum, W
 from vtrr_django.db.cursor import MAX_KEYS
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.statistics.estimates import Finishes
 from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.models import (
@@ -27,7 +27,7 @@ from vtrr_django.models import (
     TaskTotals,
     WorkerSighting,
 )
-from vtrr_django.stats.counts import COUNTERS, MAX_WORKERS, OTHER_TENANTS, TaskCounts, Tenant
+from vtrr_django.stats.counts import COUNTERS, MAX_WORKERS, OTHER_TENANTS, TaskCounts, TenantCounts
 from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 
 HOUR: Final = timedelta(hours=1)
@@ -86,15 +86,15 @@ class SeenWorker:
     holding: int
 
 
-class Activity(NamedTuple):
+class TenantActivity(NamedTuple):
     """Tenants' recent statistics, with the database's current time."""
 
-    tenants: dict[str, Tenant]
+    tenants: dict[str, TenantCounts]
     finishes: dict[str, Finishes]
     now: datetime
 
 
-class Reader:
+class StatisticsReader:
     """Reads one queue's statistics. Methods raise StoreUnavailable if the database fails."""
 
     def __init__(self, name: str, store: Store) -> None:
@@ -135,7 +135,7 @@ class Reader:
 
     def tenants(
         self, partition_keys: Sequence[str] | None = None, past: timedelta = HOUR
-    ) -> dict[str, Tenant]:
+    ) -> dict[str, TenantCounts]:
         """Return each tenant's activity during roughly the last ``past``, up to two hours.
 
         Without ``partition_keys``, this returns all tenants, including ``OTHER_TENANTS``.
@@ -149,7 +149,7 @@ class Reader:
 
     def activity(
         self, partition_keys: Sequence[str] | None = None, past: timedelta = HOUR
-    ) -> Activity:
+    ) -> TenantActivity:
         """Return the result of :meth:`tenants`, and when those tenants' jobs finished."""
         counters = ("leases", "completed", "failed", "retried", "worker_seconds")
         columns = ("partition_key", *counters, "waits", "start", "finishes")
@@ -157,15 +157,15 @@ class Reader:
         # Converting thousands of timestamps is slow, and few of them are needed.
         start = ExpressionWrapper(F("at"), BigIntegerField())
         samples = self._samples(PartitionSample, now - past).annotate(start=start)
-        tenants: dict[str, Tenant] = {}
+        tenants: dict[str, TenantCounts] = {}
         for rows in (
-            [samples] if partition_keys is None else _filter_in_batches(partition_keys, samples)
+            [samples] if partition_keys is None else _filter_in_chunks(partition_keys, samples)
         ):
             found: list[Any] = self.store.with_retries(partial(list, rows.values_list(*columns)))
             for key, leases, completed, failed, retried, seconds, waits, at, slots in found:
                 tenant = tenants.get(key)
                 if tenant is None:
-                    tenant = tenants[key] = Tenant()
+                    tenant = tenants[key] = TenantCounts()
                 tenant.leases += leases
                 tenant.completed += completed
                 tenant.failed += failed
@@ -176,7 +176,7 @@ class Reader:
         for key, tenant in tenants.items():
             jobs = tenant.completed + tenant.failed
             finishes[key].seconds_per_job = tenant.worker_seconds / (jobs or 1)
-        return Activity(tenants, finishes, now)
+        return TenantActivity(tenants, finishes, now)
 
     def tasks(self, past: timedelta | None = HOUR) -> dict[str, TaskCounts]:
         """Return each task's attempts during roughly the last ``past``, up to two hours.
@@ -211,7 +211,7 @@ class Reader:
         seconds: dict[Any, float] = self.store.with_retries(partial(dict, sums))
         total = sum(seconds.values(), 0.0)
         seconds.pop(None, None)
-        for rows in _filter_in_batches(more, samples):
+        for rows in _filter_in_chunks(more, samples):
             sums = rows.values_list("partition_key").annotate(sum=total_seconds)
             seconds |= self.store.with_retries(partial(dict, sums))
         return seconds, total
@@ -246,9 +246,17 @@ def busy_workers(store: Store, queues: Sequence[str], since: datetime) -> set[st
     return store.with_retries(lambda: set(rows.values_list("worker_id", flat=True)))
 
 
-def _filter_in_batches(partition_keys: Sequence[str], samples: Any) -> Iterator[Any]:
-    for keys in batched(list(dict.fromkeys(partition_keys)), MAX_KEYS):
+def _filter_in_chunks(partition_keys: Sequence[str], samples: Any) -> Iterator[Any]:
+    for keys in chunked(list(dict.fromkeys(partition_keys)), MAX_KEYS):
         yield samples.filter(partition_key__in=keys)
 
 
-__all__ = ["HOUR", "OTHER_TENANTS", "Minute", "Reader", "SeenWorker", "Tenant", "Totals"]
+__all__ = [
+    "HOUR",
+    "OTHER_TENANTS",
+    "Minute",
+    "SeenWorker",
+    "StatisticsReader",
+    "TenantCounts",
+    "Totals",
+]

@@ -13,7 +13,7 @@ from weakref import WeakSet
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import (
     LEASE_TIMEOUT,
-    UNKNOWN_TASK,
+    Cause,
     LeasedJob,
     Outcome,
     OutcomeKind,
@@ -22,7 +22,7 @@ from vtrr_django.domain.job import (
 )
 from vtrr_django.domain.statistics.histogram import bucket_of
 from vtrr_django.domain.steps.state import STEPS_OPTION
-from vtrr_django.stats.counts import Attempt, Counts, Tenant
+from vtrr_django.stats.counts import Counts, RetriedAttempt, TenantCounts
 
 EndedLeases = dict[str, tuple[str | None, str, int | None, float | None]]
 """Maps a lease token to its job's task name, partition key, weight and run time, where known."""
@@ -202,7 +202,7 @@ class Recorder:
                     tenant = counted.tenant(job.partition_key)
                     _count_outcome(OutcomeKind.FAIL, counted, tenant, job.task_name, None)
                 else:
-                    lost = Attempt(job.job_id, now, "", LEASE_TIMEOUT, "The lease expired.")
+                    lost = RetriedAttempt(job.job_id, now, "", LEASE_TIMEOUT, "The lease expired.")
                     counted.attempts.append(lost)
 
     def failed(self, partition_key: str, task_name: str) -> None:
@@ -253,15 +253,15 @@ def _count_release(
 def _record_reason(outcome: Outcome, counted: Counts, now: float, worker_id: str) -> None:
     if outcome.kind is OutcomeKind.RETRY or outcome.retried:
         error = outcome.error_class, outcome.reason
-        counted.attempts.append(Attempt(outcome.job_id, now, worker_id, *error))
-    elif outcome.kind is _SNOOZE and outcome.reason == UNKNOWN_TASK:
+        counted.attempts.append(RetriedAttempt(outcome.job_id, now, worker_id, *error))
+    elif outcome.cause is Cause.UNKNOWN_TASK:
         counted.unknown_task = True
 
 
 def _count_outcome(
     kind: OutcomeKind,
     counted: Counts,
-    tenant: Tenant | None,
+    tenant: TenantCounts | None,
     task_name: str | None,
     runtime: float | None,
 ) -> None:

@@ -8,7 +8,7 @@ from datetime import timedelta
 from typing import Any, Final
 
 from vtrr_django.db.cursor import Cursor, placeholders
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.models import (
     FailedAttempt,
     PartitionSample,
@@ -56,7 +56,7 @@ class Upsert:
             # SQLite prepares the statement once and steps it for each row.
             cursor.run_each(self._sql(cursor, 1), rows)
             return
-        for chunk in batched(rows, _MAX_ROWS):
+        for chunk in chunked(rows, _MAX_ROWS):
             cursor.run(self._sql(cursor, len(chunk)), [value for row in chunk for value in row])
 
     def _update(self, cursor: Cursor, row: Sequence[Any]) -> bool:

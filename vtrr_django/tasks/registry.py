@@ -101,8 +101,8 @@ class TaskRegistry(ABC):
     def put_all(self, items: Items, *, path: str = "", on_commit: bool | None = None) -> list[str]:
         """Enqueue jobs for any tasks and tenants, and return their ids.
 
-        This is atomic on a local queue. A remote queue sends atomic batches of up to 500 jobs or
-        900 kB after validating all items. If a batch fails, the earlier ones stay enqueued.
+        This is atomic on a local queue. A remote queue sends atomic chunks of up to 500 jobs or
+        900 kB after validating all items. If a chunk fails, the earlier ones stay enqueued.
 
         Args:
             items: Dicts as in :meth:`Task.queue`, each with a ``task`` name and an optional

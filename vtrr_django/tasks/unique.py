@@ -10,7 +10,7 @@ from typing import Any
 
 from vtrr_django.domain.calls.unique import check_unique_on
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.keys import PREFIXES, is_unique
+from vtrr_django.domain.job.unique_keys import PREFIXES, is_unique
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.task import Runnable
 

@@ -67,7 +67,7 @@ def assert_enqueued(
         # enqueue() passes these to the task.
         kwargs = {**(kwargs or {}), **{name: more.pop(name) for name in more.keys() & USING_ONLY}}
     elif hasattr(task, "module_path"):
-        task = _DjangoTask(task)
+        task = _DjangoTaskDescription(task)
         kwargs, more = task.split(kwargs or {}, more | {"partition_key": partition_key})
         partition_key = more.pop("partition_key", None)
     queue = getattr(task, "owner", None)
@@ -114,7 +114,7 @@ def _stored_options(keywords: dict[str, Any]) -> dict[str, Any]:
     return {name: given[name] for name in given if name not in ("on_commit", "unique", "unique_on")}
 
 
-class _DjangoTask:
+class _DjangoTaskDescription:
     """Describes a task of Django's Tasks framework, with the options that ``using()`` changed."""
 
     def __init__(self, task: Any) -> None:
@@ -143,7 +143,7 @@ class _DjangoTask:
         return {**kwargs, **own}, self.options | keywords
 
 
-_AnyTask = Task | Handler | _DjangoTask
+_AnyTask = Task | Handler | _DjangoTaskDescription
 
 
 def _waiting(queue: Queue) -> Iterator[JobInfo]:

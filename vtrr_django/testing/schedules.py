@@ -6,7 +6,7 @@ from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.schedules.discovery import load_schedules
-from vtrr_django.schedules.run import Run
+from vtrr_django.schedules.run import ScheduleRun
 from vtrr_django.testing.isolation import warn_unless_isolated
 
 
@@ -21,7 +21,7 @@ def fire_schedule(name: str, queue: Queue | str = DEFAULT_QUEUE) -> list[str]:
         known = ", ".join(queue.schedules) or "none"
         raise LookupError(f"Queue {queue.name!r} has no schedule {name!r}. Its schedules: {known}.")
     warn_unless_isolated(queue)
-    run, now = Run(schedule), schedule.now()
+    run, now = ScheduleRun(schedule), schedule.now()
     tenants, skipped = run.load()
     if skipped is not None:
         raise skipped

@@ -22,7 +22,7 @@ from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.fetcher import ExecutorState, Fetcher, Turn
 from vtrr_django.worker.shared_store import SharedStore
 
-BATCH_SECONDS = 0.05
+PREFETCH_SECONDS = 0.05
 
 SINGLES_AFTER_YIELD = 20
 """How many jobs are leased one at a time after a yield, when the next ones are probably long too.
@@ -44,19 +44,19 @@ class ParentLink(Protocol):
 
 
 class Executor(threading.Thread):
-    """Runs jobs one at a time. One call to the store finishes a batch and leases the next.
+    """Runs jobs one at a time. One call to the store finishes a prefetch and leases the next.
 
-    A batch starts as one job and doubles, up to ``PREFETCH``, while batches take less than half of
-    ``BATCH_SECONDS``. If a batch exceeds that limit, its outcomes are saved, its unstarted jobs
+    A prefetch starts as one job and doubles, up to ``PREFETCH``, while prefetches take less than half of
+    ``PREFETCH_SECONDS``. If a prefetch exceeds that limit, its outcomes are saved, its unstarted jobs
     are released, and the size returns to one. The lease renewer does this if a job is still
-    running, so a slow job delays the rest of its batch only briefly. The engine limits its bytes.
+    running, so a slow job delays the rest of its prefetch only briefly. The engine limits its bytes.
 
     A job that may have crashed a worker gets its own process, or else the other executors wait.
 
     Attributes:
-        tracker: The source of the current batch.
-        deadline: When the lease renewer should break up the batch.
-        breaking_up: The lock that the renewer holds while it saves the batch. On a queue that
+        tracker: The source of the current prefetch.
+        deadline: When the lease renewer should break up the prefetch.
+        breaking_up: The lock that the renewer holds while it saves the prefetch. On a queue that
             counts slots, the next lease waits for it, or the store would count this slot twice.
         busy_since: When the current call to the store began, or infinity.
     """
@@ -70,7 +70,7 @@ class Executor(threading.Thread):
         runner: Runner,
         parent: ParentLink | None,
         hooks: WorkerHooks,
-        on_batch: Callable[[LeaseTracker], None],
+        on_prefetch: Callable[[LeaseTracker], None],
         on_exit: Callable[[Executor, BaseException | None], None],
         worker_id: str,
     ) -> None:
@@ -81,7 +81,7 @@ class Executor(threading.Thread):
         self._parent = parent
         self._is_suspect = is_suspect if parent is None else parent.is_suspect
         self._hooks = hooks
-        self._on_batch = on_batch
+        self._on_prefetch = on_prefetch
         self._on_exit = on_exit
         self._worker_id = worker_id
         self._state = ExecutorState()
@@ -130,7 +130,7 @@ class Executor(threading.Thread):
         self._stale = False
         self._fetcher.succeeded(turn, len(leases), released=count_released(finished))
         if leases:
-            self._run_batch(leases, turn)
+            self._run_prefetch(leases, turn)
 
     def _finish_batches(self, tracker: LeaseTracker) -> None:
         """Enqueue the callbacks that are due, so that a burst runs them before it ends."""
@@ -140,14 +140,14 @@ class Executor(threading.Thread):
                 if queue.finish_batches():
                     self._fetcher.wake()
 
-    def _run_batch(self, leases: list[Lease], turn: Turn) -> None:
+    def _run_prefetch(self, leases: list[Lease], turn: Turn) -> None:
         self._state.ran_jobs = True
         self.tracker = turn.queue.tracker
         self.waiting.extend(leases)
         started_at = now = time.monotonic()
         if len(leases) > 1:
-            self.deadline = now + BATCH_SECONDS
-            self._on_batch(self.tracker)
+            self.deadline = now + PREFETCH_SECONDS
+            self._on_prefetch(self.tracker)
         while self.waiting and now < self.deadline and not self._fetcher.stopping:
             try:
                 self.running = lease = self.waiting.popleft()
@@ -158,7 +158,7 @@ class Executor(threading.Thread):
         self.running = None
         self.deadline = math.inf
         self._release_waiting()
-        self._stale = now - started_at > BATCH_SECONDS
+        self._stale = now - started_at > PREFETCH_SECONDS
         if any(lease.outcome and lease.outcome.yielded for lease in leases):
             self._singles = SINGLES_AFTER_YIELD
         self._resize(len(leases), now - started_at, turn)
@@ -181,13 +181,15 @@ class Executor(threading.Thread):
             self.finished.append(lease)
 
     def _run_alone(self, lease: Lease) -> None:
-        batch = self.take_batch()
-        lease.tracker.defer(batch)
+        prefetch = self.take_prefetch()
+        lease.tracker.defer(prefetch)
         with lease.tracker.store_connections():
             lease.tracker.flush()
         with ExitStack() as stack:
             with uncounted_wait(lease):
-                may_run = stack.enter_context(self._fetcher.alone(released=count_released(batch)))
+                may_run = stack.enter_context(
+                    self._fetcher.alone(released=count_released(prefetch))
+                )
             if may_run:
                 self._runner.run(lease)
             else:
@@ -195,11 +197,11 @@ class Executor(threading.Thread):
 
     def _resize(self, size: int, seconds: float, turn: Turn) -> None:
         tracker = turn.queue.tracker
-        if seconds > BATCH_SECONDS or self._singles:
-            self._state.batch_sizes[tracker] = 1
+        if seconds > PREFETCH_SECONDS or self._singles:
+            self._state.prefetch_sizes[tracker] = 1
             self._singles = max(0, self._singles - 1)
-        elif size == turn.count and seconds * 2 <= BATCH_SECONDS:
-            self._state.batch_sizes[tracker] = min(tracker.config.prefetch, size * 2)
+        elif size == turn.count and seconds * 2 <= PREFETCH_SECONDS:
+            self._state.prefetch_sizes[tracker] = min(tracker.config.prefetch, size * 2)
 
     def _release_waiting(self) -> None:
         for lease in drain(self.waiting):
@@ -212,10 +214,10 @@ class Executor(threading.Thread):
         running = self.running
         return running is not None and running.overdue
 
-    def take_batch(self) -> list[Lease]:
+    def take_prefetch(self) -> list[Lease]:
         """Remove the finished and unstarted jobs, so that another thread can save them.
 
-        They all have the same tracker, because an executor saves a batch before it changes queues.
+        They all have the same tracker, because an executor saves a prefetch before it changes queues.
         """
         self._release_waiting()
         return list(drain(self.finished))

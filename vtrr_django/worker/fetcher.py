@@ -23,7 +23,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
-from vtrr_django.domain.leasing.waits import Wait
+from vtrr_django.domain.leasing.request import (
+    Wait,
+)
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.logs import Outage
 
@@ -83,7 +85,7 @@ class ExecutorState:
     busy: bool = False
     ran_jobs: bool = False
     has_outcomes: bool = False
-    batch_sizes: dict[LeaseTracker, int] = field(default_factory=dict)
+    prefetch_sizes: dict[LeaseTracker, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,9 +167,9 @@ class Fetcher:
                     return None
                 if queue is not None:
                     if waited and queue.tracker.config.counts_slots:
-                        # The new jobs may be long, and each tenant in a batch counts as running.
-                        executor.batch_sizes.pop(queue.tracker, None)
-                    wanted = executor.batch_sizes.get(queue.tracker, 1)
+                        # The new jobs may be long, and each tenant in a prefetch counts as running.
+                        executor.prefetch_sizes.pop(queue.tracker, None)
+                    wanted = executor.prefetch_sizes.get(queue.tracker, 1)
                     return self._start_turn(
                         executor, queue, int(min(wanted, self._budget)), now, stale=waited
                     )

@@ -16,7 +16,7 @@ from vtrr_django.execution.leases import Lease
 
 _RUNNING = struct.Struct("64s256sIQ")
 _ENDED = struct.Struct("64sd")
-_ENDED_PER_THREAD = 1000  # The largest batch.
+_ENDED_PER_THREAD = 1000  # The largest prefetch.
 _MAX_ENDED = 20_000
 _MAX_TRACEBACK = 32 * 1024
 

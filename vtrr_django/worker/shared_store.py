@@ -16,7 +16,9 @@ from typing import cast
 
 from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
 from vtrr_django.connections.shared import SharedConnections
-from vtrr_django.domain.leasing.demand import Demand
+from vtrr_django.domain.leasing.request import (
+    assign_slots,
+)
 from vtrr_django.execution.leases import Lease, LeaseTracker
 
 CONNECTIONS = 3
@@ -24,7 +26,7 @@ MAX_JOBS_PER_CALL = 1000
 
 
 @dataclass(slots=True, eq=False)
-class _Request:
+class _ExecutorCall:
     """An executor's call. ``reply`` gets connections, or None if another executor made the call."""
 
     tracker: LeaseTracker | None = None
@@ -41,7 +43,7 @@ class SharedStore:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._free = [SharedConnections() for _ in range(CONNECTIONS)]
-        self._waiting: list[_Request] = []
+        self._waiting: list[_ExecutorCall] = []
         self._closed = False
 
     def finish_and_lease(
@@ -49,16 +51,17 @@ class SharedStore:
     ) -> list[Lease]:
         """Call :meth:`LeaseTracker.finish_and_lease`, possibly together with other executors."""
         prepare_thread()
-        request = _Request(tracker, finished, count)
+        request = _ExecutorCall(tracker, finished, count)
         if shared := self._acquire(request):
             requests = self._combine(request)
             try:
                 with shared.installed() as stale:
                     outcomes = [lease for one in requests for lease in one.finished]
                     leasing = [one for one in requests if one.count]
-                    batches = tuple(one.count for one in leasing)
-                    leases = tracker.finish_and_lease(outcomes, *batches, stale=stale)
-                    for lease, slot in zip(leases, Demand(batches).slots(len(leases)), strict=True):
+                    prefetches = tuple(one.count for one in leasing)
+                    leases = tracker.finish_and_lease(outcomes, *prefetches, stale=stale)
+                    slots = assign_slots(prefetches, len(leases))
+                    for lease, slot in zip(leases, slots, strict=True):
                         leasing[slot].leases.append(lease)
             except BaseException as error:  # noqa: BLE001 - each executor raises it below
                 for one in requests:
@@ -73,7 +76,7 @@ class SharedStore:
     @contextmanager
     def borrow(self, tracker: LeaseTracker) -> Iterator[None]:
         """Use the shared connections for a call that cannot be combined with others."""
-        shared = cast("SharedConnections", self._acquire(_Request()))
+        shared = cast("SharedConnections", self._acquire(_ExecutorCall()))
         try:
             with shared.installed() as stale:
                 if stale:
@@ -89,14 +92,14 @@ class SharedStore:
             for shared in self._free:
                 shared.close()
 
-    def _acquire(self, request: _Request) -> SharedConnections | None:
+    def _acquire(self, request: _ExecutorCall) -> SharedConnections | None:
         with self._lock:
             if self._free:
                 return self._free.pop()  # The most recently used, so the others may never connect.
             self._waiting.append(request)
         return request.reply.get()
 
-    def _combine(self, first: _Request) -> list[_Request]:
+    def _combine(self, first: _ExecutorCall) -> list[_ExecutorCall]:
         requests, size = [first], max(first.count, len(first.finished))
         with self._lock:
             waiting, self._waiting = self._waiting, []

@@ -25,7 +25,7 @@ from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
 from vtrr_django.worker.shared_store import share_stores
 from vtrr_django.worker.shutdown import Flusher, join_all, release_leases
-from vtrr_django.worker.slow_batches import SlowBatches
+from vtrr_django.worker.slow_prefetches import SlowPrefetches
 
 PROGRESS_INTERVAL = 10.0
 START_SECONDS = 1.0
@@ -33,7 +33,7 @@ FIRST_RECLAIM_SECONDS = 2.0
 JOIN_SECONDS, JOIN_ABORTED_SECONDS = 5.0, 0.5
 
 
-class Message(enum.Enum):
+class SupervisorMessage(enum.Enum):
     """A message to the supervisor."""
 
     STOP = "stop"
@@ -65,7 +65,7 @@ class Supervisor:
     ) -> None:
         self.trackers = trackers
         self.fetcher = fetcher
-        self.mailbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
+        self.mailbox: queue.SimpleQueue[SupervisorMessage] = queue.SimpleQueue()
         self._burst = burst
         self._replace_grace = replace_grace
         self._heartbeat = heartbeat
@@ -88,7 +88,7 @@ class Supervisor:
                 runner=runner,
                 parent=parent,
                 hooks=hooks,
-                on_batch=self._on_batch,
+                on_prefetch=self._on_prefetch,
                 on_exit=self._on_exit,
                 worker_id=self._worker_id,
             )
@@ -96,7 +96,9 @@ class Supervisor:
         ]
         self._watchdog = watchdog
         self._threads = [self._store_threads(store) for store in self._stores]
-        self._slow_batches = [SlowBatches(one, fetcher, self._executors) for one in self._threads]
+        self._slow_prefetches = [
+            SlowPrefetches(one, fetcher, self._executors) for one in self._threads
+        ]
         self._flushers: list[Flusher] = []
         self._exited: set[Executor] = set()
         self._failure: BaseException | None = None
@@ -125,7 +127,9 @@ class Supervisor:
                     break
                 except KeyboardInterrupt:  # No signal handlers are installed.
                     self.fetcher.stopping = True
-                    self.mailbox.put(Message.ABORT if interrupted else Message.STOP)
+                    self.mailbox.put(
+                        SupervisorMessage.ABORT if interrupted else SupervisorMessage.STOP
+                    )
                     interrupted = True
         finally:
             self._stop_threads()
@@ -155,9 +159,9 @@ class Supervisor:
             if step():
                 self.fetcher.wake(next(one for one in self.trackers if one.source is source))
 
-    def _on_batch(self, tracker: LeaseTracker) -> None:
-        for batches in self._slow_batches:
-            batches.watch_batch(tracker)
+    def _on_prefetch(self, tracker: LeaseTracker) -> None:
+        for prefetches in self._slow_prefetches:
+            prefetches.watch_prefetch(tracker)
 
     def _on_exit(self, executor: Executor, failure: BaseException | None) -> None:
         if failure is not None:
@@ -169,7 +173,7 @@ class Supervisor:
                 extra=self._extra,
             )
         self._exited.add(executor)
-        self.mailbox.put(Message.EXITED)
+        self.mailbox.put(SupervisorMessage.EXITED)
 
     def _on_overdue(self, lease: Lease) -> None:
         lease.tracker.drop(lease, "stuck")
@@ -182,7 +186,7 @@ class Supervisor:
             label(lease.job),
             extra=lease.log_extra,
         )
-        self.mailbox.put(Message.STUCK)
+        self.mailbox.put(SupervisorMessage.STUCK)
 
     def _start(self, *threads: threading.Thread) -> None:
         for thread in threads:
@@ -219,7 +223,7 @@ class Supervisor:
             self._handle(self._next_message(timeout))
             self._log_progress()
 
-    def _next_message(self, seconds: float) -> Message | None:
+    def _next_message(self, seconds: float) -> SupervisorMessage | None:
         """Wait for a message, and keep the heartbeat file up to date meanwhile."""
         deadline = time.monotonic() + seconds
         while True:
@@ -244,8 +248,8 @@ class Supervisor:
         background = [thread for threads in self._threads for thread in threads.background]
         return [*background, self._watchdog, *executors]
 
-    def _handle(self, message: Message | None) -> None:
-        if message is Message.STOP and not self._stop_requested:
+    def _handle(self, message: SupervisorMessage | None) -> None:
+        if message is SupervisorMessage.STOP and not self._stop_requested:
             self._stop_requested = True
             self.needs_restart, self._deadline = False, math.inf
             for threads in self._threads:
@@ -258,14 +262,16 @@ class Supervisor:
                 self._running(),
                 extra=self._extra,
             )
-        elif message is Message.ABORT:
+        elif message is SupervisorMessage.ABORT:
             self._abort()
-        elif message is Message.STUCK:
+        elif message is SupervisorMessage.STUCK:
             if not self.needs_restart and not self._stop_requested:
                 self.needs_restart = True
                 self._deadline = time.monotonic() + self._replace_grace
             self._stop_leasing()
-        elif message is Message.DRAIN or (message is Message.EXITED and self._failure is not None):
+        elif message is SupervisorMessage.DRAIN or (
+            message is SupervisorMessage.EXITED and self._failure is not None
+        ):
             self._stop_leasing()
         if time.monotonic() >= self._deadline:
             self._abort()
@@ -305,12 +311,12 @@ class Supervisor:
         """Wait until every outcome is saved, or until the leases have expired."""
         if self.aborted:
             return
-        for executor in self._executors:  # A stuck executor cannot save its batch.
-            if batch := executor.take_batch():
-                batch[0].tracker.defer(batch)
+        for executor in self._executors:  # A stuck executor cannot save its prefetch.
+            if prefetch := executor.take_prefetch():
+                prefetch[0].tracker.defer(prefetch)
         if not self._flushers:  # This method runs again after Ctrl-C.
             self._flushers = [
-                Flusher(trackers, partial(self.mailbox.put, Message.EXITED))
+                Flusher(trackers, partial(self.mailbox.put, SupervisorMessage.EXITED))
                 for trackers in self._stores
                 if any(tracker.has_pending for tracker in trackers)
             ]
@@ -330,7 +336,7 @@ class Supervisor:
                     extra=self._extra,
                 )
                 break
-            if self._next_message(remaining) is Message.ABORT:
+            if self._next_message(remaining) is SupervisorMessage.ABORT:
                 self.aborted = True
         for flusher in self._flushers:
             flusher.stop()

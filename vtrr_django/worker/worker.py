@@ -27,10 +27,10 @@ from vtrr_django.worker.executor import ParentLink
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.process import exit_hard, handle_signals
-from vtrr_django.worker.supervisor import Message, Supervisor
+from vtrr_django.worker.supervisor import Supervisor, SupervisorMessage
 
 
-class _Queue(Protocol):
+class _HasSource(Protocol):
     @property
     def source(self) -> JobSource: ...
 
@@ -61,7 +61,7 @@ class Worker:
 
     def __init__(
         self,
-        sources: Sequence[_Queue],
+        sources: Sequence[_HasSource],
         *,
         worker_id: Key | None = None,
         concurrency: int = 1,
@@ -123,16 +123,16 @@ class Worker:
         This is safe to call from any thread, a job or a signal handler.
         """
         self._stopped = True
-        self._send(Message.STOP)
+        self._send(SupervisorMessage.STOP)
 
     def drain(self) -> None:
         """End this run after its running jobs. Unlike after :meth:`stop`, a kill is a crash."""
-        self._send(Message.DRAIN)
+        self._send(SupervisorMessage.DRAIN)
 
     def abort(self) -> None:
         """Release all leases and make ``run()`` return. Running jobs continue in their threads."""
         self._stopped = True
-        self._send(Message.ABORT)
+        self._send(SupervisorMessage.ABORT)
 
     def wake(self) -> None:
         """Check for jobs now instead of at the next poll. Don't call this in a signal handler."""
@@ -160,7 +160,7 @@ class Worker:
             os._exit(self._exit_status)
         self.abort()
 
-    def _send(self, message: Message) -> None:
+    def _send(self, message: SupervisorMessage) -> None:
         supervisor = self._supervisor
         if supervisor is not None:
             supervisor.fetcher.stopping = True  # Busy executors see this immediately.
@@ -198,7 +198,7 @@ class Worker:
             parent=self.parent,
         )
         if self._stopped:  # stop() was called before the supervisor existed.
-            self._send(Message.STOP)
+            self._send(SupervisorMessage.STOP)
         extra = {"worker_id": worker_id}
         queues = ", ".join(source.name for source in self.sources)
         logger.info(

@@ -8,7 +8,7 @@ from django.contrib.staticfiles.handlers import StaticFilesHandler
 from django.core.servers.basehttp import ThreadedWSGIServer, WSGIRequestHandler
 from django.core.wsgi import get_wsgi_application
 
-from tests.browser.site.choices import BATCH
+from tests.browser.site.choices import CHUNK
 
 
 class _Quiet(WSGIRequestHandler):
@@ -19,10 +19,10 @@ class _Quiet(WSGIRequestHandler):
 def main() -> None:
     """Serve until the test run ends, however it ends."""
     django.setup()
-    from vtrr_django.admin.bulk import batches
+    from vtrr_django.admin.bulk import chunks
 
     # A few batches of a few letters, not several of thousands, make a long run.
-    batches.REQUEST_SECONDS, batches.BATCH_SIZE = 0.0, BATCH  # type: ignore[misc]
+    chunks.REQUEST_SECONDS, chunks.CHUNK_SIZE = 0.0, CHUNK  # type: ignore[misc]
     server = ThreadedWSGIServer(("127.0.0.1", 0), _Quiet)
     server.set_app(StaticFilesHandler(get_wsgi_application()))
     sys.stdout.write(f"http://127.0.0.1:{server.server_port}\n")

@@ -1,4 +1,4 @@
 """Values that the site and the tests share."""
 
-BATCH = 4
+CHUNK = 4
 """The number of jobs that a bulk action processes per request."""

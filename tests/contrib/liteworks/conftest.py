@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.contrib.liteworks.files import SMALL_BATCH, File, send_email
+from tests.contrib.liteworks.files import SMALL_CHUNK, File, send_email
 from vtrr_django.contrib.liteworks import importer
 
 
@@ -20,9 +20,9 @@ def make_queue(make_queue):
 
 
 @pytest.fixture
-def small_batches(monkeypatch):
-    """Import SMALL_BATCH rows in each transaction."""
-    monkeypatch.setattr(importer, "BATCH", SMALL_BATCH)
+def small_chunks(monkeypatch):
+    """Import SMALL_CHUNK rows in each transaction."""
+    monkeypatch.setattr(importer, "CHUNK", SMALL_CHUNK)
 
 
 @pytest.fixture

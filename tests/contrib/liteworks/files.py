@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-SMALL_BATCH = 4
+SMALL_CHUNK = 4
 START = datetime(2026, 11, 1, 12, tzinfo=UTC)
 JOB = "id, payload, msg_id, parent_id, delivery_count, scheduled_at, claimed_by, claimed_at"
 SCHEMA = {

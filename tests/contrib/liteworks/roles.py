@@ -8,7 +8,7 @@ from typing import Any
 
 from django.core.management import call_command
 
-from tests.contrib.liteworks.files import SMALL_BATCH, send_email
+from tests.contrib.liteworks.files import SMALL_CHUNK, send_email
 from tests.races.child import Part
 from vtrr_django.contrib.liteworks import importer
 from vtrr_django.contrib.liteworks.importer import Importer
@@ -16,7 +16,7 @@ from vtrr_django.contrib.liteworks.importer import Importer
 
 def import_and_die(part: Part, *, file: str, step: str, batch: int) -> None:
     """Take a file over, and be killed at a step of one of its batches."""
-    importer.BATCH = SMALL_BATCH
+    importer.CHUNK = SMALL_CHUNK
     part.queue.handler(send_email)
     calls = 0
     real = getattr(Importer, step)

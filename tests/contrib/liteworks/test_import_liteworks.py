@@ -59,7 +59,7 @@ def test_waiting_jobs_keep_their_fields(store, queue, file):
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_jobs_run_in_the_order_in_which_liteworks_would_run_them(queue, file, small_batches):
+def test_jobs_run_in_the_order_in_which_liteworks_would_run_them(queue, file, small_chunks):
     at = START.timestamp()
     ids = file.jobs(*({"scheduled_at": at - (7 * i) % 10, "created_at": at} for i in range(10)))
     apply(file)

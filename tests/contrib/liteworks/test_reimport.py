@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from tests.contrib.liteworks.files import SMALL_BATCH, File, envelope
+from tests.contrib.liteworks.files import SMALL_CHUNK, File, envelope
 from tests.contrib.liteworks.helpers import apply, call, counts, drain, imported, refusal, rejected
 from tests.races.threads import Background, Halt, together
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 from vtrr_django import Queue
 from vtrr_django.contrib.liteworks.importer import Importer
 from vtrr_django.contrib.liteworks.report import Status
@@ -183,7 +183,7 @@ def test_a_process_killed_half_way(store, make_queue, make_process_group, file, 
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 @pytest.mark.parametrize("again", [False, True])
 def test_concurrent_imports_count_only_their_own_jobs(
-    store, queue, file, monkeypatch, small_batches, again
+    store, queue, file, monkeypatch, small_chunks, again
 ):
     ids = file.jobs(*[{}] * 6)
     letters = file.add("failed_jobs", *[{}] * 3)
@@ -192,7 +192,7 @@ def test_concurrent_imports_count_only_their_own_jobs(
         assert (queue.purge(), queue.discard(letters)) == (6, letters)
     for name in ("_check_queue", "_check_history"):
         # Again, the second does not come to the place before the first has gone on.
-        meeting(name, queue, monkeypatch, seconds=0.2 if again else PATIENCE)
+        meeting(name, queue, monkeypatch, seconds=0.2 if again else WAIT_TIMEOUT)
     arguments = ["--again"] if again else []
     told = together(*[lambda: apply(file, *arguments)] * 2)
     assert [job.id for job in drain(queue)] == ids
@@ -268,7 +268,7 @@ def test_a_retried_transaction_imports_each_job_once(store, make_queue, file, mo
 
 
 def meeting(
-    name: str, queue: Queue, patch: pytest.MonkeyPatch, *, seconds: float = PATIENCE
+    name: str, queue: Queue, patch: pytest.MonkeyPatch, *, seconds: float = WAIT_TIMEOUT
 ) -> None:
     """Have two threads that take over go on when both have read, before one of them writes.
 
@@ -288,7 +288,9 @@ def meeting(
             return found  # who writes there reads alone
         if me in comes:
             comes.remove(me)
-            with nullcontext() if seconds == PATIENCE else suppress(threading.BrokenBarrierError):
+            with (
+                nullcontext() if seconds == WAIT_TIMEOUT else suppress(threading.BrokenBarrierError)
+            ):
                 barrier.wait(seconds)
         return found
 
@@ -296,7 +298,7 @@ def meeting(
     patch.setattr(Importer, "apply", applied)
 
 
-def test_a_store_that_goes_away_half_way(store, queue, file, monkeypatch, small_batches):
+def test_a_store_that_goes_away_half_way(store, queue, file, monkeypatch, small_chunks):
     ids = file.jobs(*[{}] * 10)
     real, calls = type(queue.engine).enqueue, []
 
@@ -309,6 +311,6 @@ def test_a_store_that_goes_away_half_way(store, queue, file, monkeypatch, small_
     monkeypatch.setattr(type(queue.engine), "enqueue", enqueue)
     with pytest.raises(RuntimeError, match="gone"):
         apply(file)
-    assert len(store.live(queue.name)) == len(imported(queue)) == SMALL_BATCH
+    assert len(store.live(queue.name)) == len(imported(queue)) == SMALL_CHUNK
     apply(file)
     assert [job.id for job in drain(queue)] == ids

@@ -61,7 +61,7 @@ def test_at_most_twenty_rejected_rows_are_listed(queue, file):
 
 
 @pytest.mark.extended
-def test_the_file_is_not_loaded_into_memory_at_once(queue, file, small_batches):
+def test_the_file_is_not_loaded_into_memory_at_once(queue, file, small_chunks):
     file.jobs(*[{"payload": envelope("x" * 200_000)}] * 40)
     assert file.path.stat().st_size > 8_000_000
     call(file)  # what is loaded once

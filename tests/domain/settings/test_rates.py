@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from tests.errors import invalid
-from vtrr_django.domain.leasing.shared_bucket import RESERVATION, Reservation, SharedBucket
+from vtrr_django.domain.leasing.rate_bucket import RESERVATION, Reservation, SharedBucket
 from vtrr_django.domain.settings.rates import SECOND, check_rate, stored_rate
 
 START = 1_800_000_000 * SECOND

@@ -21,10 +21,10 @@ COUNT = 250
 
 
 @pytest.fixture(autouse=True)
-def _small_batches(monkeypatch):
+def _small_chunks(monkeypatch):
     """Make batches smaller, so that COUNT jobs need at least three."""
-    monkeypatch.setattr(codec, "PACKED_BATCH_JOBS", 100)
-    monkeypatch.setattr(codec, "BATCH_JOBS", 50)
+    monkeypatch.setattr(codec, "PACKED_CHUNK_JOBS", 100)
+    monkeypatch.setattr(codec, "CHUNK_JOBS", 50)
 
 
 def many(**fields: Any) -> list[NewJob]:
@@ -311,21 +311,21 @@ def test_the_answer_is_right_when_others_admit_the_jobs(store):
 
 def test_batches_are_bounded_by_jobs_and_by_size():
     plain = [job("a") for _ in range(COUNT)]
-    assert [len(one) for one in codec.batches(plain)] == [100, 100, 50]
+    assert [len(one) for one in codec.chunks(plain)] == [100, 100, 50]
     mixed = [*plain[:70], job("b")]
-    assert [len(one) for one in codec.batches(mixed)] == [50, 21]
+    assert [len(one) for one in codec.chunks(mixed)] == [50, 21]
     large = [job("a", payload="x" * 900_000) for _ in range(5)]
-    assert [len(one) for one in codec.batches(large)] == [2, 2, 1]
+    assert [len(one) for one in codec.chunks(large)] == [2, 2, 1]
 
 
 @pytest.mark.parametrize("kind", ["mixed", "row"])
 def test_a_batch_lost_in_a_failover_fails_the_whole_enqueue(store, kind):
     engine = store.engine()
 
-    def lose_second_batch(name, args, run):
+    def lose_second_chunk(name, args, run):
         return 1 if name == "bulk_stage" and args[1] == 1 else run()
 
-    intercept(engine, lose_second_batch)
+    intercept(engine, lose_second_chunk)
     with pytest.raises(StoreUnavailable, match="Nothing was stored"):
         engine.enqueue(KINDS[kind](), {})
     engine.reclaim()

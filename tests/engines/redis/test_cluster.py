@@ -82,7 +82,7 @@ def from_client(name, url):
 
 @pytest.mark.parametrize("connect", [from_url, from_node_cache, from_cluster_cache, from_client])
 def test_queues_work_on_every_node(cluster, connect, monkeypatch):
-    monkeypatch.setattr(codec, "PACKED_BATCH_JOBS", 100)
+    monkeypatch.setattr(codec, "PACKED_CHUNK_JOBS", 100)
     assert {cluster.owner(name) for name in "abc"} == set(cluster.nodes)
     for name in "abc":
         engine = connect(name, cluster.url())

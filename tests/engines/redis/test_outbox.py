@@ -268,7 +268,7 @@ def test_a_new_msg_id_does_not_read_what_is_on_its_way(box, inside):
         again = [one._replace(id=new_job_id()) if one.msg_id else one for one in named]
         assert engine.known(again) == [one.id for one in named]
         assert engine.enqueue(again, {}) == [one.id for one in named]
-        assert 0 < max(read) <= outbox._LOOKUP_BATCH
+        assert 0 < max(read) <= outbox._LOOKUP_CHUNK
         with pytest.raises(DuplicateJobError, match="own3"):
             put(engine, "b", id="own3", given_id=True)
     # It is for others to move.
@@ -278,7 +278,7 @@ def test_a_new_msg_id_does_not_read_what_is_on_its_way(box, inside):
 
 @pytest.mark.parametrize("inside", [False, True])
 def test_a_requeue_reads_a_long_outbox_some_at_a_time(box, monkeypatch, inside):
-    monkeypatch.setattr(outbox, "ARCHIVE_BATCH", 7)
+    monkeypatch.setattr(outbox, "ARCHIVE_CHUNK", 7)
     engine = box.engine()
     ids = dead(engine, 30)
     assert engine.requeue(ids[:20]) == ids[:20]

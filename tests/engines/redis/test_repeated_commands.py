@@ -12,7 +12,7 @@ from redis.retry import Retry
 
 from tests.contract.jobs import ack_all, drain, job, put, take
 from tests.engines.redis.engines import intercept, let_go, once
-from tests.races.waiting import PATIENCE
+from tests.races.waiting import WAIT_TIMEOUT
 from tests.relay import Link, Relay
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.settings.config import QueueConfig
@@ -118,7 +118,7 @@ def test_a_client_that_repeats_what_got_no_answer(store):
             cut = relay.trap("only here", action=Link.cut)
             payload = '{"args": ["only here"], "kwargs": {}}'
             ids += put(engine, *["a"] * count, payload=payload)
-            assert cut.wait(PATIENCE)
+            assert cut.wait(WAIT_TIMEOUT)
             ids += [put(engine, f"other{number}")[0] for number in range(3)]
         assert engine.depth().ready == len(ids)
         assert sorted(one.id for one in drain(engine, 100)) == sorted(ids)

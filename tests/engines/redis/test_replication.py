@@ -41,8 +41,8 @@ def every_kind_of_enqueue():
 
 
 def test_only_replicated_jobs_are_accepted(servers, monkeypatch):
-    monkeypatch.setattr(codec, "PACKED_BATCH_JOBS", 100)
-    monkeypatch.setattr(codec, "BATCH_JOBS", 50)
+    monkeypatch.setattr(codec, "PACKED_CHUNK_JOBS", 100)
+    monkeypatch.setattr(codec, "CHUNK_JOBS", 50)
     master, replica = servers
     engine = engine_on(master, "q", options=ONE_REPLICA)
     accepted = [one for jobs in every_kind_of_enqueue() for one in engine.enqueue(jobs, {})]

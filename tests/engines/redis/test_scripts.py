@@ -150,9 +150,9 @@ def test_sets_of_arguments_fit_on_luas_stack():
     from vtrr_django.engines.redis import codec, engine, outbox
 
     assert 2 * engine._LEASES_PER_SCRIPT <= 7000
-    assert max(engine._CHUNK, engine._RECLAIMS_PER_SCRIPT, outbox.ARCHIVE_BATCH) <= 7000
-    assert 2 * codec.BATCH_JOBS <= 7000
-    assert codec.PACKED_BATCH_JOBS <= 7000
+    assert max(engine._CHUNK, engine._RECLAIMS_PER_SCRIPT, outbox.ARCHIVE_CHUNK) <= 7000
+    assert 2 * codec.CHUNK_JOBS <= 7000
+    assert codec.PACKED_CHUNK_JOBS <= 7000
     bounded = {
         "ids",
         "gone",

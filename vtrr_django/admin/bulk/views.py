@@ -22,7 +22,7 @@ from django.http import (
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
-from vtrr_django.admin.bulk import audit_log, batches, confirmation, legacy, progress
+from vtrr_django.admin.bulk import audit_log, chunks, confirmation, legacy, progress
 from vtrr_django.admin.bulk.actions import ACTIONS, skip_reason, skipped_message
 from vtrr_django.admin.links import admin_url
 from vtrr_django.admin.rendering import AdminView, outage_page, render, report_unchanged
@@ -105,9 +105,9 @@ class BulkActionView(AdminView):
         try:
             try:
                 if "stop" in self.request.POST:
-                    batches.stop(run)
+                    chunks.stop(run)
                 elif run.running:
-                    batches.advance(run)
+                    chunks.advance(run)
             finally:
                 progress.log(run)
         except VTRRError as error:

@@ -26,7 +26,7 @@ from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.registry import all_queues, live_jobs
 from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.routers import queue_databases
-from vtrr_django.stats.reader import Reader
+from vtrr_django.stats.reader import StatisticsReader
 
 MAX_RELATIVES: Final = 20
 
@@ -55,7 +55,7 @@ class Lineage:
         """Return the template context."""
         finished = self._finished({"parent_id": job_id} | ({"id": parent_id} if parent_id else {}))
         parents = (finished["id"] or self._unfinished(parent_id)) if parent_id else []
-        attempts = Reader(self._queue, Store(self._alias)).attempts(job_id)
+        attempts = StatisticsReader(self._queue, Store(self._alias)).attempts(job_id)
         return {
             # IDs are only unique within a queue, so the job's own queue takes precedence.
             "parents": [job for job in parents if job["queue_name"] == self._queue] or parents,

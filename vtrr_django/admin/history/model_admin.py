@@ -260,7 +260,7 @@ class FailedJobAdmin(HistoryAdmin):
 
     def get_urls(self) -> list[URLPattern]:
         view = self.admin_site.admin_view(BulkActionView.as_view(model_admin=self))
-        outside_transactions(view)  # Each batch must be committed separately.
+        outside_transactions(view)  # Each chunk must be committed separately.
         return [
             path("run/", view, name="vtrr_django_failedjob_run"),
             path("run/<int:number>/", view, name="vtrr_django_failedjob_progress"),

@@ -48,7 +48,7 @@ ACTION_PERMISSIONS: Final = {
 """The methods of ``ActionView`` that a URL can name, and their permissions."""
 
 REQUEUE_SECONDS: Final = 5.0
-REQUEUE_BATCH: Final = 1000
+REQUEUE_CHUNK: Final = 1000
 MAX_LOGGED_IDS: Final = 20
 MAX_URL_LENGTH: Final = 2000
 
@@ -233,10 +233,10 @@ class ActionView(ButtonView):
         deadline, requeued = monotonic() + REQUEUE_SECONDS, 0
         with count_progress(lambda: requeued):
             while requeued < total and monotonic() < deadline:
-                batch = self.queue.requeue(limit=min(REQUEUE_BATCH, total - requeued))
-                if not batch:
+                chunk = self.queue.requeue(limit=min(REQUEUE_CHUNK, total - requeued))
+                if not chunk:
                     break
-                requeued += len(batch)
+                requeued += len(chunk)
         return requeued
 
     def cancel(self) -> None:

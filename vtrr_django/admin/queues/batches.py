@@ -11,7 +11,7 @@ from django.utils.translation import gettext
 from vtrr_django.admin import markup
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
-from vtrr_django.batches.reading import Reader
+from vtrr_django.batches.reading import BatchReader
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.exceptions import ValidationError
@@ -104,7 +104,7 @@ class BatchDetailView(BatchView):
         return self.render("batch.html", context)
 
     def _sections(self, batch: BatchStatus) -> list[dict[str, Any]]:
-        reader = Reader(self.queue)
+        reader = BatchReader(self.queue)
         pending, failed = (
             reader.read(reader.in_state(batch.id, state)[:PER_PAGE]) for state in (PENDING, FAILED)
         )

@@ -13,7 +13,7 @@ from vtrr_django.admin.markup import duration, number, percent
 from vtrr_django.admin.plots import Bar, Plot, Series
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.stats.reader import OTHER_TENANTS, Minute, Tenant
+from vtrr_django.stats.reader import OTHER_TENANTS, Minute, TenantCounts
 from vtrr_django.stats.writer import TOP_BACKLOGS
 
 MAX_SERIES: Final = 6  # Each needs a colour in admin.css.
@@ -21,7 +21,7 @@ MAX_BARS: Final = 10
 
 
 def tenant_keys(
-    minutes: Sequence[Minute], rows: Sequence[TenantRow], last_hour: Mapping[str, Tenant]
+    minutes: Sequence[Minute], rows: Sequence[TenantRow], last_hour: Mapping[str, TenantCounts]
 ) -> list[str]:
     """Return the keys of the tenants that the charts show."""
     busiest = [row.key for row in _busiest(rows)[:MAX_BARS]]
@@ -40,7 +40,7 @@ def _largest_backlogs(minutes: Sequence[Minute]) -> list[str]:
     return sorted(sums, key=lambda key: (-sums[key], key))[:MAX_SERIES]
 
 
-def _longest_waits(last_hour: Mapping[str, Tenant]) -> list[str]:
+def _longest_waits(last_hour: Mapping[str, TenantCounts]) -> list[str]:
     p95 = {key: tenant.waits.quantile(0.95) for key, tenant in last_hour.items() if tenant.waits}
     return sorted(p95, key=lambda key: (-(p95[key] or 0.0), key))[:MAX_BARS]
 
@@ -101,7 +101,7 @@ def _ready(minute: Minute, key: str) -> int | None:
     return minute.waiting.get(key, None if len(minute.waiting) >= TOP_BACKLOGS else 0)
 
 
-def wait_time(last_hour: Mapping[str, Tenant], names: TenantNames) -> Plot:
+def wait_time(last_hour: Mapping[str, TenantCounts], names: TenantNames) -> Plot:
     """Chart the wait time of the tenants that waited longest."""
     bars = []
     for key in _longest_waits(last_hour):
@@ -118,7 +118,7 @@ def wait_time(last_hour: Mapping[str, Tenant], names: TenantNames) -> Plot:
 
 
 def worker_time(
-    rows: Sequence[TenantRow], last_hour: Mapping[str, Tenant], names: TenantNames
+    rows: Sequence[TenantRow], last_hour: Mapping[str, TenantCounts], names: TenantNames
 ) -> Plot:
     """Chart each tenant's worker time against its fair share."""
     total = sum(tenant.worker_seconds for tenant in last_hour.values())

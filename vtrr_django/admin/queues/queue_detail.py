@@ -32,7 +32,7 @@ from vtrr_django.health.status import infer_due, stall_notes
 from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.reports.overview import OUTAGE_ERRORS, Overview, count_history
-from vtrr_django.stats.reader import Minute, Reader, SeenWorker, Tenant
+from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader, TenantCounts
 
 MAX_WORKERS: Final = 50
 MAX_PAUSED_NAMES: Final = 3
@@ -55,7 +55,7 @@ class QueueDetailView(QueueView):
     tenants: Sequence[PartitionStats] = ()
     truncated = False
     minutes: Sequence[Minute] = ()
-    last_hour: Mapping[str, Tenant] = {}
+    last_hour: Mapping[str, TenantCounts] = {}
     forecast: Forecast | None = None
     workers: Sequence[SeenWorker] = ()
     active_workers: Sequence[SeenWorker] = ()
@@ -83,7 +83,7 @@ class QueueDetailView(QueueView):
         is_blocked = overview.due.held and not overview.due.rate_limited
         if paused and stats and not (stats.paused or is_blocked):
             context["notes"].append(self._paused_note(paused, named))
-        reader = Reader(name, store)
+        reader = StatisticsReader(name, store)
         context["notes"] += stall_notes(overview, reader, self.active_workers, self.tenants)
         starts = {key: tenant.leases for key, tenant in self.last_hour.items()}
         if stats and activity and jobs_without_tenant(self.tenants, starts):
@@ -140,7 +140,7 @@ class QueueDetailView(QueueView):
 
     def _load_activity(self, overview: Overview, store: Store) -> None:
         [activity] = count_history(store, [self.queue.name]).values()
-        reader = Reader(self.queue.name, store)
+        reader = StatisticsReader(self.queue.name, store)
         self.minutes = activity.minutes = reader.minutes()
         self.last_hour, finishes, now = reader.activity()
         if overview.stats is not None:

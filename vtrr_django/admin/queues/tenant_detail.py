@@ -22,7 +22,7 @@ from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.reports.tenant_lookup import idle_tenants
-from vtrr_django.stats.reader import Tenant
+from vtrr_django.stats.reader import TenantCounts
 
 
 class TenantDetailView(QueueView):
@@ -56,7 +56,7 @@ class TenantDetailView(QueueView):
                 estimate = found.estimate(key)
             else:
                 activity = self.queue.figures.activity([key])
-            last_hour = activity.tenants.get(key, Tenant())
+            last_hour = activity.tenants.get(key, TenantCounts())
         except OUTAGE_ERRORS as error:
             context["history_error"] = str(error)
         context["facts"] += [_time_left(estimate), *self._last_hour_stats(key, last_hour)]
@@ -107,10 +107,10 @@ class TenantDetailView(QueueView):
             ],
         }
 
-    def _last_hour_stats(self, key: str, tenant: Tenant | None) -> list[Stat]:
+    def _last_hour_stats(self, key: str, tenant: TenantCounts | None) -> list[Stat]:
         url = partial(self.links.url, page="changelist", queue=self.queue.name, partition=key)
         stat = partial(Stat, hint=gettext("in the last hour"))
-        waits = (tenant or Tenant()).waits
+        waits = (tenant or TenantCounts()).waits
         seconds = tenant.worker_seconds if tenant and tenant.leases else None
         failed, completed = (tenant.failed, tenant.completed) if tenant else (None, None)
         return [

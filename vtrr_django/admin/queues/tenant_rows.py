@@ -10,7 +10,7 @@ from vtrr_django.admin import markup
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.tenant_lookup import idle_tenants
-from vtrr_django.stats.reader import OTHER_TENANTS, Tenant
+from vtrr_django.stats.reader import OTHER_TENANTS, TenantCounts
 
 
 class TenantRow(NamedTuple):
@@ -23,7 +23,7 @@ class TenantRow(NamedTuple):
     """
 
     stats: PartitionStats
-    last_hour: Tenant
+    last_hour: TenantCounts
     now: datetime | None
     used: float | None = None
     fair_share: float | None = None
@@ -43,7 +43,7 @@ class TenantRow(NamedTuple):
 def tenant_rows(
     queue: Queue,
     tenants: Iterable[PartitionStats],
-    last_hour: Mapping[str, Tenant],
+    last_hour: Mapping[str, TenantCounts],
     now: datetime | None,
 ) -> list[TenantRow]:
     """Return a row for each tenant that has jobs or settings, or was active in the last hour."""
@@ -59,7 +59,7 @@ def tenant_rows(
         if key != OTHER_TENANTS and tenant.worker_seconds > 0
     }
     total_shares = sum(by_key[key].share for key in active)
-    empty = Tenant()
+    empty = TenantCounts()
     return [
         TenantRow(
             stats=stats,

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from vtrr_django.contrib.beat import sync
 from vtrr_django.contrib.beat.plan import required_tasks
-from vtrr_django.contrib.beat.sync import Change
+from vtrr_django.contrib.beat.sync import EntryChange
 from vtrr_django.exceptions import ConfigurationError
 
 _FIELDS = {
@@ -29,7 +29,7 @@ def schedule(*, dry_run: bool, remove: bool) -> Iterator[str]:
         yield describe_change(change, would_be="would be " if dry_run else "")
 
 
-def describe_change(change: Change, *, would_be: str = "") -> str:
+def describe_change(change: EntryChange, *, would_be: str = "") -> str:
     """Describe the change to one periodic task."""
     task = f"Periodic task {change.name}"
     if change.action == sync.LEFT_ALONE:

@@ -34,7 +34,7 @@ _DESCRIPTION = (
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class Change:
+class EntryChange:
     """What happened to a periodic task. ``kept`` lists the fields that were edited manually."""
 
     action: str
@@ -55,7 +55,7 @@ def has_table(alias: str) -> bool:
     return table in connections[alias].introspection.table_names()
 
 
-def sync(wanted: Sequence[TaskSpec], *, dry_run: bool = False) -> list[Change]:
+def sync(wanted: Sequence[TaskSpec], *, dry_run: bool = False) -> list[EntryChange]:
     """Make the managed periodic tasks match ``wanted``, and return the changes."""
     alias = database()
     tasks = {spec.task for spec in wanted}
@@ -73,14 +73,14 @@ def sync(wanted: Sequence[TaskSpec], *, dry_run: bool = False) -> list[Change]:
             row = next((row for row in matches if row.name == spec.task), matches[0])
             changes.append(_update(alias, row, spec, dry_run))
         elif any(row.name == spec.task for row in rows):
-            changes.append(Change(action=LEFT_ALONE, name=spec.task, values={}))
+            changes.append(EntryChange(action=LEFT_ALONE, name=spec.task, values={}))
         else:
-            changes.append(Change(action=CREATED, name=spec.task, values=spec.values))
+            changes.append(EntryChange(action=CREATED, name=spec.task, values=spec.values))
             if not dry_run:
                 _create(alias, spec)
     for row in managed:
         if row.task not in tasks:
-            changes.append(Change(action=REMOVED, name=row.name, values={}))
+            changes.append(EntryChange(action=REMOVED, name=row.name, values={}))
             if not dry_run:
                 row.delete(using=alias)
     return changes
@@ -105,7 +105,7 @@ def _create(alias: str, spec: TaskSpec) -> None:
             raise
 
 
-def _update(alias: str, row: PeriodicTask, spec: TaskSpec, dry_run: bool) -> Change:
+def _update(alias: str, row: PeriodicTask, spec: TaskSpec, dry_run: bool) -> EntryChange:
     current, written = _current_values(row), _written(row)
     different = {name: value for name, value in spec.values.items() if current[name] != value}
     edited = tuple(name for name in different if current[name] != written.get(name))
@@ -119,7 +119,7 @@ def _update(alias: str, row: PeriodicTask, spec: TaskSpec, dry_run: bool) -> Cha
             setattr(row, name, value)
         # Beat or an admin user may be saving the other fields at the same time.
         row.save(using=alias, update_fields=[*fields, "date_changed"])
-    return Change(
+    return EntryChange(
         action=UPDATED if changes else UNCHANGED,
         name=row.name,
         values=changes,

@@ -22,11 +22,11 @@ from django.conf import settings
 from django.db import IntegrityError
 from django.utils import timezone
 
-from vtrr_django.contrib.liteworks.report import REQUEUED_LABEL, Report, Status
+from vtrr_django.contrib.liteworks.report import REQUEUED_LABEL, ImportReport, Status
 from vtrr_django.contrib.liteworks.rows import FinishedJob, ImportOptions, RowParser
-from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, JOBS, LiteworksFile, Row
+from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, JOBS, LiteworksFile, SourceRow
 from vtrr_django.core.enqueue import Exempt, store
-from vtrr_django.db.cursor import Cursor, insert_batches, placeholders
+from vtrr_django.db.cursor import Cursor, insert_chunks, placeholders
 from vtrr_django.db.limits import text_length
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
@@ -35,7 +35,7 @@ from vtrr_django.exceptions import DuplicateJobError, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, ImportedJob
 from vtrr_django.queues.queue import Queue
 
-BATCH: Final = 100
+CHUNK: Final = 100
 """Rows per transaction. Redis stores this many in one script call."""
 
 Statuses = dict[str, Status | str]
@@ -60,29 +60,29 @@ class Importer:
         self._started_at = self._store.now() if options.again else 0
         self.parser = RowParser(queue, source, options)
 
-    def dry_run(self) -> Report:
+    def dry_run(self) -> ImportReport:
         """Report what :meth:`apply` would do, without writing anything."""
         return self._run(apply=False)
 
-    def apply(self) -> Report:
+    def apply(self) -> ImportReport:
         """Import the new jobs, skipping invalid rows. It is safe to repeat this after an error."""
         return self._run(apply=True)
 
-    def _run(self, *, apply: bool) -> Report:
-        report = Report()
+    def _run(self, *, apply: bool) -> ImportReport:
+        report = ImportReport()
         self.parser.reset()
         for table in self._source.tables:
             if table == COMPLETED and self._queue.config.completed_retention == 0:
                 continue
             parsed = self._parse(table, report)
-            while batch := list(islice(parsed, BATCH)):
-                jobs = [job for job, _ in batch]
-                fingerprints = {job.id: row.fingerprint for job, row in batch}
+            while chunk := list(islice(parsed, CHUNK)):
+                jobs = [job for job, _ in chunk]
+                fingerprints = {job.id: row.fingerprint for job, row in chunk}
                 if apply:
-                    statuses = self._import_batch(table, jobs, fingerprints)
+                    statuses = self._import_chunk(table, jobs, fingerprints)
                 else:
                     statuses, _ = self._classify(table, jobs, fingerprints)
-                for job, row in batch:
+                for job, row in chunk:
                     status = statuses[job.id]
                     if isinstance(status, Status):
                         report.count(table, job.task_name, status)
@@ -90,7 +90,9 @@ class Importer:
                         report.reject(table, f"{row}: {status}", job.task_name)
         return report
 
-    def _parse(self, table: str, report: Report) -> Iterator[tuple[NewJob | FinishedJob, Row]]:
+    def _parse(
+        self, table: str, report: ImportReport
+    ) -> Iterator[tuple[NewJob | FinishedJob, SourceRow]]:
         parse = self.parser.waiting_job if table == JOBS else self.parser.finished_job
         for row in self._source.rows(table):
             if row.requeued:
@@ -101,7 +103,7 @@ class Importer:
             except ValidationError as error:
                 report.reject(table, f"{row}: {error}")
 
-    def _import_batch(
+    def _import_chunk(
         self, table: str, jobs: Sequence[Any], fingerprints: Mapping[str, str]
     ) -> Statuses:
         # Jobs in Redis survive a rollback, so a retried transaction must not enqueue them again.
@@ -183,7 +185,7 @@ class Importer:
     def _insert_history(self, table: str, jobs: Sequence[FinishedJob]) -> None:
         model = _MODELS[table]
         rows = [model(queue=self._queue.name, **_localize(job.columns)) for job in jobs]
-        for packet in insert_batches(rows, lambda row: text_length(vars(row).values())):
+        for packet in insert_chunks(rows, lambda row: text_length(vars(row).values())):
             self._insert(model, packet)
 
     def _record(self, cursor: Cursor, fingerprints: Mapping[str, str]) -> None:

@@ -37,7 +37,7 @@ _SKIP_REASONS: Final = {
 _NOUNS: Final = {JOBS: "waiting job", FAILED: "failed job", COMPLETED: "completed job"}
 
 
-class Report:
+class ImportReport:
     """Counts rows by table, task and status, and keeps the first errors."""
 
     def __init__(self) -> None:
@@ -80,7 +80,7 @@ class Report:
         return ", ".join(pluralize(count, noun) for noun, count in counts.items())
 
 
-def import_warnings(queue: Queue, report: Report, parser: RowParser) -> Iterator[str]:
+def import_warnings(queue: Queue, report: ImportReport, parser: RowParser) -> Iterator[str]:
     """Yield warnings about data that the import skips or changes."""
     for status, reason in _SKIP_REASONS.items():
         if count := report.total(status):
@@ -103,7 +103,7 @@ def import_warnings(queue: Queue, report: Report, parser: RowParser) -> Iterator
     yield from _retention_warnings(queue, report)
 
 
-def _retention_warnings(queue: Queue, report: Report) -> Iterator[str]:
+def _retention_warnings(queue: Queue, report: ImportReport) -> Iterator[str]:
     config = queue.config
     if config.completed_retention == 0:
         yield "Completed jobs are not imported because COMPLETED_RETENTION is 0."

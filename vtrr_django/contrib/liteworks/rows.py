@@ -9,9 +9,20 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
 
-from vtrr_django.contrib.liteworks.envelope import Envelope, Message, describe_keys, read_object
-from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, LiteworksFile, Row, lossy_text
-from vtrr_django.contrib.liteworks.task_resolver import Target, TaskResolver
+from vtrr_django.contrib.liteworks.envelope import (
+    Envelope,
+    PayloadMessage,
+    describe_keys,
+    read_object,
+)
+from vtrr_django.contrib.liteworks.source import (
+    COMPLETED,
+    FAILED,
+    LiteworksFile,
+    SourceRow,
+    lossy_text,
+)
+from vtrr_django.contrib.liteworks.task_resolver import ResolvedTask, TaskResolver
 from vtrr_django.contrib.liteworks.timestamps import parse_timestamp
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job import NewJob
@@ -76,7 +87,7 @@ class RowParser:
         self.tasks.unknown_fields.clear()
         self.without_msg_id = 0
 
-    def waiting_job(self, row: Row) -> NewJob:
+    def waiting_job(self, row: SourceRow) -> NewJob:
         """Convert a waiting job, ignoring any claim on it."""
         if row.shares_id:
             raise ValidationError("id", f"Another row in {row.table} has the same id.")
@@ -97,7 +108,7 @@ class RowParser:
         self._reserve_id(row, job.id)
         return job._replace(msg_id=self._reserve_msg_id(job.msg_id))
 
-    def finished_job(self, row: Row) -> FinishedJob:
+    def finished_job(self, row: SourceRow) -> FinishedJob:
         """Convert a failed or completed job."""
         target, key, payload = self._parse_payload(row)
         time_column = "failed_at" if row.table == FAILED else "completed_at"
@@ -133,7 +144,7 @@ class RowParser:
         self._reserve_id(row, converted_id)
         return FinishedJob(job_id, target.name, columns)
 
-    def _parse_payload(self, row: Row) -> tuple[Target, str, str]:
+    def _parse_payload(self, row: SourceRow) -> tuple[ResolvedTask, str, str]:
         """Return a row's task, tenant key and new payload."""
         text = row.text("payload")
         if text is None:
@@ -163,7 +174,7 @@ class RowParser:
             )
         return checks.check_partition_key(str(value), path, required=False)
 
-    def _target(self, message: Message, *, may_be_unknown: bool) -> Target:
+    def _target(self, message: PayloadMessage, *, may_be_unknown: bool) -> ResolvedTask:
         fixed_target, name = self.tasks.fixed_target, message.type_name
         if fixed_target is not None:
             if name is not None and not fixed_target.matches(name):
@@ -184,10 +195,10 @@ class RowParser:
             return self.tasks.resolve(name)
         except ValidationError:
             if may_be_unknown:
-                return Target(checks.check_task_name(name, "payload"))
+                return ResolvedTask(checks.check_task_name(name, "payload"))
             raise
 
-    def _id(self, row: Row) -> str:
+    def _id(self, row: SourceRow) -> str:
         value = row.text("id")
         if not value:
             got = "NULL" if value is None else "empty"
@@ -205,7 +216,7 @@ class RowParser:
             self.renamed[value] = job_id
         return job_id
 
-    def _reserve_id(self, row: Row, job_id: str) -> None:
+    def _reserve_id(self, row: SourceRow, job_id: str) -> None:
         """Reject the row if a different liteworks id was already converted to ``job_id``."""
         if job_id not in self._colliding_ids and not _DIGEST.fullmatch(job_id):
             return
@@ -217,7 +228,7 @@ class RowParser:
                 "another prefix with --source.",
             )
 
-    def _msg_id(self, row: Row) -> str | None:
+    def _msg_id(self, row: SourceRow) -> str | None:
         return checks.check_msg_id(row.text("msg_id"), "msg_id")
 
     def _reserve_msg_id(self, msg_id: str | None) -> str | None:
@@ -230,19 +241,19 @@ class RowParser:
         self._seen_msg_ids.add(msg_id)
         return msg_id
 
-    def _parent_id(self, row: Row) -> str | None:
+    def _parent_id(self, row: SourceRow) -> str | None:
         value = row.text("parent_id")
         return self._convert_id(value) if value else None
 
 
-def _delivery_count(row: Row) -> int:
+def _delivery_count(row: SourceRow) -> int:
     value = row.value("delivery_count")
     if value is None:
         return 0
     return checks.check_integer(value, "delivery_count", 0, checks.MAX_INT32)
 
 
-def _optional_time(row: Row, column: str) -> datetime | None:
+def _optional_time(row: SourceRow, column: str) -> datetime | None:
     return None if row.values[column] is None else parse_timestamp(row.value(column), column)
 
 

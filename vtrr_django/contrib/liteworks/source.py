@@ -39,7 +39,7 @@ class SourceError(VTRRError):
     """The file is not a liteworks file, or can't be read."""
 
 
-class Row(NamedTuple):
+class SourceRow(NamedTuple):
     """A row of the file.
 
     Attributes:
@@ -99,7 +99,7 @@ class LiteworksFile:
         self.tables = list(self._columns)
         self._warn_if_in_use()
 
-    def rows(self, table: str) -> Iterator[Row]:
+    def rows(self, table: str) -> Iterator[SourceRow]:
         """Yield a table's rows in the order in which liteworks would claim them."""
         known = self._columns[table]
         values = [f"t.{name}" if name in known else "NULL" for name in COLUMNS[table]]
@@ -114,7 +114,7 @@ class LiteworksFile:
         with _wrap_errors(self.path):
             for number, again, shares, *found in self._connection.execute(sql):
                 named = dict(zip(COLUMNS[table], found, strict=True))
-                yield Row(table, number, named, bool(again), bool(shares))
+                yield SourceRow(table, number, named, bool(again), bool(shares))
 
     def repeated_msg_ids(self) -> set[str]:
         """Return the msg_ids that more than one waiting job has."""
@@ -215,7 +215,7 @@ class LiteworksFile:
         return True
 
     def _duplicate_expressions(self, table: str) -> tuple[str, str]:
-        """Return the SQL expressions for ``Row.requeued`` and ``Row.shares_id``."""
+        """Return the SQL expressions for ``SourceRow.requeued`` and ``SourceRow.shares_id``."""
         before = {FAILED: (JOBS, COMPLETED), COMPLETED: (JOBS,)}.get(table, ())
         others = [f"main.{other}" for other in before if other in self._columns]
         ids = [f"SELECT {_ID} FROM {other}" for other in others]

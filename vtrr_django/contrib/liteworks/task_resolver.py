@@ -17,7 +17,7 @@ from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.task import Handler, Runnable, Task
 
 
-class Target(NamedTuple):
+class ResolvedTask(NamedTuple):
     """A task name, and its task or handler if it is registered in this process."""
 
     name: str
@@ -54,14 +54,14 @@ class TaskResolver:
             alias: self._resolve_option(name, f"--map {alias}") for alias, name in mapping.items()
         }
 
-    def resolve(self, type_name: str) -> Target:
+    def resolve(self, type_name: str) -> ResolvedTask:
         """Return the target for a message type. Reject an unknown or ambiguous type."""
         known = self._mapping.get(type_name)
         if known is None:
             known = self._find(type_name, "payload", f"--map {_printable(type_name)}=NAME")
         if known is None and get_settings().standalone:
             # "vtrr import" loads no handlers. Workers look them up by the name of the class.
-            return Target(check_task_name(_short_name(type_name), "payload"))
+            return ResolvedTask(check_task_name(_short_name(type_name), "payload"))
         if known is None:
             registered = ", ".join(self._runnables) or "none"
             raise ValidationError(
@@ -73,14 +73,16 @@ class TaskResolver:
             )
         return known
 
-    def check(self, target: Target, data: dict[str, Any]) -> None:
+    def check(self, target: ResolvedTask, data: dict[str, Any]) -> None:
         """Reject arguments that the target can't be called with."""
         if isinstance(target.runnable, Task):
             target.runnable.check_call([], data, "payload")
         elif isinstance(target.runnable, Handler):
             self._check_message(target, target.runnable.message_type, data)
 
-    def _check_message(self, target: Target, message_type: type, data: dict[str, Any]) -> None:
+    def _check_message(
+        self, target: ResolvedTask, message_type: type, data: dict[str, Any]
+    ) -> None:
         unknown: list[str] = []
         try:
             decode(message_type, data, on_unknown=unknown.append)
@@ -100,7 +102,7 @@ class TaskResolver:
             )
         self.unknown_fields.update((target.name, path) for path in unknown[:20])
 
-    def _resolve_option(self, value: str, option: str) -> Target:
+    def _resolve_option(self, value: str, option: str) -> ResolvedTask:
         """Resolve an option. Any name is accepted if the queue has no registered tasks."""
         target = self._find(value, option, option)
         if target is not None:
@@ -112,11 +114,11 @@ class TaskResolver:
                 f"{', '.join(self._runnables)}).{_suggestion(value, self._by_alias)} Tasks are "
                 "loaded from the tasks.py of each installed app.",
             )
-        return Target(check_task_name(value, option))
+        return ResolvedTask(check_task_name(value, option))
 
-    def _find(self, value: str, path: str, option: str) -> Target | None:
+    def _find(self, value: str, path: str, option: str) -> ResolvedTask | None:
         if value in self._runnables:
-            return Target(value, self._runnables[value])
+            return ResolvedTask(value, self._runnables[value])
         names = self._by_alias.get(value) or self._by_alias.get(_short_name(value)) or set()
         if len(names) > 1:
             raise ValidationError(
@@ -125,7 +127,7 @@ class TaskResolver:
                 f"the full name with {option}.",
             )
         for name in names:
-            return Target(name, self._runnables[name])
+            return ResolvedTask(name, self._runnables[name])
         return None
 
 

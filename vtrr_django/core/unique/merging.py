@@ -15,9 +15,10 @@ from typing import Final
 
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.keys import (
+from vtrr_django.domain.job.merging import Change, StoredJob, UniqueRequest
+from vtrr_django.domain.job.unique_keys import (
     RUNNING,
     WAITING,
     draft_key,
@@ -26,10 +27,9 @@ from vtrr_django.domain.job.keys import (
     next_key,
     request_key,
 )
-from vtrr_django.domain.job.merging import Change, Request, StoredJob
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.engines.base import Engine
-from vtrr_django.limits.drafts import needs_drafts
+from vtrr_django.limits.unique_drafts import needs_drafts
 
 PAGE_SIZE: Final = 100
 
@@ -58,7 +58,7 @@ def join(engine: Engine, requests: Mapping[str, Sequence[NewJob]]) -> dict[str, 
     Return the ids of those that won't, and for each whether that is because it is closed.
     """
     refused: dict[str, bool] = {}
-    for ids in batched(list(requests), PAGE_SIZE):
+    for ids in chunked(list(requests), PAGE_SIZE):
         refused |= _join(engine, {job_id: requests[job_id] for job_id in ids})
     return refused
 
@@ -78,7 +78,7 @@ def _join(engine: Engine, requests: Mapping[str, Sequence[NewJob]]) -> dict[str,
                 refused[job.id] = key == job.msg_id
                 continue
             del refused[job.id]
-            new = [Request(load_options(one.payload), made_at) for one in requests[job.id]]
+            new = [UniqueRequest(load_options(one.payload), made_at) for one in requests[job.id]]
             if options := job.serving(new):
                 changes.append(job.change(options))
         return changes
@@ -94,7 +94,7 @@ def settle(engine: Engine, drafts: Mapping[str, bool], *, starting: str = "") ->
     ``drafts`` specifies for each id whether a caller knows it. Leased drafts are left to their
     workers, and ``starting`` is this one's.
     """
-    for ids in batched(list(drafts), PAGE_SIZE):
+    for ids in chunked(list(drafts), PAGE_SIZE):
         apply(engine, partial(_settlements, engine, ids, drafts, starting))
 
 

@@ -19,9 +19,9 @@ from vtrr_django.core.unique.merging import join, settle
 from vtrr_django.db.store import in_transaction, is_manual
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.keys import draft_key, is_unique, next_key
+from vtrr_django.domain.job.unique_keys import draft_key, is_unique, next_key
 from vtrr_django.engines.base import Engine
-from vtrr_django.limits.drafts import Drafts, duplicates, needs_drafts, open_drafts
+from vtrr_django.limits.unique_drafts import Drafts, duplicates, needs_drafts, open_drafts
 
 _ATTEMPTS: Final = 3
 """How many jobs a request tries to join before it becomes a draft."""
@@ -94,7 +94,7 @@ def _store_or_join(
     return ids
 
 
-class Commit:
+class CommittedRequests:
     """The unique jobs that a transaction's ``on_commit`` callbacks have handled.
 
     A worker can start a job between two callbacks, and the second must not enqueue it again.
@@ -104,9 +104,9 @@ class Commit:
         self._handled: set[tuple[str, str | None]] = set()
 
     @classmethod
-    def of(cls, connection: BaseDatabaseWrapper) -> Commit:
+    def of(cls, connection: BaseDatabaseWrapper) -> CommittedRequests:
         """Return the object for a connection's open transaction."""
-        commit: Commit | None = vars(connection).get("vtrr_commit")
+        commit: CommittedRequests | None = vars(connection).get("vtrr_commit")
         if commit is None or commit._handled:  # Only an earlier commit can have filled it.
             commit = vars(connection)["vtrr_commit"] = cls()
         return commit
@@ -128,7 +128,7 @@ def repeat_after_commit(
     unique = [job for job in jobs if is_unique(job.msg_id)]
     stored = {job.msg_id for job, job_id in zip(jobs, ids, strict=True) if job.id == job_id}
 
-    def repeat(commit: Commit) -> None:
+    def repeat(commit: CommittedRequests) -> None:
         merged = [job for job in commit.unhandled(engine.name, unique) if job.msg_id not in stored]
         found = zip(merged, duplicates(engine, merged), strict=True) if merged else ()
         if missing := [job for job, job_id in found if job_id is None]:
@@ -137,6 +137,6 @@ def repeat_after_commit(
     for connection in connections.all(initialized_only=True) if unique else ():
         has_drafts = connection.alias == engine.transaction_alias and needs_drafts(engine)
         if in_transaction(connection) and not has_drafts:
-            callback = partial(repeat, Commit.of(connection))
+            callback = partial(repeat, CommittedRequests.of(connection))
             vars(callback)["__qualname__"] = "repeat_after_commit"  # Django logs it after an error.
             after_commit(connection.alias, callback)

@@ -9,9 +9,11 @@ from typing import Final
 
 from vtrr_django.core.unique.merging import apply, record_merged_ids, settle
 from vtrr_django.domain.context.repeatable import repeatable
-from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
+from vtrr_django.domain.job import Cause, LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, OWNERS_OPTION
-from vtrr_django.domain.job.keys import (
+from vtrr_django.domain.job.merging import EXPIRED_OPTION, Change, StoredJob
+from vtrr_django.domain.job.progress import STOP_OPTION
+from vtrr_django.domain.job.unique_keys import (
     LIVE,
     RUNNING,
     WAITING,
@@ -21,8 +23,6 @@ from vtrr_django.domain.job.keys import (
     is_unique,
     request_key,
 )
-from vtrr_django.domain.job.merging import EXPIRED_OPTION, Change, StoredJob
-from vtrr_django.domain.job.progress import STOP_OPTION
 from vtrr_django.engines.base import Engine
 
 MIN_WAIT, MAX_WAIT = 0.5, 30.0
@@ -55,7 +55,7 @@ def _start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
 
 def settle_postponed(engine: Engine, outcomes: Sequence[Outcome]) -> None:
     """Merge the drafts among these jobs, which was impossible while they were leased."""
-    if drafts := {outcome.job_id: True for outcome in outcomes if outcome.reason == _DRAFT}:
+    if drafts := {one.job_id: True for one in outcomes if one.cause is Cause.UNMERGED_DRAFT}:
         settle(engine, drafts)
 
 
@@ -86,13 +86,13 @@ class _Start:
 
     def decide(self) -> LeasedJob | Outcome:
         if (own := self.read()) is None or (is_draft(own.msg_id) and not own.is_closed):
-            return self.postpone(_DRAFT)
+            return self.postpone(Cause.UNMERGED_DRAFT)
         until_finished = request_key(str(own.msg_id)).startswith(LIVE)
         if not (until_finished or self.is_busy or own.msg_id == self.running or self._begin()):
             return self.postpone()
         if self.is_busy and self.own is not None and self.own.msg_id == self.running:
             apply(self.engine, self._give_up_key)
-            return self.postpone(_DRAFT)
+            return self.postpone(Cause.UNMERGED_DRAFT)
         if self.is_busy:
             return self.postpone()
         if until_finished and own.has_expired and not apply(self.engine, self._close):
@@ -148,7 +148,7 @@ class _Start:
         kept = {name: value for name, value in options.items() if value is not None}
         return replace(self.job, msg_id=own.msg_id, options=kept or None)
 
-    def postpone(self, reason: str = _BUSY) -> Outcome:
+    def postpone(self, cause: Cause | None = None) -> Outcome:
         age = (datetime.now(UTC) - self.job.enqueued_at).total_seconds()
         wait = min(age / 4, MAX_WAIT)
         if self.own is not None and not self.own.has_expired:
@@ -158,6 +158,7 @@ class _Start:
             job_id=self.job.id,
             token=self.job.token,
             delay=max(MIN_WAIT, wait),
-            reason=reason,
+            reason=_DRAFT if cause else _BUSY,
+            cause=cause,
             runtime=0.0,
         )

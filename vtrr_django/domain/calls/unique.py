@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence, Set
 from inspect import Parameter, Signature
 from typing import Literal, TypeAlias
 
-from vtrr_django.domain.job.keys import PREFIXES
+from vtrr_django.domain.job.unique_keys import PREFIXES
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ValidationError
 

@@ -41,7 +41,7 @@ class Propagator:
         return nullcontext()
 
 
-class _Variable(Propagator):
+class _VariablePropagator(Propagator):
     def __init__(self, variable: ContextVar[Any]) -> None:
         self.name = variable.name
         self._variable = variable
@@ -86,7 +86,7 @@ def _propagator(entry: Any, path: str) -> Propagator:
         problem = f"Could not load {entry!r}. {type(error).__name__}: {error}"
         raise ValidationError(path, problem) from error
     if isinstance(found, ContextVar):
-        return _Variable(found)
+        return _VariablePropagator(found)
     if not (isinstance(found, Propagator) and isinstance(getattr(found, "name", None), str)):
         raise ValidationError(
             path, f"Must be a ContextVar or a Propagator with a name, not {describe(found)}."

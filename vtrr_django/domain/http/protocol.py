@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from vtrr_django.domain.job import LeasedJob, Outcome
+from vtrr_django.domain.job import UNKNOWN_TASK, Cause, LeasedJob, Outcome
 from vtrr_django.domain.payloads.payload import load_result
 
 # The limits of one request.
@@ -26,6 +26,10 @@ QUOTA_STATUS: Final = 422
 """The status for ``QuotaExceeded``. Released clients would retry a 429."""
 
 QUOTA_FIELDS: Final = ("queue", "partition_key", "limit", "count", "requested")
+
+_FAILURES_BEFORE_START: Final = tuple(
+    f"vtrr_django.exceptions.{name}" for name in ("JobExpired", "JobStopped", "ValidationError")
+)
 
 _JOB_FIELDS: Final = (
     *("id", "queue", "args", "kwargs", "partition_key", "weight", "priority", "token"),
@@ -74,6 +78,16 @@ def job_from_json(body: Mapping[str, Any]) -> LeasedJob:
     fields = {name: body[name] for name in _JOB_FIELDS}
     times: dict[str, Any] = {name: time_from_text(body[name]) for name in _JOB_TIMES}
     return LeasedJob(task_name=body["task"], options=body.get("options"), **fields, **times)
+
+
+def inferred_fields(item: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of ``Outcome`` that the released format only implies, by fixed values.
+
+    A run time of 0 alone doesn't show that a job never started, because a client may round it.
+    """
+    is_early = item.get("runtime") == 0 and item.get("error_class") in _FAILURES_BEFORE_START
+    is_unknown = item["kind"] == "snooze" and item.get("reason") == UNKNOWN_TASK
+    return {"before_start": is_early, "cause": Cause.UNKNOWN_TASK if is_unknown else None}
 
 
 def outcome_to_json(outcome: Outcome) -> dict[str, Any]:

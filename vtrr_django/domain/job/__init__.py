@@ -163,13 +163,7 @@ LEASE_TIMEOUT = "vtrr_django.LeaseTimeout"
 """The ``error_class`` recorded for an expired lease."""
 
 UNKNOWN_TASK = "unknown task name"
-"""The reason recorded when a worker snoozes a job because its task is not registered."""
-
-_FAILURES_BEFORE_START = tuple(
-    f".exceptions.{name}"
-    for name in ("JobExpired", "JobStopped", "ValidationError", "TaskRevokedError", "NotRegistered")
-)
-"""Our and Celery's errors. With any other, a run time of 0 may only have been rounded."""
+"""The reason for snoozing a job whose task is not registered. It is part of the HTTP format."""
 
 
 class OutcomeKind(enum.Enum):
@@ -180,6 +174,14 @@ class OutcomeKind(enum.Enum):
     RETRY = "retry"
     SNOOZE = "snooze"
     RELEASE = "release"
+
+
+class Cause(enum.Enum):
+    """Why a lease ended, for the cases that the queue handles differently."""
+
+    UNKNOWN_TASK = enum.auto()
+    UNMERGED_DRAFT = enum.auto()
+    STOPPED = enum.auto()
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -197,6 +199,7 @@ class Outcome:
             ``Renewal`` that used the count to record the start of an attempt.
         retried: For ACK, whether a new job retries the task. Statistics then count a retry.
         yielded: For RELEASE, whether the job has run for a while and will resume.
+        before_start: For FAIL, whether the task was never called.
         job: The leased job, by which the queue recognizes an outcome that was already saved.
     """
 
@@ -213,13 +216,15 @@ class Outcome:
     delivery_count: int | None = None
     retried: bool = False
     yielded: bool = False
+    before_start: bool = False
+    cause: Cause | None = None
     job: LeasedJob | None = field(default=None, compare=False, repr=False)
 
     @property
     def is_unstarted(self) -> bool:
         """Whether the job never started. Rates don't count those."""
         if self.kind is OutcomeKind.FAIL:
-            return self.runtime == 0 and self.error_class.endswith(_FAILURES_BEFORE_START)
+            return self.before_start
         return self.kind in (OutcomeKind.RELEASE, OutcomeKind.SNOOZE) and self.runtime == 0
 
     @property

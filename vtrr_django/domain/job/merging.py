@@ -10,9 +10,9 @@ from typing import Any, Final, NamedTuple
 
 from vtrr_django.domain.job import JobInfo, NewJob, expiry_time
 from vtrr_django.domain.job.batch_status import owner_options, owners
-from vtrr_django.domain.job.keys import draft_key, is_unique
 from vtrr_django.domain.job.progress import has_stop_option
 from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.unique_keys import draft_key, is_unique
 from vtrr_django.domain.payloads.payload import change_options, load_options
 from vtrr_django.domain.steps.state import STEPS_OPTION
 
@@ -23,7 +23,7 @@ A leased job that was found to be in time has False, which is never stored.
 """
 
 
-class Request(NamedTuple):
+class UniqueRequest(NamedTuple):
     """The payload options of a request, and when it was made by the store's clock."""
 
     options: Mapping[str, Any]
@@ -48,8 +48,8 @@ class StoredJob:
         return load_options(self.payload)
 
     @property
-    def request(self) -> Request:
-        return Request(self.options, self.enqueued_at)
+    def request(self) -> UniqueRequest:
+        return UniqueRequest(self.options, self.enqueued_at)
 
     @property
     def is_closed(self) -> bool:
@@ -70,13 +70,13 @@ class StoredJob:
         """The time until it expires, which can be infinite or negative."""
         return self._seconds_left(self.request)
 
-    def _seconds_left(self, request: Request) -> float:
+    def _seconds_left(self, request: UniqueRequest) -> float:
         if (deadline := expiry_time(request.options, request.made_at)) is None:
             return float("inf")
         now = datetime.now(UTC) if isinstance(request.options["expires"], str) else self.read_at
         return (deadline - now).total_seconds()
 
-    def serving(self, requests: Sequence[Request]) -> dict[str, Any]:
+    def serving(self, requests: Sequence[UniqueRequest]) -> dict[str, Any]:
         """Return the options that must change so that it also does the work of these requests."""
         requests = [self.request, *requests]
         options = owner_options(owner for one in requests for owner in owners(one.options))
@@ -89,7 +89,7 @@ class StoredJob:
 
     def covers(self, job: NewJob) -> bool:
         """Return whether it does the work of a new request without any change."""
-        return not self.serving([Request(load_options(job.payload), self.read_at)])
+        return not self.serving([UniqueRequest(load_options(job.payload), self.read_at)])
 
     def change(
         self,

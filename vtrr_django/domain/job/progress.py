@@ -45,7 +45,7 @@ class Progress:
         return int(min(100, 100 * self.done / self.total)) if self.total else None
 
 
-class Report(NamedTuple):
+class ProgressReport(NamedTuple):
     """Progress to save. Without a token, the caller has just ended the lease itself."""
 
     job_id: str
@@ -55,7 +55,7 @@ class Report(NamedTuple):
     values: Values
 
 
-class Listener(Protocol):
+class ProgressReceiver(Protocol):
     """What receives a running job's calls. See ``execution.monitor``."""
 
     def report(self, job: Any, values: Values | None) -> bool: ...
@@ -64,7 +64,7 @@ class Listener(Protocol):
     def on_pause(self) -> None: ...
 
 
-LISTENERS: Final[dict[str, Listener]] = {}
+LISTENERS: Final[dict[str, ProgressReceiver]] = {}
 """By lease token. Unlike a context variable, this also works in a job's own threads."""
 
 

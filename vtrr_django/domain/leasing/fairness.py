@@ -71,11 +71,11 @@ def choose(waiting: Iterable[Contender], *, reserved: bool) -> int | None:
     )
 
 
-def batch_kind(key: str, *, quick: bool, crowded: bool) -> object:
-    """Return what is equal for partitions that can share a prefetched batch.
+def prefetch_kind(key: str, *, quick: bool, crowded: bool) -> object:
+    """Return what is equal for partitions that can share a prefetch.
 
     A job that waits behind a long one counts as holding its slot, so a partition whose jobs may be
-    long has a batch to itself. If more are waiting than a lease has jobs, that changes little, and
+    long has a prefetch to itself. If more are waiting than a lease has jobs, that changes little, and
     thousands of new tenants would be leased one at a time.
     """
     return quick if quick or crowded else key

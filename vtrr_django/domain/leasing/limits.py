@@ -18,7 +18,7 @@ SLACK = SECOND // 4
 
 
 @dataclass(slots=True)
-class Limits:
+class TenantLimits:
     """An operator's limits, the tenant's plan, and its token bucket.
 
     Attributes:

@@ -164,17 +164,24 @@ def with_arguments(payload: str, args: list[Any]) -> str:
 
 def dump_result(value: object, *, max_bytes: int) -> str:
     """Return a task's return value as JSON text, by the rules of :func:`dump_payload`."""
+    if (text := encode_result(value, max_bytes)) is None:
+        _raise_too_large(_RESULT, max_bytes)
+    if value is not None and (size := len(text.encode())) > max_bytes:
+        _raise_too_large(_RESULT, max_bytes, size)
+    return text
+
+
+def encode_result(value: object, max_bytes: int) -> str | None:
+    """Like :func:`dump_result`, but only estimate the size, and return None if it is too large."""
     if value is None:
         return "null"
     meter = Meter()
     if _subtract_result(meter, value, max_bytes) < 0 and not meter.too_deep:
-        _raise_too_large(_RESULT, max_bytes)
+        return None
     text = _encode_plain(value) if meter.plain and not meter.too_deep else None
     if text is None:
         packed = _pack(value, _RESULT)
         text = _encode({"\0": packed} if "types" in packed else packed["value"])
-    if (size := len(text.encode())) > max_bytes:
-        _raise_too_large(_RESULT, max_bytes, size)
     return text
 
 

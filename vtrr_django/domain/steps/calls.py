@@ -18,7 +18,7 @@ from vtrr_django.domain.steps.loops import Loop
 from vtrr_django.domain.steps.run import Steps
 from vtrr_django.domain.steps.scopes import JobScope
 from vtrr_django.domain.steps.step import Step
-from vtrr_django.domain.steps.variables import Variable
+from vtrr_django.domain.steps.variables import StateVariable
 from vtrr_django.domain.values import check_integer, check_task_name
 from vtrr_django.exceptions import ValidationError
 
@@ -54,7 +54,9 @@ def _state(token: str, name: str, default: object) -> Any:
         if name in scope.variables:
             problem = "This name has already been used. Pass its value to the code that needs it."
             raise ValidationError(f"state {name!r}", problem)
-        variable = Variable(name, len(scope.outer), default, scope.saved, steps.state.check_size)
+        variable = StateVariable(
+            name, len(scope.outer), default, scope.saved, steps.state.check_size
+        )
     scope.variables[name] = variable
     return variable.value
 

@@ -36,7 +36,7 @@ def container_kind(value: Any) -> str:
     return type(value).__name__ if type(value) in _CONTAINERS else ""
 
 
-class Codec:
+class StepCodec:
     """Converts values to text and back. A subclass can add types."""
 
     def dump(self, value: object) -> str:
@@ -86,4 +86,4 @@ class Codec:
         return bytes.fromhex(data) if kind == "bytes" else with_types(data, kind, "step")
 
 
-CODEC: Final = Codec()
+CODEC: Final = StepCodec()

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from vtrr_django.domain.steps.identity import digest, identity
-from vtrr_django.domain.steps.items import Awaiting, Reader
+from vtrr_django.domain.steps.items import Awaiting, ItemReader
 from vtrr_django.domain.steps.state import Saved, refuse
 from vtrr_django.domain.values import pluralize
 
@@ -28,7 +28,7 @@ def sorted_set(name: str, items: set[Any] | frozenset[Any]) -> list[Any]:
     return [described[key] for key in sorted(described)]
 
 
-class Elements(Reader):
+class Elements(ItemReader):
     """An iterable. A later run reads the finished items again, and compares their checksum."""
 
     def start(self) -> Awaiting[None]:

@@ -9,7 +9,7 @@ from pkgutil import resolve_name
 from types import FrameType, FunctionType
 from typing import Any, Final, NoReturn
 
-from vtrr_django.domain.steps.codec import Codec, Unsupported
+from vtrr_django.domain.steps.codec import StepCodec, Unsupported
 from vtrr_django.domain.steps.state import Saved, Snapshots, refuse
 from vtrr_django.domain.values import simplify
 
@@ -46,7 +46,7 @@ class _StandIn:
     __bool__ = __call__ = __eq__ = __getitem__ = __hash__ = __iter__ = __len__ = _refuse
 
 
-class _ErrorCodec(Codec):
+class _ErrorCodec(StepCodec):
     """Adds exceptions. Their own constructors aren't called, because few accept their ``args``.
 
     Attributes:

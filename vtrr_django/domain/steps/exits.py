@@ -29,7 +29,7 @@ class Exit(Enum):
     UNKNOWN = auto()
 
 
-class Place(NamedTuple):
+class CodePosition(NamedTuple):
     """An instruction in one call of a function. A reference to the frame would keep its locals."""
 
     frame_id: int
@@ -54,13 +54,13 @@ class Place(NamedTuple):
         return False
 
 
-def caller_of(frame: FrameType) -> Place:
+def caller_of(frame: FrameType) -> CodePosition:
     """Return the instruction that has called a function."""
     caller = frame.f_back or frame
-    return Place(id(caller), caller.f_code, caller.f_lasti)
+    return CodePosition(id(caller), caller.f_code, caller.f_lasti)
 
 
-def exit_of(fetched_at: Place, dropped_at: Place) -> Exit:
+def exit_of(fetched_at: CodePosition, dropped_at: CodePosition) -> Exit:
     """Return how a loop was left, given where it got its last item and dropped its iterator."""
     is_own = fetched_at[:2] == dropped_at[:2] and fetched_at.operation in ("FOR_ITER", "GET_ANEXT")
     if is_own and dropped_at.operation in _POPS:

@@ -29,7 +29,7 @@ class LoopCall:
     keeper: Keeper
 
 
-class Reader(ABC):
+class ItemReader(ABC):
     """The items that a loop has not finished.
 
     Attributes:

@@ -13,9 +13,9 @@ from typing import Any, Self
 
 from asgiref.sync import sync_to_async
 
-from vtrr_django.domain.steps.exits import Place, caller_of
+from vtrr_django.domain.steps.exits import CodePosition, caller_of
 from vtrr_django.domain.steps.items import Awaiting
-from vtrr_django.domain.steps.loops import Consumer, Loop
+from vtrr_django.domain.steps.loops import Loop, LoopConsumer
 from vtrr_django.domain.steps.state import refuse
 
 
@@ -36,10 +36,10 @@ class LazyLoop:
 
 
 class _Iterator:
-    def __init__(self, lazy: LazyLoop, created_at: Place | None = None) -> None:
+    def __init__(self, lazy: LazyLoop, created_at: CodePosition | None = None) -> None:
         self._lazy, self._is_first = lazy, created_at is None
         operation = created_at.operation if created_at else ""
-        self._consumer = Consumer(is_direct=operation in ("GET_ITER", "GET_AITER"))
+        self._consumer = LoopConsumer(is_direct=operation in ("GET_ITER", "GET_AITER"))
 
     def _iterator(self) -> Self:
         return type(self)(self._lazy, caller_of(sys._getframe(1))) if self._is_first else self

@@ -11,8 +11,8 @@ from typing import Any
 
 from vtrr_django.domain.steps.elements import Elements, sorted_set
 from vtrr_django.domain.steps.errors import Raised, load_error
-from vtrr_django.domain.steps.exits import Exit, Place, exit_of
-from vtrr_django.domain.steps.items import Awaiting, LoopCall, Reader
+from vtrr_django.domain.steps.exits import CodePosition, Exit, exit_of
+from vtrr_django.domain.steps.items import Awaiting, ItemReader, LoopCall
 from vtrr_django.domain.steps.orm import Orm
 from vtrr_django.domain.steps.pages import Pages
 from vtrr_django.domain.steps.run import Steps
@@ -22,7 +22,7 @@ from vtrr_django.domain.values import describe_kind
 from vtrr_django.exceptions import JobStopped, JobYielded, ValidationError
 
 
-def _reader_of(call: LoopCall, items: Any) -> Reader:
+def _reader_of(call: LoopCall, items: Any) -> ItemReader:
     """Return the reader for the argument of ``iterate()``, or raise ValidationError."""
     if (reader := Orm.installed.reader_of(call, items)) is not None:
         return reader
@@ -43,7 +43,7 @@ def _item_of(saved: Saved) -> object:
     return saved.item, saved.details.get("next_checksum")
 
 
-class Consumer:
+class LoopConsumer:
     """A ``for`` statement, or other code that requests a loop's items.
 
     Attributes:
@@ -51,7 +51,7 @@ class Consumer:
         fetched_at: The instruction that requested the last item.
     """
 
-    fetched_at: Place
+    fetched_at: CodePosition
 
     def __init__(self, *, is_direct: bool) -> None:
         self.is_direct = is_direct
@@ -68,14 +68,14 @@ class Loop:
             call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper)
             self.reader = _reader_of(call, items)
         self._parent = self._scope  # The items' outer scope, which a step may be.
-        self._consumer: Consumer | None = None
+        self._consumer: LoopConsumer | None = None
         self._item: Scope | None = None
         self._states: Snapshots = {}
-        self._exit: tuple[Place, Exit, Snapshots | ValidationError] | None = None
+        self._exit: tuple[CodePosition, Exit, Snapshots | ValidationError] | None = None
         self._has_ended = self._awaits_commit = self._has_progressed = False
         self._can_resume = True
 
-    def advance(self, consumer: Consumer) -> Awaiting[list[Any]]:
+    def advance(self, consumer: LoopConsumer) -> Awaiting[list[Any]]:
         """Finish the current item. Return a list with the next one, or an empty list."""
         is_first = self._consumer is None
         if consumer is not self._consumer:
@@ -119,7 +119,7 @@ class Loop:
                 "that one. Put the loop inside a step's function, and restart the job.",
             )
 
-    def _change_consumer(self, consumer: Consumer) -> None:
+    def _change_consumer(self, consumer: LoopConsumer) -> None:
         """A later run would give the rest of the items to the first consumer."""
         if self._consumer is not None:
             problem = "The items are read in two places. Give them to one for statement."
@@ -222,7 +222,7 @@ class Loop:
         with self._steps.refusing():
             self._record_error(error, self._last_states(is_finished=False))
 
-    def leave(self, consumer: Consumer, place: Place) -> None:
+    def leave(self, consumer: LoopConsumer, place: CodePosition) -> None:
         """Note where an iterator was dropped. This runs in ``__del__()``, so it must not raise."""
         if consumer is self._consumer and self._item is not None and not self._item.was_left:
             self.close()

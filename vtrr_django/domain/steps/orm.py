@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, ClassVar
 
-from vtrr_django.domain.steps.items import LoopCall, Reader
+from vtrr_django.domain.steps.items import ItemReader, LoopCall
 
 Changes = dict[str, dict[str, tuple[int | None, str]]]
 """For each row and attribute, a checksum of the value to replace, and the new value's text."""
@@ -33,7 +33,7 @@ class Orm:
 
     installed: ClassVar[Orm]
 
-    def reader_of(self, call: LoopCall, items: object) -> Reader | None:
+    def reader_of(self, call: LoopCall, items: object) -> ItemReader | None:
         """Return the reader of a queryset or a manager, or None for other items."""
         return None
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from vtrr_django.domain.steps.codec import CODEC, Unsupported
 from vtrr_django.domain.steps.identity import contents, digest, identity
-from vtrr_django.domain.steps.items import Awaiting, Reader
+from vtrr_django.domain.steps.items import Awaiting, ItemReader
 from vtrr_django.domain.steps.scopes import Scope
 from vtrr_django.domain.steps.state import Saved, load_value
 from vtrr_django.domain.values import describe_kind
@@ -22,7 +22,7 @@ MAX_LENGTH: Final = 100_000
 """A page with a longer text is not saved."""
 
 
-class Pages(Reader):
+class Pages(ItemReader):
     """A function that takes a cursor, and returns an item and the next cursor.
 
     The same cursor may not give the same page again. An unfinished page is therefore saved with

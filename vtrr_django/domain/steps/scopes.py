@@ -7,10 +7,10 @@ from contextvars import ContextVar
 from dataclasses import replace
 from typing import Any, Final
 
-from vtrr_django.domain.payloads.payload import dump_result
+from vtrr_django.domain.payloads.payload import encode_result
 from vtrr_django.domain.steps.errors import without_errors
 from vtrr_django.domain.steps.state import INTERNAL, Saved, Snapshots, refuse
-from vtrr_django.domain.steps.variables import Variable
+from vtrr_django.domain.steps.variables import StateVariable
 from vtrr_django.exceptions import ValidationError
 
 ENTERED: Final[ContextVar[Scope | None]] = ContextVar("vtrr_scope", default=None)
@@ -60,7 +60,7 @@ class Scope:
         self.saved = dict(saved)
         self.names: set[str] = set()
         self.failures: dict[str, list[Any]] = {}
-        self.variables: dict[str, Variable] = {}
+        self.variables: dict[str, StateVariable] = {}
         self._on_change = on_change
 
     @property
@@ -113,7 +113,7 @@ class Scope:
         while self._on_change and not self.is_finished and reported != self.saved:
             self._on_change(reported := self.saved.copy())
 
-    def _visible_variables(self) -> Iterator[tuple[Variable, bool]]:
+    def _visible_variables(self) -> Iterator[tuple[StateVariable, bool]]:
         """Yield each state, and whether other work can change it at the same time."""
         is_shared = False
         for scope in self.chain:
@@ -196,12 +196,12 @@ class JobScope(Scope):
         """Return a step's result or a cursor as text, or raise ValidationError."""
         room = self._max_bytes - self._size - len(name) + len(replaces)
         try:
-            if len(text := dump_result(value, max_bytes=max(room, 1))) <= room:
-                return text
+            text = encode_result(value, room)
         except ValidationError as error:
-            if "MAX_RESULT_BYTES" not in error.problem:
-                path = f"step {name!r}{error.path.removeprefix('result')}"
-                raise ValidationError(path, error.problem.replace(". Pass ", ". Return ")) from None
+            path = f"step {name!r}{error.path.removeprefix('result')}"
+            raise ValidationError(path, error.problem.replace(". Pass ", ". Return ")) from None
+        if text is not None and len(text.encode()) <= room:
+            return text
         raise ValidationError(
             f"step {name!r}",
             f"The job's saved steps would exceed MAX_RESULT_BYTES ({self._max_bytes:,} bytes). "

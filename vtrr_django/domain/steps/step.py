@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from vtrr_django.domain.steps.errors import Raised, load_error
-from vtrr_django.domain.steps.exits import Place
+from vtrr_django.domain.steps.exits import CodePosition
 from vtrr_django.domain.steps.identity import contents, digest, identity
 from vtrr_django.domain.steps.orm import Arguments, Orm
 from vtrr_django.domain.steps.run import Steps
@@ -35,7 +35,12 @@ class Step:
     """
 
     def __init__(
-        self, steps: Steps, name: str, function: object, arguments: Sequence[object], place: Place
+        self,
+        steps: Steps,
+        name: str,
+        function: object,
+        arguments: Sequence[object],
+        place: CodePosition,
     ) -> None:
         self._steps, self._name = steps, name
         with steps.refusing():

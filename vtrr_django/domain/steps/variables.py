@@ -29,7 +29,7 @@ _CHECK_RATIO: Final = 20
 """Between items, a job works this many times as long as it takes to measure the value's size."""
 
 
-class Variable:
+class StateVariable:
     """One call of ``state()``.
 
     Attributes:

@@ -1,6 +1,6 @@
-"""Enqueues that need several scripts: stage the batches, commit, then store each batch.
+"""Enqueues that need several scripts: stage the chunks, commit, then store each chunk.
 
-After the commit, any process can store the batches. If the enqueuing process dies, the next reclaim
+After the commit, any process can store the chunks. If the enqueuing process dies, the next reclaim
 does it in :meth:`BulkEnqueuer.recover`.
 """
 
@@ -21,7 +21,7 @@ MAX_ATTEMPTS: Final = 8
 """How often an enqueue is attempted while jobs with the same ids or msg_ids keep changing."""
 
 _ABANDONED_SECONDS: Final = 3600.0
-"""Staged batches are deleted if they are not committed within this time."""
+"""Staged chunks are deleted if they are not committed within this time."""
 
 
 class BulkEnqueuer:
@@ -33,7 +33,7 @@ class BulkEnqueuer:
         self._rerun = rerun
 
     def append(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
-        """Atomically store one batch of packable jobs, and return their ids.
+        """Atomically store one chunk of packable jobs, and return their ids.
 
         The script consumes a reservation, so it has no effect if the client repeats it.
         """
@@ -50,18 +50,18 @@ class BulkEnqueuer:
         return encoded.ids
 
     def store(
-        self, batches: Sequence[Sequence[NewJob]], shares: Mapping[str, float], packable: bool
+        self, chunks: Sequence[Sequence[NewJob]], shares: Mapping[str, float], packable: bool
     ) -> list[list[codec.Match] | None]:
-        """Store all batches or none.
+        """Store all chunks or none.
 
-        Return the conflicts of each batch, whose jobs were skipped, or None for a batch that
+        Return the conflicts of each chunk, whose jobs were skipped, or None for a chunk that
         another process stored.
         """
         name = uuid.uuid4().hex
         stage = self._stage_packed if packable else self._stage_jobs
         try:
-            staged = all(stage(name, batches, shares))
-            committed = staged and self._commands.run("bulk_commit", name, len(batches))
+            staged = all(stage(name, chunks, shares))
+            committed = staged and self._commands.run("bulk_commit", name, len(chunks))
         except (StoreUnavailable, DataRejected):
             # The commit may have succeeded even though its reply was lost.
             if not self._abort(name):
@@ -70,27 +70,27 @@ class BulkEnqueuer:
         if not committed:
             self._abort(name)
             raise StoreUnavailable(
-                f"Enqueuing {sum(map(len, batches)):,} jobs on queue {self._commands.queue!r} "
+                f"Enqueuing {sum(map(len, chunks)):,} jobs on queue {self._commands.queue!r} "
                 "was interrupted by a failover or timed out after an hour. Nothing was stored. Try "
                 "again."
             )
-        return [self._store_batch(name, number) for number in range(len(batches))]
+        return [self._store_chunk(name, number) for number in range(len(chunks))]
 
     def _stage_jobs(
-        self, name: str, batches: Sequence[Sequence[NewJob]], shares: Mapping[str, float]
+        self, name: str, chunks: Sequence[Sequence[NewJob]], shares: Mapping[str, float]
     ) -> Iterator[Any]:
         encoded = codec.encode_shares(shares)
-        for number, batch in enumerate(batches):
-            jobs = f"J{encoded}\x1d{codec.encode_jobs(batch)}"
+        for number, chunk in enumerate(chunks):
+            jobs = f"J{encoded}\x1d{codec.encode_jobs(chunk)}"
             yield self._commands.run("bulk_stage", name, number, jobs)
 
     def _stage_packed(
-        self, name: str, batches: Sequence[Sequence[NewJob]], shares: Mapping[str, float]
+        self, name: str, chunks: Sequence[Sequence[NewJob]], shares: Mapping[str, float]
     ) -> Iterator[Any]:
         keys = self._commands.keys
-        tick = int(self._commands.run("bulk_reserve", sum(map(len, batches)), ""))
-        for number, batch in enumerate(batches):
-            encoded = codec.encode_packed(batch, tick, shares.get(batch[0].partition_key))
+        tick = int(self._commands.run("bulk_reserve", sum(map(len, chunks)), ""))
+        for number, chunk in enumerate(chunks):
+            encoded = codec.encode_packed(chunk, tick, shares.get(chunk[0].partition_key))
             hashes = [
                 ("HSET", keys["task"], *encoded.tasks),
                 ("HSET", keys["meta"], *encoded.metas),
@@ -102,10 +102,10 @@ class BulkEnqueuer:
                 for key in ("task", "meta"):
                     self._commands.call("HDEL", keys[key], *encoded.ids)
             yield staged
-            tick += len(batch)
+            tick += len(chunk)
 
     def _abort(self, name: str) -> bool:
-        """Delete the staged batches unless they are committed. Return whether they are.
+        """Delete the staged chunks unless they are committed. Return whether they are.
 
         If Redis is unavailable, :meth:`recover` deletes them later.
         """
@@ -117,7 +117,7 @@ class BulkEnqueuer:
                 number += 1
         return False
 
-    def _store_batch(
+    def _store_chunk(
         self, name: str, number: int, *, ours: bool = True
     ) -> list[codec.Match] | None:
         kept: set[str] = set()
@@ -140,7 +140,7 @@ class BulkEnqueuer:
         )
 
     def recover(self) -> None:
-        """Store committed batches and delete abandoned ones."""
+        """Store committed chunks and delete abandoned ones."""
         staged = self._commands.keys["staged"]
         if not int(self._commands.call("HLEN", staged)):
             return
@@ -161,7 +161,7 @@ class BulkEnqueuer:
         if status == "committed":
             # This may need the database, and an outage there must not block reclaiming.
             with contextlib.suppress(StoreUnavailable):
-                for batch in range(int(number)):
-                    self._store_batch(name, batch, ours=False)
+                for chunk in range(int(number)):
+                    self._store_chunk(name, chunk, ours=False)
         elif status == "staged" and now - int(number) / 1e6 > _ABANDONED_SECONDS:
             self._abort(name)

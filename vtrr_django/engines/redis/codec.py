@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from vtrr_django.db.fields import from_microseconds, to_microseconds
 from vtrr_django.domain.attempts import encode_error, read_attempts
-from vtrr_django.domain.chunks import batched, batched_by_size
+from vtrr_django.domain.chunks import chunked, chunked_by_size
 from vtrr_django.domain.job import (
     LeasedJob,
     MatchedId,
@@ -20,15 +20,18 @@ from vtrr_django.domain.job import (
     Reclaimed,
     check_same_job,
 )
-from vtrr_django.domain.leasing.demand import Demand
+from vtrr_django.domain.leasing.request import (
+    LeaseRequest,
+    assign_slots,
+)
 from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_ID_LENGTH, MAX_PARTITION_KEY_LENGTH, MAX_TASK_NAME_LENGTH
 from vtrr_django.engines.sql.history import EndedJob, Failure, timeout_failure
 
-BATCH_JOBS: Final = 125
-PACKED_BATCH_JOBS: Final = 1000
-BATCH_CHARACTERS: Final = 2_000_000
+CHUNK_JOBS: Final = 125
+PACKED_CHUNK_JOBS: Final = 1000
+CHUNK_CHARACTERS: Final = 2_000_000
 """These limits keep one script from blocking Redis for more than a few milliseconds."""
 
 _MIN_PACKED_JOBS: Final = 32
@@ -115,17 +118,17 @@ def encode_ids(ids: Iterable[str]) -> str:
     return "".join(f"{job_id}{_ITEM}" for job_id in ids)
 
 
-def batches(jobs: Sequence[NewJob], packable: bool | None = None) -> Iterator[list[NewJob]]:
-    """Split jobs into batches that fit in one script. Pass ``packable`` if it is already known."""
+def chunks(jobs: Sequence[NewJob], packable: bool | None = None) -> Iterator[list[NewJob]]:
+    """Split jobs into chunks that fit in one script. Pass ``packable`` if it is already known."""
     size = (
-        PACKED_BATCH_JOBS if (is_packable(jobs) if packable is None else packable) else BATCH_JOBS
+        PACKED_CHUNK_JOBS if (is_packable(jobs) if packable is None else packable) else CHUNK_JOBS
     )
-    for part in batched(jobs, size):
-        if sum([len(job.payload) for job in part]) <= BATCH_CHARACTERS:
+    for part in chunked(jobs, size):
+        if sum([len(job.payload) for job in part]) <= CHUNK_CHARACTERS:
             yield list(part)
         else:
-            yield from batched_by_size(
-                part, lambda job: len(job.payload), max_size=BATCH_CHARACTERS
+            yield from chunked_by_size(
+                part, lambda job: len(job.payload), max_size=CHUNK_CHARACTERS
             )
 
 
@@ -168,8 +171,8 @@ def encode_plain(job: NewJob, share: float | None) -> tuple[object, ...]:
     return job.id, job.partition_key, job.weight, job.priority, task, declared, packed
 
 
-class PackedBatch(NamedTuple):
-    """Job ids, HSET arguments for ``task`` and ``meta``, and the value for ``packed_batch.lua``."""
+class PackedChunk(NamedTuple):
+    """Job ids, HSET arguments for ``task`` and ``meta``, and the value for ``packed_chunk.lua``."""
 
     ids: list[str]
     tasks: list[str]
@@ -177,7 +180,7 @@ class PackedBatch(NamedTuple):
     packed: bytes
 
 
-def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) -> PackedBatch:
+def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) -> PackedChunk:
     """Encode packable jobs at the positions reserved by ``bulk_reserve.lua``."""
     key = jobs[0].partition_key
     tasks: list[str] = []
@@ -192,13 +195,13 @@ def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) 
     encoded_key = key.encode()
     declared = "-" if share is None else f"{share:.17g}"
     head = f"{declared} {len(encoded_key)} ".encode()
-    return PackedBatch(tasks[::2], tasks, metas, head + encoded_key + b"".join(entries))
+    return PackedChunk(tasks[::2], tasks, metas, head + encoded_key + b"".join(entries))
 
 
-def encode_demand(demand: Demand, n: int, config: QueueConfig) -> str:
+def encode_slots(request: LeaseRequest, n: int, config: QueueConfig) -> str:
     """Return the argument of ``lease.lua`` that describes the slots for ``n`` jobs."""
-    unreserved = demand.unreserved(config)
-    slots = demand.slots(n) if len(demand.batches) < min(n, sum(demand.batches)) else ()
+    unreserved, sizes = request.unreserved(config), request.prefetches
+    slots = assign_slots(sizes, n) if len(sizes) < min(n, sum(sizes)) else ()
     return " ".join(map(str, (-1 if unreserved is None else unreserved, *slots)))
 
 
@@ -223,7 +226,7 @@ def encode_outcome(outcome: Outcome) -> tuple[str, ...]:
 def decode_reclaimed(reply: Sequence[Any]) -> list[Reclaimed]:
     """Decode the reply of ``reclaim()`` in ``expiry.lua``."""
     jobs = []
-    for fields in batched(reply, 8):
+    for fields in chunked(reply, 8):
         job_id, key, task, timeouts, dead, reason, worker_id, weight = map(text, fields)
         if dead == "1" and not reason:
             reason = timeout_failure(int(timeouts), worker_id).reason

@@ -13,7 +13,7 @@ from typing import Any
 
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import (
     LEASE_TIMEOUT,
     Due,
@@ -32,16 +32,18 @@ from vtrr_django.domain.job import (
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
-from vtrr_django.domain.leasing.contact import RECLAIM_DEADLINE
-from vtrr_django.domain.leasing.demand import DEMAND
 from vtrr_django.domain.leasing.listener import Listener
-from vtrr_django.domain.leasing.tokens import new_token
-from vtrr_django.domain.leasing.turns import Standings
-from vtrr_django.domain.leasing.waits import Wait, wait_of, with_wait
+from vtrr_django.domain.leasing.request import (
+    LeaseReply,
+    LeaseRequest,
+    Wait,
+)
+from vtrr_django.domain.leasing.steps_turns import Standings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
+from vtrr_django.engines.builtin import BuiltinEngine
 from vtrr_django.engines.redis import codec, inspect, unique
 from vtrr_django.engines.redis.browse import Browser
 from vtrr_django.engines.redis.client import Client
@@ -52,7 +54,7 @@ from vtrr_django.engines.redis.find import Finder
 from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.redis.rates import encode_rate
-from vtrr_django.engines.sql.history import History, requeue_in_batches
+from vtrr_django.engines.sql.history import History, requeue_in_chunks
 from vtrr_django.exceptions import StoreUnavailable, count_progress
 
 _RECLAIMS_PER_SCRIPT = 100
@@ -68,14 +70,8 @@ _ARCHIVE_LIMIT = 5000
 _PURGE_PASSES = 40
 
 
-class RedisEngine(Engine):
+class RedisEngine(BuiltinEngine):
     """One queue in Redis, with its history in the database. ``client`` overrides CACHE and URL."""
-
-    limits_rates = True
-    has_unique_jobs = True
-    merges_jobs = True
-    has_batches = True
-    resumes_jobs = True
 
     def __init__(self, name: str, config: QueueConfig, client: Client | None = None) -> None:
         super().__init__(name, config)
@@ -99,68 +95,59 @@ class RedisEngine(Engine):
     def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
         return self._enqueuer.known(jobs, rerun=self.config.rerun_finished_ids)
 
-    def lease(self, n: int, *, worker_id: str, lease_seconds: float) -> list[LeasedJob]:
-        return self.finish_and_lease([], n, worker_id=worker_id, lease_seconds=lease_seconds)[1]
-
-    def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        return self.finish_and_lease(outcomes, 0, worker_id="", lease_seconds=0.0)[0]
-
-    def finish_and_lease(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
-    ) -> tuple[list[bool], list[LeasedJob]]:
+    def _exchange(self, request: LeaseRequest) -> LeaseReply:
         done: list[bool] = []
+        outcomes, n = request.outcomes, request.count
         while len(outcomes) > _CHUNK:
-            done += self._run_lease_script(outcomes[:_CHUNK], 0, "", 0.0)[0]
+            done += self._run_lease_script(request, outcomes[:_CHUNK], 0).accepted
             outcomes = outcomes[_CHUNK:]
         first = min(n, _LEASES_PER_SCRIPT)
-        accepted, jobs = self._run_lease_script(outcomes, first, worker_id, lease_seconds)
-        done += accepted
-        if not jobs and (wait := wait_of(jobs)) and not wait.seconds:  # New plans may allow jobs.
+        reply = self._run_lease_script(request, outcomes, first)
+        done += reply.accepted
+        if not reply.jobs and reply.wait and not reply.wait.seconds:  # New plans may allow jobs.
             with self._report_errors():
-                _, jobs = self._run_lease_script([], first, worker_id, lease_seconds)
-        while len(jobs) < n and len(jobs) % _LEASES_PER_SCRIPT == 0 and jobs:
+                reply = self._run_lease_script(request, [], first)
+        while 0 < len(jobs := reply.jobs) < n and len(jobs) % _LEASES_PER_SCRIPT == 0:
             try:
-                more = self._run_lease_script(
-                    [], min(n - len(jobs), _LEASES_PER_SCRIPT), worker_id, lease_seconds
-                )[1]
+                more = self._run_lease_script(request, [], min(n - len(jobs), _LEASES_PER_SCRIPT))
             except StoreUnavailable:  # The jobs leased so far must still be returned.
                 break
-            if not more:
+            if not more.jobs:
                 break
-            jobs = with_wait([*jobs, *more], wait_of(more))
-        return done, jobs
+            reply = replace(more, jobs=jobs + more.jobs)
+        reply.accepted = done
+        return reply
 
     def _run_lease_script(
-        self, outcomes: Sequence[Outcome], n: int, worker_id: str, lease_seconds: float
-    ) -> tuple[list[bool], list[LeasedJob]]:
+        self, request: LeaseRequest, outcomes: Sequence[Outcome], n: int
+    ) -> LeaseReply:
+        """Save some of a request's outcomes, and lease ``n`` of its jobs."""
         if not outcomes and not n:
-            return [], []
+            return LeaseReply()
         args = [value for outcome in outcomes for value in codec.encode_outcome(outcome)]
-        token = new_token() + "-" if n else ""
-        reclaim = _RECLAIMS_PER_SCRIPT, self._reclaim_deadline()
-        demand = codec.encode_demand(DEMAND.get(), n, self.config)
+        lease = n, request.lease_seconds, request.new_token() + "-" if n else "", request.worker_id
+        reclaim = _RECLAIMS_PER_SCRIPT, self._redis_time(request.reclaim_deadline)
+        slots = codec.encode_slots(request, n, self.config)
         done, now, leased, reclaimed, busy, *limited = self.commands.run(
-            "lease", len(outcomes), n, lease_seconds, token, worker_id, *reclaim, demand, *args
+            "lease", len(outcomes), *lease, *reclaim, slots, *args
         )
         self._clock_offset = int(now) / SECOND - time.monotonic()
-        if busy:
-            DEMAND.get().busy = int(busy)
+        reply = LeaseReply([flag == "1" for flag in codec.text(done)], busy_slots=int(busy or 0))
         if reclaimed:
             self.on_reclaimed(codec.decode_reclaimed(reclaimed))
-        jobs: list[LeasedJob] = []
         if leased:
-            expires = int(now) + round(lease_seconds * 1_000_000)
-            jobs, failures = codec.decode_leased(self.name, leased, expires)
+            expires = int(now) + round(request.lease_seconds * 1_000_000)
+            reply.jobs, failures = codec.decode_leased(self.name, leased, expires)
             if failures:
                 self.finish(failures)
         if limited:
             again_at, throttled, unknown = limited
-            wait = min(int(again_at) - int(now), MAX_WAIT) / SECOND
-            jobs = with_wait(jobs, Wait(wait, whole_queue=codec.text(throttled) == "1"))
+            wait = min(max(0, int(again_at) - int(now)), MAX_WAIT) / SECOND
+            reply.wait = Wait(wait, whole_queue=codec.text(throttled) == "1")
             if unknown:
                 with self._report_errors():
                     self.on_unknown_plans(list(map(codec.text, unknown)))
-        return [flag == "1" for flag in codec.text(done)], jobs
+        return reply
 
     @contextmanager
     def _report_errors(self) -> Iterator[None]:
@@ -186,7 +173,7 @@ class RedisEngine(Engine):
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         done: list[bool] = []
-        for chunk in batched(renewals, _CHUNK):
+        for chunk in chunked(renewals, _CHUNK):
             args: list[Any] = []
             for renewal in chunk:
                 runtime = "" if renewal.runtime is None else repr(float(renewal.runtime))
@@ -197,7 +184,7 @@ class RedisEngine(Engine):
         return done
 
     def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
-        for chunk in batched(list(leases.items()), _CHUNK):
+        for chunk in chunked(list(leases.items()), _CHUNK):
             self.commands.run("mark_stopping", int(stopping), *chain.from_iterable(chunk))
 
     def grant_grace(self, seconds: float, gap: float) -> None:
@@ -210,19 +197,21 @@ class RedisEngine(Engine):
             read, skipped = map(int, self.commands.run("grant_grace", *expiries, offset, _CHUNK))
             offset += skipped
 
-    def _reclaim_deadline(self) -> float | str:
-        """Return ``RECLAIM_DEADLINE`` by Redis's clock, or "" if there is none."""
-        deadline = RECLAIM_DEADLINE.get() + self._clock_offset
+    def _redis_time(self, deadline: float) -> float | str:
+        """Convert a ``time.monotonic()`` deadline to Redis's clock. Return "" if there is none."""
+        deadline += self._clock_offset
         return deadline if deadline < math.inf else ""
 
-    def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
+    def _reclaim(self, limit: int, deadline: float) -> list[Reclaimed]:
         self._enqueuer.bulk.recover()
         self._adopt()
         reclaimed: list[Reclaimed] = []
         with count_progress(lambda: len(reclaimed)):
             for start in range(0, limit, _RECLAIMS_PER_SCRIPT):
                 count = min(_RECLAIMS_PER_SCRIPT, limit - start)
-                promoted, reply, now = self.commands.run("reclaim", count, self._reclaim_deadline())
+                promoted, reply, now = self.commands.run(
+                    "reclaim", count, self._redis_time(deadline)
+                )
                 self._clock_offset = int(now) / SECOND - time.monotonic()
                 reclaimed += (found := codec.decode_reclaimed(reply))
                 if found:
@@ -258,7 +247,7 @@ class RedisEngine(Engine):
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         reclaimed: list[Reclaimed] = []
         with count_progress(lambda: len(reclaimed)):
-            for chunk in batched(expiries, _RECLAIMS_PER_SCRIPT):
+            for chunk in chunked(expiries, _RECLAIMS_PER_SCRIPT):
                 args: list[str] = []
                 for expiry in chunk:
                     args += [expiry.job_id, expiry.token, expiry.reason, expiry.traceback]
@@ -284,7 +273,7 @@ class RedisEngine(Engine):
         return self._outbox.archive(limit)
 
     def prune(self, batch: int = 1000) -> dict[str, int]:
-        for keys in batched(list(inspect.read_hash(self.commands, "partition")), _CHUNK):
+        for keys in chunked(list(inspect.read_hash(self.commands, "partition")), _CHUNK):
             self.commands.run("prune_partitions", *keys)
         self._outbox.archive(_ARCHIVE_LIMIT)
         self._outbox.expire_ids()
@@ -317,7 +306,7 @@ class RedisEngine(Engine):
         self.commands.run("set_limits", "rate", partition_key, encode_rate(rate), "")
 
     def declare(self, plans: Mapping[str, Plan]) -> None:
-        for keys in batched(list(plans), _CHUNK):
+        for keys in chunked(list(plans), _CHUNK):
             rows = [
                 (key, encode_rate(plans[key].rate, "-"), plans[key].limit or "") for key in keys
             ]
@@ -333,7 +322,7 @@ class RedisEngine(Engine):
     def cancel(self, ids: Sequence[str]) -> list[str]:
         removed: set[str] = set()
         with count_progress(lambda: len(removed)):
-            for chunk in batched(ids, _CHUNK):
+            for chunk in chunked(ids, _CHUNK):
                 deleted, members = self.commands.run("cancel", *chunk)
                 removed.update(map(codec.text, deleted))
                 if members := list(map(codec.text, members)):
@@ -381,7 +370,7 @@ class RedisEngine(Engine):
         store = partial(self._enqueuer.requeue, shares=shares)
         requeue = partial(self._outbox.requeue, store=store)
         with count_progress(lambda: len(requeued)):
-            for jobs in requeue_in_batches(requeue, ids, limit, _CHUNK):
+            for jobs in requeue_in_chunks(requeue, ids, limit, _CHUNK):
                 requeued += [job.id for job in jobs]
                 self.on_requeued(jobs)
         return requeued
@@ -389,7 +378,7 @@ class RedisEngine(Engine):
     def discard(self, ids: Sequence[str]) -> list[str]:
         removed: set[str] = set()
         with count_progress(lambda: len(removed)):
-            for chunk in batched(ids, _CHUNK):
+            for chunk in chunked(ids, _CHUNK):
                 removed |= set(self._outbox.discard(chunk))
         return [job_id for job_id in ids if job_id in removed]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob, check_same_job
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.bulk import MAX_ATTEMPTS, BulkEnqueuer
@@ -52,10 +52,10 @@ class Enqueuer:
             if job.msg_id is not None:
                 lookups.append((i, f"m{job.msg_id}"))
         ended = {}
-        for batch in batched(lookups, codec.BATCH_JOBS):
-            reply = self._commands.run("find_jobs", *(key for _, key in batch))
+        for chunk in chunked(lookups, codec.CHUNK_JOBS):
+            reply = self._commands.run("find_jobs", *(key for _, key in chunk))
             for match in codec.decode_matches(reply):
-                i, key = batch[match.position]
+                i, key = chunk[match.position]
                 if match.live:
                     known[i] = known[i] or match.checked_id(jobs[i])
                 # After a rerun, an id and a msg_id can point to different outbox entries.
@@ -69,15 +69,15 @@ class Enqueuer:
 
     def _store(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         packable = codec.is_packable(jobs)
-        batches = list(codec.batches(jobs, packable))
-        if len(batches) > 1:
-            results = zip(batches, self.bulk.store(batches, shares, packable), strict=True)
-            return [job_id for batch, matches in results for job_id in self._ids(batch, matches)]
+        chunks = list(codec.chunks(jobs, packable))
+        if len(chunks) > 1:
+            results = zip(chunks, self.bulk.store(chunks, shares, packable), strict=True)
+            return [job_id for chunk, matches in results for job_id in self._ids(chunk, matches)]
         if packable:
             return self.bulk.append(jobs, shares)
-        return self._store_batch(jobs, codec.encode_shares(shares))
+        return self._store_chunk(jobs, codec.encode_shares(shares))
 
-    def _store_batch(self, jobs: Sequence[NewJob], shares: str) -> list[str]:
+    def _store_chunk(self, jobs: Sequence[NewJob], shares: str) -> list[str]:
         """Store jobs with one script, and retry without those that turn out to exist."""
         known: dict[int, str] = {}
         pruned: set[str] = set()
@@ -114,13 +114,13 @@ class Enqueuer:
         args = codec.encode_jobs(jobs), shares, codec.encode_ids(ignored), int(rerun)
         return codec.decode_matches(self._commands.run("enqueue", *args))
 
-    def _ids(self, batch: Sequence[NewJob], matches: list[codec.Match] | None) -> list[str]:
-        """Return the ids for a stored batch, using the existing job's id for each duplicate."""
-        ids = [job.id for job in batch]
+    def _ids(self, chunk: Sequence[NewJob], matches: list[codec.Match] | None) -> list[str]:
+        """Return the ids for a stored chunk, using the existing job's id for each duplicate."""
+        ids = [job.id for job in chunk]
         conflicts = {match.position: match.job_id for match in matches or ()}
-        # If another process stored the batch, any of its jobs may have been a duplicate.
-        uncertain = list(range(len(batch)) if matches is None else conflicts)
-        known = self.known([batch[i] for i in uncertain], rerun=self._rerun)
+        # If another process stored the chunk, any of its jobs may have been a duplicate.
+        uncertain = list(range(len(chunk)) if matches is None else conflicts)
+        known = self.known([chunk[i] for i in uncertain], rerun=self._rerun)
         for i, job_id in zip(uncertain, known, strict=True):
             ids[i] = job_id or conflicts.get(i, ids[i])
         return ids
@@ -128,9 +128,9 @@ class Enqueuer:
     def requeue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[NewJob]:
         """Store failed jobs as ready jobs. Return those that were not already live."""
         encoded = codec.encode_shares(shares)
-        return [job for batch in codec.batches(jobs) for job in self._requeue_batch(batch, encoded)]
+        return [job for chunk in codec.chunks(jobs) for job in self._requeue_chunk(chunk, encoded)]
 
-    def _requeue_batch(self, jobs: list[NewJob], shares: str) -> list[NewJob]:
+    def _requeue_chunk(self, jobs: list[NewJob], shares: str) -> list[NewJob]:
         ignored = {job.id for job in jobs}
         taken: set[str] = set()
         while matches := self._insert(with_unique_msg_ids(jobs, taken), shares, ignored):

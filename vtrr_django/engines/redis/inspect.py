@@ -8,10 +8,10 @@ from dataclasses import replace
 from datetime import datetime
 
 from vtrr_django.db.fields import from_microseconds, to_microseconds
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import Due, LeasedJob, PartitionStats, QueueStats, tenant_may_run
 from vtrr_django.domain.leasing.limits import SLACK, availability
-from vtrr_django.domain.leasing.turns import MAX_WAITING, Standing, Standings
+from vtrr_django.domain.leasing.steps_turns import MAX_WAITING, Standing, Standings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
@@ -69,9 +69,9 @@ def is_limited(commands: Commands, config: QueueConfig, partition_key: str) -> b
 def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
     """See :meth:`Engine.count_waiting`. A record starts with "leased ready scheduled"."""
     counts = {}
-    for batch in batched(keys, _SCAN_COUNT):
-        records = commands.call("HMGET", commands.keys["partition"], *batch)
-        for key, record in zip(batch, records, strict=True):
+    for chunk in chunked(keys, _SCAN_COUNT):
+        records = commands.call("HMGET", commands.keys["partition"], *chunk)
+        for key, record in zip(chunk, records, strict=True):
             counts[key] = sum(map(int, text(record or b"").split(" ")[1:3]))
     return counts
 
@@ -80,7 +80,7 @@ def standings(commands: Commands, keys: Collection[str], job: LeasedJob | None) 
     """See :meth:`Engine.standings`."""
     lease = ("", "") if job is None else (job.id, job.token)
     paused, waiting, *details = commands.run("standings", MAX_WAITING, *lease, *keys)
-    found = Standings(set(map(text, paused)), list(map(_standing, batched(waiting, 6))))
+    found = Standings(set(map(text, paused)), list(map(_standing, chunked(waiting, 6))))
     if not details:
         return found
     own, charged, current = details
@@ -93,14 +93,14 @@ def _standing(fields: Sequence[bytes]) -> Standing:
 
 
 def read_hash(commands: Commands, name: str, field: str | None = None) -> dict[str, str]:
-    """Read one field of a hash, or all of them in batches."""
+    """Read one field of a hash, or all of them in chunks."""
     if field is not None:
         value = commands.call("HGET", commands.keys[name], field)
         return {} if value is None else {field: text(value)}
     cursor, values = 0, {}
     while True:
         cursor, reply = commands.call("HSCAN", commands.keys[name], cursor, "COUNT", _SCAN_COUNT)
-        for key, value in reply.items() if isinstance(reply, dict) else batched(reply, 2):
+        for key, value in reply.items() if isinstance(reply, dict) else chunked(reply, 2):
             values[text(key)] = text(value)
         if int(cursor) == 0:
             return values
@@ -123,9 +123,9 @@ def partitions(
     ]
     keys = heapq.nsmallest(limit, keys, key=lambda key: _rank(key, records[key]))
     stats = []
-    for batch in batched(keys, _PARTITIONS_PER_SCRIPT):
-        *found, current, time = map(text, commands.run("partition_stats", *batch))
-        for key, record in zip(batch, found, strict=True):
+    for chunk in chunked(keys, _PARTITIONS_PER_SCRIPT):
+        *found, current, time = map(text, commands.run("partition_stats", *chunk))
+        for key, record in zip(chunk, found, strict=True):
             stats.append(_partition_stats(config, key, _split(record), float(current), int(time)))
     return stats
 

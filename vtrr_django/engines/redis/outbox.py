@@ -14,7 +14,7 @@ from typing import Any
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
@@ -24,16 +24,16 @@ from vtrr_django.engines.sql.partition_rows import current_period
 from vtrr_django.exceptions import DataRejected
 from vtrr_django.models.tables import COMPLETED, FAILED
 
-ARCHIVE_BATCH = 500
+ARCHIVE_CHUNK = 500
 
 ID_RETENTION_SECONDS = 600.0
 """How long Redis keeps an ended job's id and msg_id. This must be longer than the time between an
 enqueue's history lookup and its script."""
 
-_EXPIRE_BATCH = 1000
+_EXPIRE_CHUNK = 1000
 """The maximum number of ids that ``trim_outbox.lua`` expires in one call."""
 
-_LOOKUP_BATCH = 20
+_LOOKUP_CHUNK = 20
 """The number of ranges read in one round trip, and of entries in each."""
 
 _TABLES = (COMPLETED, FAILED)
@@ -66,16 +66,16 @@ class Outbox:
             for kind, entry_ids in copied.items():
                 self._commands.run("trim_outbox", kind, ID_RETENTION_SECONDS, *entry_ids)
                 moved += len(entry_ids)
-            # Stop after a partial batch, or a busy queue would cost a transaction for each job.
-            more = any(len(entry_ids) == ARCHIVE_BATCH for entry_ids in copied.values())
+            # Stop after a partial chunk, or a busy queue would cost a transaction for each job.
+            more = any(len(entry_ids) == ARCHIVE_CHUNK for entry_ids in copied.values())
         if moved:
             self.expire_ids()
         return moved
 
     def drain(self) -> Iterator[None]:
-        """Archive every job that has already ended, and yield between the batches."""
+        """Archive every job that has already ended, and yield between the chunks."""
         lengths = self._commands.read(*(("XLEN", key) for key in self._streams.values()))
-        for number in range(math.ceil(max(lengths) / ARCHIVE_BATCH)):
+        for number in range(math.ceil(max(lengths) / ARCHIVE_CHUNK)):
             if number:
                 yield
             self.archive(1)
@@ -87,11 +87,11 @@ class Outbox:
         current_period(cursor, self._commands.queue, cursor.dialect.lock_wait)
 
     def _copy(self, cursor: Cursor, *, reduce: bool = False) -> dict[str, list[bytes]]:
-        """Copy one batch from each stream to the history, and return the entry ids."""
+        """Copy one chunk from each stream to the history, and return the entry ids."""
         self._lock(cursor)
         copied = {}
         for kind, key in self._streams.items():
-            if entries := self._commands.call("XRANGE", key, "-", "+", "COUNT", ARCHIVE_BATCH):
+            if entries := self._commands.call("XRANGE", key, "-", "+", "COUNT", ARCHIVE_CHUNK):
                 jobs = [codec.decode_entry(fields) for _, fields in entries]
                 jobs.sort(key=lambda job: job.ended_at)
                 latest = list({job.id: job for job in jobs}.values())
@@ -104,7 +104,7 @@ class Outbox:
         """Expire old ids and msg_ids, including those of jobs trimmed from a full outbox."""
         while (
             int(self._commands.run("trim_outbox", "completed", ID_RETENTION_SECONDS))
-            == _EXPIRE_BATCH
+            == _EXPIRE_CHUNK
         ):
             pass
 
@@ -149,12 +149,12 @@ class Outbox:
         ]
         found = []
         while ranges:
-            batch, ranges = ranges[:_LOOKUP_BATCH], ranges[_LOOKUP_BATCH:]
-            commands = (("XRANGE", *bounds, "COUNT", _LOOKUP_BATCH) for bounds in batch)
+            chunk, ranges = ranges[:_LOOKUP_CHUNK], ranges[_LOOKUP_CHUNK:]
+            commands = (("XRANGE", *bounds, "COUNT", _LOOKUP_CHUNK) for bounds in chunk)
             replies = self._commands.read(*commands)
-            for (key, _, timestamp), entries in zip(batch, replies, strict=True):
+            for (key, _, timestamp), entries in zip(chunk, replies, strict=True):
                 found += [codec.decode_entry(fields) for _, fields in entries]
-                if len(entries) == _LOOKUP_BATCH:
+                if len(entries) == _LOOKUP_CHUNK:
                     ranges.append((key, f"({codec.text(entries[-1][0])}", timestamp))
         return [job for job in found if job.id in ended]
 
@@ -165,9 +165,9 @@ class Outbox:
 
     def _entries(self, kind: str) -> Iterator[tuple[Any, Any]]:
         key, start = self._streams[kind], "-"
-        while entries := self._commands.call("XRANGE", key, start, "+", "COUNT", ARCHIVE_BATCH):
+        while entries := self._commands.call("XRANGE", key, start, "+", "COUNT", ARCHIVE_CHUNK):
             yield from entries
-            if len(entries) < ARCHIVE_BATCH:
+            if len(entries) < ARCHIVE_CHUNK:
                 return  # On a busy queue, there would always be more.
             start = f"({codec.text(entries[-1][0])}"
 
@@ -220,7 +220,7 @@ class Outbox:
         """Return the ids that belong to ready, scheduled or running jobs."""
         return {
             codec.text(row[2])
-            for chunk in batched(ids, codec.BATCH_JOBS)
+            for chunk in chunked(ids, codec.CHUNK_JOBS)
             for row in self._commands.run("find_jobs", *(f"i{job_id}" for job_id in chunk))
             if codec.text(row[1]) == "live"
         }
@@ -237,6 +237,6 @@ class Outbox:
                 del seqs[job.id]
             else:
                 archived.append(entry_id)
-        for entry_ids in batched(archived, ARCHIVE_BATCH):
+        for entry_ids in chunked(archived, ARCHIVE_CHUNK):
             self._commands.run("trim_outbox", "failed", ID_RETENTION_SECONDS, *entry_ids)
         return [failed[seq] for seq in seqs.values()]

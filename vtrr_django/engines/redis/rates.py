@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from vtrr_django.domain.leasing.limits import Limits
+from vtrr_django.domain.leasing.limits import TenantLimits
 from vtrr_django.domain.settings.rates import Rate
 
 _RATE = r"(?:\d+,\d+,([^|]*)|-)?"
@@ -16,14 +16,14 @@ def encode_rate(rate: Rate | None, missing: str = "") -> str:
     return missing if rate is None else f"{rate.interval},{rate.burst},{rate.text}"
 
 
-def decode_limits(record: str, limit: str = "-") -> Limits:
+def decode_limits(record: str, limit: str = "-") -> TenantLimits:
     """Decode a ``limits`` record and the limit from ``settings``. Corrupt values are missing."""
     own = None if limit == "-" else int(limit)
     if (match := _RECORD.fullmatch(record)) is None:
-        return Limits(in_flight_limit=own)
+        return TenantLimits(in_flight_limit=own)
     rate, has_plan, declared_rate, *numbers = match.groups()
     declared_limit, empty_at, throttled_until = (int(one) if one else None for one in numbers)
-    return Limits(
+    return TenantLimits(
         in_flight_limit=own,
         declared_limit=declared_limit,
         rate=rate,

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import batched, batched_by_size
+from vtrr_django.domain.chunks import chunked, chunked_by_size
 from vtrr_django.domain.job.batch_status import BATCH_MARK
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.engines.redis import codec
@@ -19,7 +19,7 @@ from vtrr_django.engines.sql.partition_rows import current_period
 def read_jobs(commands: Commands, ids: Sequence[str], msg_ids: Sequence[str]) -> list[StoredJob]:
     """Return each job once."""
     names, jobs = [f"i{job_id}" for job_id in ids] + [f"m{key}" for key in msg_ids], {}
-    for chunk in batched(names, codec.BATCH_JOBS):
+    for chunk in chunked(names, codec.CHUNK_JOBS):
         now, *rows = commands.run("read_jobs", *chunk)
         for row in rows:
             job_id, leased, task, meta, details = map(codec.text, row)
@@ -50,8 +50,8 @@ def change_jobs(commands: Commands, members: Members, changes: Sequence[Change])
 
 
 def _change(commands: Commands, changes: Sequence[Change]) -> list[bool]:
-    limits = {"max_size": codec.BATCH_CHARACTERS, "max_items": codec.BATCH_JOBS}
-    chunks = batched_by_size(map(_encode, changes), lambda args: sum(map(len, args)), **limits)
+    limits = {"max_size": codec.CHUNK_CHARACTERS, "max_items": codec.CHUNK_JOBS}
+    chunks = chunked_by_size(map(_encode, changes), lambda args: sum(map(len, args)), **limits)
     replies = (commands.run("change_jobs", *(arg for one in c for arg in one)) for c in chunks)
     return [flag == "1" for reply in replies for flag in codec.text(reply)]
 

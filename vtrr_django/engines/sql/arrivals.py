@@ -4,7 +4,7 @@ A single enqueue is one INSERT of a job that is marked as ``NOT_ACTIVATED``. The
 the job's partition a candidate and clears the mark, in one transaction.
 
 If thousands of tenants have new jobs, activating them all would stop the queue for seconds. They
-are activated in batches instead, each just before its turn.
+are activated in chunks instead, each just before its turn.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from typing import NamedTuple
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.db.store import Store
-from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.leasing.waits import Wait, with_wait
+from vtrr_django.domain.leasing.request import (
+    Wait,
+)
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs, select_jobs, update_all
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
@@ -69,17 +70,17 @@ class Arrivals:
     throttled_for: int = 0
     blocked_for: int | None = None
 
-    def add_wait(self, jobs: list[LeasedJob], waits: dict[str, int]) -> list[LeasedJob]:
-        """Attach a ``Wait`` to the lease's jobs, given the waits of the partitions it blocked."""
+    def wait(self, waits: dict[str, int], *, has_jobs: bool) -> Wait | None:
+        """Return when to lease again, given the microseconds that each limited partition waits."""
         if self.paused:
             wait = Wait(min(self.throttled_for, MAX_WAIT) / SECOND, whole_queue=True)
-            return with_wait(jobs, wait if self.throttled_for else None)
+            return wait if self.throttled_for else None
         known = list(waits.values())
         if self.blocked_for is not None:
             known.append(self.blocked_for)
-        if not jobs and not self.unblocked.issubset(waits):
+        if not has_jobs and not self.unblocked.issubset(waits):
             known.append(0)  # Another worker had locked them, so their next time is unknown.
-        return with_wait(jobs, Wait(min(known) / SECOND)) if known else jobs
+        return Wait(max(0, min(known)) / SECOND) if known else None
 
 
 class _Statements(NamedTuple):

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from vtrr_django.db.cursor import MAX_UNION, Row, placeholders
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.job.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job.states import State
@@ -181,9 +181,9 @@ class Browser:
     def _union(self, statements: Sequence[tuple[str, Sequence[Any]]]) -> list[Row]:
         """Run many queries in few round trips."""
         found: list[Row] = []
-        for batch in batched(statements, MAX_UNION):
-            selects = (f"SELECT * FROM ({sql}) part_{n}" for n, (sql, _) in enumerate(batch))
-            params = [value for _, values in batch for value in values]
+        for chunk in chunked(statements, MAX_UNION):
+            selects = (f"SELECT * FROM ({sql}) part_{n}" for n, (sql, _) in enumerate(chunk))
+            params = [value for _, values in chunk for value in values]
             found += self.store.read(" UNION ALL ".join(selects), params)
         return found
 

@@ -19,7 +19,7 @@ def delete_waiting(
     partition_key: str | None,
     limit: int,
 ) -> dict[str, str]:
-    """Delete one batch of jobs, and return their partition keys by id.
+    """Delete one chunk of jobs, and return their partition keys by id.
 
     With ``ids``, this waits for locks so that it can't miss a job that is being promoted.
     Otherwise it skips locked rows, which may belong to a long transaction.

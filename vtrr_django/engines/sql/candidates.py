@@ -34,7 +34,7 @@ _LOCKED_BY_OTHERS = 200
 class ReadyJob(NamedTuple):
     """The columns that a lease reads from a job, and the database's time.
 
-    ``payload`` is empty if it is too large for a batch, because the job may not be chosen.
+    ``payload`` is empty if it is too large for a prefetch, because the job may not be chosen.
     """
 
     now: int

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND
 from vtrr_django.engines.base import NO_SHARES
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partition_rows import current_period
-from vtrr_django.engines.sql.partitions import REFRESH_BATCH, Partitions
+from vtrr_django.engines.sql.partitions import REFRESH_CHUNK, Partitions
 from vtrr_django.models.tables import PARTITION, QUEUE
 
 _PLANS = Lookup(PARTITION, "partition_key", "partition_key, declared_rate, declared_limit")
@@ -68,8 +68,8 @@ class Controls:
                 changed[values].append(key)
         assignments = "declared_rate = %s, declared_limit = %s"
         for values, keys in changed.items():
-            for batch in batched(keys, REFRESH_BATCH):
-                self.partitions.configure(batch, assignments, values, NO_SHARES)
+            for chunk in chunked(keys, REFRESH_CHUNK):
+                self.partitions.configure(chunk, assignments, values, NO_SHARES)
 
     def skip_limits(self) -> None:
         """End all throttles and fill the tenants' token buckets, for tests."""

@@ -13,7 +13,7 @@ from django.db import Error
 from vtrr_django.db import timeouts
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import (
     Due,
     Expiry,
@@ -31,11 +31,13 @@ from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.leasing.listener import Listener
-from vtrr_django.domain.leasing.turns import Standings
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
+from vtrr_django.domain.leasing.steps_turns import Standings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
+from vtrr_django.engines.builtin import BuiltinEngine
 from vtrr_django.engines.sql import inspect, unique
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
@@ -45,8 +47,8 @@ from vtrr_django.engines.sql.erase import erase_history, erase_partition
 from vtrr_django.engines.sql.exchange import Exchange
 from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher
-from vtrr_django.engines.sql.history import EndedJob, Failure, History, requeue_in_batches
-from vtrr_django.engines.sql.lease import Leaser, Request
+from vtrr_django.engines.sql.history import EndedJob, Failure, History, requeue_in_chunks
+from vtrr_django.engines.sql.lease import Leaser
 from vtrr_django.engines.sql.lookups import update_by_id
 from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.partitions import Partitions
@@ -57,21 +59,16 @@ from vtrr_django.engines.sql.stuck import StuckPartitions, find_stuck
 from vtrr_django.exceptions import VTRRError, count_progress
 from vtrr_django.models.tables import JOB, SCHEDULED
 
-_BATCH_SIZE = 1000
+_CHUNK_SIZE = 1000
 
 _PURGE_ROUNDS, _PURGE_PAUSE = 40, 0.005
 """How often a purge retries locked jobs, and the seconds between attempts."""
 
 
-class SQLEngine(Engine):
+class SQLEngine(BuiltinEngine):
     """One queue in one database."""
 
     counts_together = True
-    limits_rates = True
-    has_unique_jobs = True
-    merges_jobs = True
-    has_batches = True
-    resumes_jobs = True
 
     def __init__(self, name: str, config: QueueConfig) -> None:
         super().__init__(name, config)
@@ -90,7 +87,7 @@ class SQLEngine(Engine):
         self._finisher = Finisher(name, config, self._history, stuck, queue_lock)
         self._reclaimer = Reclaimer(name, config, self.store, self._partitions, self._history)
         self._browser = Browser(name, self.store)
-        self._exchange = Exchange(
+        self._exchanger = Exchange(
             self._finisher,
             self._leaser,
             self._partitions,
@@ -114,16 +111,8 @@ class SQLEngine(Engine):
     def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
         return self._enqueuer.known(jobs, rerun=self.config.rerun_finished_ids)
 
-    def lease(self, n: int, *, worker_id: str, lease_seconds: float) -> list[LeasedJob]:
-        return self.finish_and_lease([], n, worker_id=worker_id, lease_seconds=lease_seconds)[1]
-
-    def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        return self.finish_and_lease(outcomes, 0, worker_id="", lease_seconds=0.0)[0]
-
-    def finish_and_lease(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        return self._exchange.run(outcomes, Request(n, worker_id, lease_seconds))
+    def _exchange(self, request: LeaseRequest) -> LeaseReply:
+        return self._exchanger.run(request)
 
     def finish_in_transaction(self, outcome: Outcome) -> EndedJob | None:
         """Complete a job in the caller's transaction. Call :meth:`after_commit` once it commits.
@@ -137,7 +126,7 @@ class SQLEngine(Engine):
         """Update the job's partition, which its own transaction must not lock or wait for."""
         with self._report_errors(done=True):
             if self.config.cost == "runtime":
-                self._exchange.charge(job)
+                self._exchanger.charge(job)
             self._partitions.after_finish({job.partition_key})
 
     @contextlib.contextmanager
@@ -197,9 +186,9 @@ class SQLEngine(Engine):
         since = time.monotonic() - gap
         self.store.transact(partial(self._reclaimer.grant_grace, seconds=seconds, since=since))
 
-    def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
+    def _reclaim(self, limit: int, deadline: float) -> list[Reclaimed]:
         self._reclaimer.promote(limit)
-        reclaimed = self._reclaim_expired(limit)
+        reclaimed = self._reclaim_expired(limit, deadline)
         with count_progress(lambda: len(reclaimed)):
             if keys := self._stuck.doubtful():  # The procedures are not used until they are free.
                 self.store.transact(partial(self._stuck.lock, keys=sorted(keys)))
@@ -240,7 +229,7 @@ class SQLEngine(Engine):
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         if not expiries:
             return []
-        return self._reclaim(partial(self._reclaimer.expire, expiries=expiries))
+        return self._end_leases(partial(self._reclaimer.expire, expiries=expiries))
 
     def skip_delay(self) -> bool:
         """Bring all scheduled jobs forward until the first is due. Return False if there are none.
@@ -257,10 +246,10 @@ class SQLEngine(Engine):
         )
         return True
 
-    def _reclaim_expired(self, limit: int) -> list[Reclaimed]:
-        return self._reclaim(partial(self._reclaimer.reclaim, limit=limit))
+    def _reclaim_expired(self, limit: int, deadline: float) -> list[Reclaimed]:
+        return self._end_leases(partial(self._reclaimer.reclaim, limit=limit, deadline=deadline))
 
-    def _reclaim(self, work: Callable[[Cursor], list[Reclaimed]]) -> list[Reclaimed]:
+    def _end_leases(self, work: Callable[[Cursor], list[Reclaimed]]) -> list[Reclaimed]:
         reclaimed = self.store.transact(work)
         if reclaimed:
             try:
@@ -271,7 +260,7 @@ class SQLEngine(Engine):
         return reclaimed
 
     def prune(self, batch: int = 1000) -> dict[str, int]:
-        while self.store.transact(partial(self._partitions.prune, batch=batch)) >= batch:
+        while self.store.transact(partial(self._partitions.prune, chunk=batch)) >= batch:
             pass
         return self._history.prune(batch)
 
@@ -308,7 +297,7 @@ class SQLEngine(Engine):
     def cancel(self, ids: Sequence[str]) -> list[str]:
         removed: dict[str, str] = {}
         with count_progress(lambda: len(removed)):
-            for chunk in batched(ids, _BATCH_SIZE):
+            for chunk in chunked(ids, _CHUNK_SIZE):
                 removed |= self._remove(chunk, None)
             self._update_partitions(set(removed.values()))
         return [job_id for job_id in ids if job_id in removed]
@@ -336,7 +325,7 @@ class SQLEngine(Engine):
     def _remove(self, ids: Sequence[str] | None, partition_key: str | None) -> dict[str, str]:
         members = self._history.members
         return self.store.transact(
-            lambda cursor: delete_waiting(cursor, members, ids, partition_key, _BATCH_SIZE)
+            lambda cursor: delete_waiting(cursor, members, ids, partition_key, _CHUNK_SIZE)
         )
 
     def _update_partitions(self, keys: set[str]) -> None:
@@ -353,9 +342,9 @@ class SQLEngine(Engine):
     ) -> list[str]:
         jobs: list[NewJob] = []
         with count_progress(lambda: len(jobs)):
-            for batch in requeue_in_batches(self._requeue, ids, limit, _BATCH_SIZE):
-                jobs += batch
-                self.on_requeued(batch)
+            for chunk in requeue_in_chunks(self._requeue, ids, limit, _CHUNK_SIZE):
+                jobs += chunk
+                self.on_requeued(chunk)
             self._partitions.refresh({job.partition_key for job in jobs}, shares)
         return [job.id for job in jobs]
 
@@ -372,7 +361,7 @@ class SQLEngine(Engine):
     def discard(self, ids: Sequence[str]) -> list[str]:
         discarded: set[str] = set()
         with count_progress(lambda: len(discarded)):
-            for chunk in batched(ids, _BATCH_SIZE):
+            for chunk in chunked(ids, _CHUNK_SIZE):
                 discarded |= self.store.transact(partial(self._discard, ids=chunk))
         return [job_id for job_id in ids if job_id in discarded]
 

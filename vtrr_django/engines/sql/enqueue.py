@@ -16,14 +16,16 @@ from typing import Any, NamedTuple
 
 from django.db import IntegrityError
 
-from vtrr_django.db.cursor import Cursor, insert_batches, placeholders
+from vtrr_django.db.cursor import Cursor, insert_chunks, placeholders
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.procedures import Declined
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.leasing.demand import BATCH_BYTES
+from vtrr_django.domain.leasing.request import (
+    PREFETCH_BYTES,
+)
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.duplicates import (
     deduplicate,
@@ -148,7 +150,7 @@ class Enqueuer:
 
         return sum(
             cursor.insert(chunk, statement, reserve=_HISTORY_BYTES)
-            for chunk in insert_batches(jobs, lambda job: len(job.payload))
+            for chunk in insert_chunks(jobs, lambda job: len(job.payload))
         )
 
     def _rows_at(self, jobs: Sequence[NewJob], now: int) -> list[tuple[Any, ...]]:
@@ -314,7 +316,7 @@ def _can_mark(job: NewJob) -> bool:
 
     One lease unmarks hundreds of jobs, and InnoDB reads the payload of each row that it locks.
     """
-    return not (job.delay or job.due_at) and len(job.payload) <= BATCH_BYTES
+    return not (job.delay or job.due_at) and len(job.payload) <= PREFETCH_BYTES
 
 
 def _may_be_ready(job: NewJob) -> bool:

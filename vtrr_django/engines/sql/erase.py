@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from vtrr_django.db.cursor import Cursor, Row
-from vtrr_django.db.deleting import BATCH_SIZE, delete_rows, scan
+from vtrr_django.db.deleting import CHUNK_SIZE, delete_rows, scan
 from vtrr_django.db.store import Store
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partition_rows import (
@@ -35,16 +35,16 @@ from vtrr_django.models.tables import (
 def erase_history(
     store: Store, queue: str, key: str, release_ids: Callable[[list[Row]], object] | None = None
 ) -> Iterator[dict[str, int]]:
-    """Delete finished jobs and results, and yield the count of each batch.
+    """Delete finished jobs and results, and yield the count of each chunk.
 
-    ``release_ids`` is called with a batch's ids and msg_ids before its rows are deleted.
+    ``release_ids`` is called with a chunk's ids and msg_ids before its rows are deleted.
     """
-    for name, table, batches in (
+    for name, table, chunks in (
         ("completed", COMPLETED, _by_index(store, COMPLETED, queue, key)),
         ("failed", FAILED, _by_index(store, FAILED, queue, key)),
         ("results", RESULT, scan(store, JobResult, queue, key, "id", "msg_id")),
     ):
-        for rows in batches:
+        for rows in chunks:
             if release_ids is not None:
                 release_ids([row[1:] for row in rows])
             yield {name: delete_rows(store, table, "seq", [row[0] for row in rows])}
@@ -54,7 +54,7 @@ def _by_index(store: Store, table: str, queue: str, key: str) -> Iterator[list[R
     """Yield a tenant's first rows until the caller has deleted them all."""
     lookup = Lookup(table, "partition_key", "seq, id, msg_id")
     sql, params = lookup.statement(store.dialect, queue, [key])
-    while rows := store.read(f"{sql} LIMIT %s", [*params, BATCH_SIZE]):
+    while rows := store.read(f"{sql} LIMIT %s", [*params, CHUNK_SIZE]):
         yield rows
 
 

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.procedures import Declined
-from vtrr_django.domain.job import LeasedJob, Outcome
-from vtrr_django.domain.leasing.demand import DEMAND
+from vtrr_django.domain.leasing.request import (
+    LeaseReply,
+    LeaseRequest,
+)
 from vtrr_django.engines.sql.arrivals import (
     MAX_ARRIVALS,
     UNBLOCKED_IN_LEASE,
@@ -22,13 +24,13 @@ from vtrr_django.engines.sql.arrivals import (
 from vtrr_django.engines.sql.candidates import ReadyJob
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
 from vtrr_django.engines.sql.history import EndedJob
-from vtrr_django.engines.sql.lease import Leaser, LeaseResult, Request
+from vtrr_django.engines.sql.lease import Leaser, LeaseResult
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.procedures import calls
 from vtrr_django.engines.sql.reclaim import Reclaimer
 
 _RECLAIMS_PER_LEASE = 200
-"""The size of the batches of due jobs and expired leases that are handled before each lease."""
+"""The size of the chunks of due jobs and expired leases that are handled before each lease."""
 
 _CONCURRENT_LEASES = 100
 """An allowance for the partitions that other workers lease from at the same time."""
@@ -37,7 +39,7 @@ _EMPTY_ROUNDS = 20
 """How often a lease is retried after finding only empty partitions."""
 
 
-class _Step(NamedTuple):
+class _Transaction(NamedTuple):
     """The results of one transaction."""
 
     done: list[bool]
@@ -47,10 +49,10 @@ class _Step(NamedTuple):
 
 @dataclass
 class Exchange:
-    """Does one queue's ``finish_and_lease()``.
+    """Does one queue's ``exchange()``.
 
     Attributes:
-        reclaim: Reclaims up to this many expired leases.
+        reclaim: Reclaims up to the given number of expired leases, before the given deadline.
         report_errors: Its block's errors are only reported if the argument is true.
     """
 
@@ -58,7 +60,7 @@ class Exchange:
     leaser: Leaser
     partitions: Partitions
     reclaimer: Reclaimer
-    reclaim: Callable[[int], object]
+    reclaim: Callable[[int, float], object]
     report_errors: Callable[[bool], AbstractContextManager[None]]
     _in_flood: bool = field(default=False, init=False)
 
@@ -66,25 +68,23 @@ class Exchange:
         self.name, self.config = self.partitions.name, self.partitions.config
         self.store = self.partitions.store
 
-    def run(
-        self, outcomes: Sequence[Outcome], request: Request
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        """See :meth:`Engine.finish_and_lease`."""
-        if not outcomes and not request.n:
-            return [], []
+    def run(self, request: LeaseRequest) -> LeaseReply:
+        """See :meth:`Engine.exchange`."""
+        if not request.outcomes and not request.count:
+            return LeaseReply()
         try:
-            done, leased, arrivals = self._step(
-                outcomes, request, None if request.n else Arrivals()
-            )
+            done, leased, arrivals = self._step(request, None if request.count else Arrivals())
         except SwappedTokens:
-            done, jobs = [self.run([one], request._replace(n=0))[0][0] for one in outcomes], []
+            reply = LeaseReply()
+            done = [self.run(LeaseRequest([one])).accepted[0] for one in request.outcomes]
             with self.report_errors(any(done)):
-                jobs = self.run([], request)[1]
-            return done, jobs
-        if request.n and not arrivals.paused and not leased.jobs:
+                reply = self.run(replace(request, outcomes=()))
+            return replace(reply, accepted=done)
+        if request.count and not arrivals.paused and not leased.jobs:
             with self.report_errors(any(done)):
-                leased.jobs = self._retry_lease(leased, arrivals, request)
-        return done, arrivals.add_wait(leased.jobs, leased.waits)
+                self._retry_lease(leased, arrivals, replace(request, outcomes=()))
+        wait = arrivals.wait(leased.waits, has_jobs=bool(leased.jobs))
+        return LeaseReply(done, leased.jobs, wait, leased.busy_slots)
 
     def charge(self, job: EndedJob) -> None:
         """Charge for the run time of a job that has ended in its own transaction."""
@@ -104,28 +104,24 @@ class Exchange:
     def _uses_procedures(self) -> bool:
         return self.partitions.uses_procedures and not self.finisher.queue_lock.is_stuck
 
-    def _step(
-        self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals | None
-    ) -> _Step:
+    def _step(self, request: LeaseRequest, arrivals: Arrivals | None) -> _Transaction:
         """Finish and lease in one transaction. Without ``arrivals``, prepare the lease first."""
         has_waited = False
         if self._uses_procedures:
             try:
                 if arrivals is None and self._in_flood:
-                    arrivals = self._prepare(request.n)
-                while (step := self._call(outcomes, request, arrivals)) is None:
-                    arrivals = self._prepare(request.n)
+                    arrivals = self._prepare(request)
+                while (step := self._call(request, arrivals)) is None:
+                    arrivals = self._prepare(request)
             except Declined as declined:
                 has_waited = declined.has_waited
             else:
                 return step
-        return self._transact(outcomes, request, arrivals or self._prepare(request.n), has_waited)
+        return self._transact(request, arrivals or self._prepare(request), has_waited)
 
-    def _call(
-        self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals | None
-    ) -> _Step | None:
+    def _call(self, request: LeaseRequest, arrivals: Arrivals | None) -> _Transaction | None:
         """Use the procedure. Return None if it did nothing, because the lease must be prepared."""
-        data = calls.encode_exchange(self.config, outcomes, request, arrivals)
+        data = calls.encode_exchange(self.config, request, arrivals)
         reply = self.partitions.procedures.call("finish_and_lease", data, gives_up=True)
         if reply is None:
             return None
@@ -138,7 +134,7 @@ class Exchange:
             leased.unknown_plans = result["unknown_plans"] or []
             leased.contended = reply["has_eligible"] and not leased.kept_reserve
             if data["unreserved"] is not None:
-                DEMAND.get().busy = result["busy"]
+                leased.busy_slots = result["busy"]
         if reply["batches"]:
             self.finisher.history.members.report(set(reply["batches"]))
         with self.report_errors(bool(accepted or leased.jobs)):
@@ -148,16 +144,16 @@ class Exchange:
                 self.partitions.notifier.send()
             if accepted and not reply["has_eligible"]:
                 self.partitions.end_busy_period()
-        done = [index in accepted for index in range(len(outcomes))]
-        return _Step(done, leased, arrivals or calls.decode_arrivals(reply["arrivals"]))
+        done = [index in accepted for index in range(len(request.outcomes))]
+        return _Transaction(done, leased, arrivals or calls.decode_arrivals(reply["arrivals"]))
 
     def _transact(
-        self, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals, has_waited: bool
-    ) -> _Step:
-        finisher, partitions = self.finisher, self.partitions
-        leasing = request.n > 0 and not arrivals.paused
+        self, request: LeaseRequest, arrivals: Arrivals, has_waited: bool
+    ) -> _Transaction:
+        finisher, partitions, outcomes = self.finisher, self.partitions, request.outcomes
+        leasing = request.count > 0 and not arrivals.paused
         if not outcomes and not leasing:
-            return _Step([], LeaseResult(), arrivals)
+            return _Transaction([], LeaseResult(), arrivals)
 
         def work(cursor: Cursor) -> tuple[FinishResult, LeaseResult]:
             finished = finisher.finish(cursor, outcomes) if outcomes else FinishResult()
@@ -182,16 +178,14 @@ class Exchange:
             partitions.after_finish(
                 finished.freed - leased.still_active, still_busy=bool(leased.jobs)
             )
-        return _Step(finished.done, leased, arrivals)
+        return _Transaction(finished.done, leased, arrivals)
 
-    def _retry_lease(
-        self, leased: LeaseResult, arrivals: Arrivals, request: Request
-    ) -> list[LeasedJob]:
-        """Retry an empty lease with the next partitions, and once more after a sweep."""
+    def _retry_lease(self, first: LeaseResult, arrivals: Arrivals, request: LeaseRequest) -> None:
+        """Retry an empty lease with the next partitions, and add the results to ``first``."""
         # A rate makes most leases empty, and a sweep would read every blocked partition each time.
         # In a test's transaction, it is the only way to activate partitions.
-        waits, swept = leased.waits, False
-        held_back = waits or arrivals.blocked_for is not None or leased.kept_reserve
+        leased, swept = first, False
+        held_back = leased.waits or arrivals.blocked_for is not None or leased.kept_reserve
         may_sweep = self.store.in_transaction or not held_back
         for _ in range(_EMPTY_ROUNDS):
             if not (leased.deactivated or leased.waits or leased.contended):
@@ -199,15 +193,15 @@ class Exchange:
                 if swept or not ((may_sweep and self.reclaimer.sweep()) or arrivals.outdated):
                     break
                 swept = True
-            leased = self._step([], request, Arrivals()).leased
-            waits |= leased.waits
+            leased = self._step(request, Arrivals()).leased
+            first.jobs, first.busy_slots = leased.jobs, leased.busy_slots or first.busy_slots
+            first.waits |= leased.waits
             if leased.jobs:
-                return leased.jobs
-        return []
+                break
 
-    def _prepare(self, n: int) -> Arrivals:
+    def _prepare(self, request: LeaseRequest) -> Arrivals:
         """Make due and expired jobs available, and find the new ones."""
-        store, partitions = self.store, self.partitions
+        store, partitions, n = self.store, self.partitions, request.count
         store.lock_for_writing()
         enough = n + _CONCURRENT_LEASES
         arrivals = read_arrivals(store, self.name, unless_behind=enough if self._in_flood else 0)
@@ -237,5 +231,5 @@ class Exchange:
         if arrivals.has_due:
             self.reclaimer.promote(_RECLAIMS_PER_LEASE)
         if arrivals.has_expired:
-            self.reclaim(_RECLAIMS_PER_LEASE)
+            self.reclaim(_RECLAIMS_PER_LEASE, request.reclaim_deadline)
         return arrivals

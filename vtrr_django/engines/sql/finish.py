@@ -34,7 +34,7 @@ _HAS_BUCKET = Lookup(PARTITION, "partition_key", "partition_key", " AND empty_at
 
 
 class SwappedTokens(Exception):
-    """Outcomes in one batch have each other's tokens. Roll back and finish them one at a time."""
+    """Outcomes in one chunk have each other's tokens. Roll back and finish them one at a time."""
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from vtrr_django.db.cursor import MAX_UNION, Cursor, Row
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.engines.sql.lookups import for_each
 from vtrr_django.models.tables import JOB, JOB_ORDER, READY
 
@@ -37,9 +37,9 @@ def first_jobs(
         return cursor.rows(*for_each(keys, select.format("wanted"), params))
     part = dialect.union_part.format(select.format("%s"))
     rows: list[Row] = []
-    for batch in batched(keys, MAX_UNION):
-        values = [value for key in batch for value in (*params, key)]
-        rows += cursor.rows(" UNION ALL ".join([part] * len(batch)), values)
+    for chunk in chunked(keys, MAX_UNION):
+        values = [value for key in chunk for value in (*params, key)]
+        rows += cursor.rows(" UNION ALL ".join([part] * len(chunk)), values)
     return rows
 
 

@@ -14,11 +14,11 @@ from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.db.limits import SAFE_BYTES, may_be_too_large
 from vtrr_django.db.store import Store, field_time
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.job.batch_status import BATCH_MARK, batches_of
-from vtrr_django.domain.job.keys import is_unique
 from vtrr_django.domain.job.merging import revived
+from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.lookups import Lookup
@@ -132,19 +132,19 @@ def _is_large(job: EndedJob) -> bool:
     return may_be_too_large((job.payload, job.attempts, *(job.failure or ())))
 
 
-def requeue_in_batches(
+def requeue_in_chunks(
     requeue: Callable[[Sequence[str] | None, int], tuple[list[NewJob], int]],
     ids: Sequence[str] | None,
     limit: int,
     size: int,
 ) -> Iterator[list[NewJob]]:
-    """Split :meth:`Engine.requeue` into batches, and yield the requeued jobs of each.
+    """Split :meth:`Engine.requeue` into chunks, and yield the requeued jobs of each.
 
     ``requeue(ids, limit)`` returns the jobs it requeued and the number of failed rows it found.
     """
     if ids is not None:
-        for batch in batched(ids, size):
-            yield requeue(batch, len(batch))[0]
+        for chunk in chunked(ids, size):
+            yield requeue(chunk, len(chunk))[0]
         return
     while (count := min(size, limit)) > 0:
         jobs, found = requeue(None, count)
@@ -267,19 +267,19 @@ class History:
         sql = f"SELECT seq FROM {FAILED} WHERE seq = %s AND failed_at < %s"
         return bool(cursor.rows(sql, [seq, self.store.adapt_time(job.ended_at)]))
 
-    def prune(self, batch: int) -> dict[str, int]:
-        """Trim the tables to their retention settings, ``batch`` rows at a time."""
+    def prune(self, chunk: int) -> dict[str, int]:
+        """Trim the tables to their retention settings, ``chunk`` rows at a time."""
         self.store.lock_for_writing()
         now = self.store.now()
         if self.config.result_ttl is not None:
             expired = field_time(now - round(self.config.result_ttl * 1_000_000))
-            self._trim(JobResult, "completed_at", expired, 0, batch)
+            self._trim(JobResult, "completed_at", expired, 0, chunk)
         until = field_time(now - MIN_RETENTION_SECONDS * 1_000_000)
         completed = self._trim(
-            CompletedJob, "completed_at", until, self.config.completed_retention, batch
+            CompletedJob, "completed_at", until, self.config.completed_retention, chunk
         )
         with count_progress(lambda: completed):
-            failed = self._trim(FailedJob, "failed_at", until, self.config.failed_retention, batch)
+            failed = self._trim(FailedJob, "failed_at", until, self.config.failed_retention, chunk)
         return {"completed": completed, "failed": failed}
 
     def _trim(
@@ -288,7 +288,7 @@ class History:
         column: str,
         until: datetime,
         keep: int | None,
-        batch: int,
+        chunk: int,
     ) -> int:
         if keep is None:
             return 0
@@ -299,10 +299,10 @@ class History:
         removed = 0
         with count_progress(lambda: removed):
             while seqs := self.store.with_retries(
-                lambda: list(newest_first.values_list("seq", flat=True)[skip : skip + batch])
+                lambda: list(newest_first.values_list("seq", flat=True)[skip : skip + chunk])
             ):
-                delete_batch = partial(_delete, table=model._meta.db_table, seqs=seqs)
-                removed += self.store.transact(delete_batch)
+                delete_chunk = partial(_delete, table=model._meta.db_table, seqs=seqs)
+                removed += self.store.transact(delete_chunk)
         return removed
 
     def lock_failed(

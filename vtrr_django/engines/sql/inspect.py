@@ -11,7 +11,7 @@ from django.db.models import Count, Min, Q
 from vtrr_django.db.cursor import MAX_KEYS, placeholders
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats, tenant_may_run
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
@@ -32,7 +32,7 @@ _MAX_SHARES = 10_000
 
 def depths(store: Store, names: Sequence[str]) -> list[QueueStats]:
     """Count the live jobs of several queues in one database, using index-only scans."""
-    return [stats for batch in batched(names, _QUEUES_PER_QUERY) for stats in _depths(store, batch)]
+    return [stats for chunk in chunked(names, _QUEUES_PER_QUERY) for stats in _depths(store, chunk)]
 
 
 def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
@@ -59,7 +59,7 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
     # Without live jobs there is one row, in which all of a queue's columns are NULL.
     counts = {(row[0], row[1]): (int(row[2]), int(row[3])) for row in rows if row[0] is not None}
     _, _, _, _, now, *columns = rows[0]
-    for name, (paused, throttled, oldest) in zip(names, batched(columns, 3), strict=True):
+    for name, (paused, throttled, oldest) in zip(names, chunked(columns, 3), strict=True):
         ready, waiting = counts.get((name, READY), (0, 0))
         yield QueueStats(
             paused=bool(paused),
@@ -245,10 +245,10 @@ def count_waiting(store: Store, queue: str, keys: Sequence[str], most: int) -> d
         for state in (READY, SCHEDULED)
     )
     counts: dict[str, int] = {}
-    for batch in batched(keys, _TENANTS_PER_COUNT):
-        params = [value for key in batch for value in (queue, key, queue, key)]
-        [row] = store.read(f"SELECT {', '.join([column] * len(batch))}", params)
-        counts.update(zip(batch, row, strict=True))
+    for chunk in chunked(keys, _TENANTS_PER_COUNT):
+        params = [value for key in chunk for value in (queue, key, queue, key)]
+        [row] = store.read(f"SELECT {', '.join([column] * len(chunk))}", params)
+        counts.update(zip(chunk, row, strict=True))
     return counts
 
 

@@ -24,9 +24,11 @@ from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.leasing.demand import BATCH_BYTES, DEMAND
 from vtrr_django.domain.leasing.fairness import UNCONTESTED
-from vtrr_django.domain.leasing.tokens import new_token
+from vtrr_django.domain.leasing.request import (
+    PREFETCH_BYTES,
+    LeaseRequest,
+)
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, ReadyJob, lock_candidates
@@ -45,16 +47,8 @@ _job_order = attrgetter("precedence", "scheduled_at", "seq")
 
 def _columns(dialect: Dialect) -> str:
     """Return the columns of ``ReadyJob``."""
-    small = f"CASE WHEN {dialect.payload_size} <= {BATCH_BYTES} THEN payload ELSE '' END"
+    small = f"CASE WHEN {dialect.payload_size} <= {PREFETCH_BYTES} THEN payload ELSE '' END"
     return f"{dialect.clock}, {_COLUMNS.replace('payload', small)}"
-
-
-class Request(NamedTuple):
-    """How many jobs a worker wants, and for how long."""
-
-    n: int
-    worker_id: str
-    lease_seconds: float
 
 
 class _Advance(NamedTuple):
@@ -77,6 +71,7 @@ class LeaseResult:
 
     jobs: list[LeasedJob] = field(default_factory=list)
     period: int = 0
+    busy_slots: int = 0
     has_limits: bool = False
     kept_reserve: bool = False
     contended: bool = False
@@ -96,12 +91,12 @@ class Leaser:
     stuck: StuckPartitions
 
     def lease(
-        self, cursor: Cursor, request: Request, arrivals: Arrivals, charges: Charges
+        self, cursor: Cursor, request: LeaseRequest, arrivals: Arrivals, charges: Charges
     ) -> LeaseResult:
         """Apply the charges, lease jobs, and activate the partitions of those in ``arrivals``."""
-        n, demand, measured = request.n, DEMAND.get(), self.config.cost == "runtime"
-        counts = measured or demand.unreserved(self.config) is not None
-        held = read_held(cursor, self.name) if counts else None
+        n, measured = request.count, self.config.cost == "runtime"
+        reserves = request.unreserved(self.config) is not None
+        held = read_held(cursor, self.name) if measured or reserves else None
         candidates, period = lock_candidates(
             cursor,
             self.name,
@@ -124,9 +119,11 @@ class Leaser:
                     tokens = candidate.tokens(self.config, now)
                     candidate.capacity = min(candidate.capacity, tokens)
             readers = partial(self._fetch_more, cursor), partial(self._fetch_payload, cursor)
-            picker = Picker(self.config, demand, held, *readers)
+            picker = Picker(self.config, request, held, *readers)
             picker.pick(candidates, n)
             picks, result.kept_reserve = picker.picks, picker.kept_reserve
+            if held and reserves and (picks or picker.kept_reserve):
+                result.busy_slots = held.total
             result.jobs = self._mark_leased(cursor, picker, now, request)
             self._save_partitions(cursor, candidates, now, result)
         if arrivals.jobs:
@@ -175,12 +172,12 @@ class Leaser:
         raise Conflict("A job was removed while it was being leased.")
 
     def _mark_leased(
-        self, cursor: Cursor, picker: Picker, now: int, request: Request
+        self, cursor: Cursor, picker: Picker, now: int, request: LeaseRequest
     ) -> list[LeasedJob]:
         if not (picks := picker.picks):
             return []
         expires = now + round(request.lease_seconds * 1_000_000)
-        prefix = f"{new_token()}-"
+        prefix = f"{request.new_token()}-"
         seqs = [job.seq for job, _ in picks]
         assignments = (
             f"state = {LEASED}, token = {cursor.dialect.token}, claimed_by = %s, "
@@ -200,7 +197,7 @@ class Leaser:
         return self.leased_jobs([job for job, _ in picks], prefix, request, now)
 
     def leased_jobs(
-        self, jobs: Sequence[ReadyJob], prefix: str, request: Request, now: int
+        self, jobs: Sequence[ReadyJob], prefix: str, request: LeaseRequest, now: int
     ) -> list[LeasedJob]:
         """Return the jobs of one lease, whose tokens start with ``prefix``."""
         expires_at = from_microseconds(now + round(request.lease_seconds * 1_000_000))

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from vtrr_django.db.cursor import Cursor, Row, placeholders
 from vtrr_django.db.dialect import Dialect
-from vtrr_django.domain.chunks import batched
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.models.batches import MEMBER
 from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
 
@@ -53,8 +53,8 @@ class Lookup(NamedTuple):
         """Run the query for any number of values. ``params`` belongs to ``columns``."""
         return [
             row
-            for batch in batched(sorted(set(values)), _MAX_VALUES)
-            for row in cursor.rows(*self.statement(cursor.dialect, queue, batch, params))
+            for chunk in chunked(sorted(set(values)), _MAX_VALUES)
+            for row in cursor.rows(*self.statement(cursor.dialect, queue, chunk, params))
         ]
 
     def statement(

@@ -13,7 +13,7 @@ from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
-from vtrr_django.domain.leasing.limits import Limits
+from vtrr_django.domain.leasing.limits import TenantLimits
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs
 from vtrr_django.models.tables import JOB, LEASED, PARTITION, QUEUE
 
@@ -35,7 +35,7 @@ class PartitionUpdate(NamedTuple):
 
 
 @dataclass(slots=True)
-class PartitionRow(Limits):
+class PartitionRow(TenantLimits):
     """A row of the partition table. The defaults are those of a new partition."""
 
     id: int = 0

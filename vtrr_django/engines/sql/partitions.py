@@ -56,7 +56,7 @@ from vtrr_django.models.tables import (
     SCHEDULED,
 )
 
-REFRESH_BATCH = 100
+REFRESH_CHUNK = 100
 """The number of partitions refreshed in one transaction. It limits how long locks are held."""
 
 _INACTIVE = Lookup(
@@ -135,9 +135,9 @@ class Partitions:
         shares, refunds = dict(shares or {}), dict(refunds or {})
         pending = sorted(set(keys))
         while pending:
-            batch, pending = pending[:REFRESH_BATCH], pending[REFRESH_BATCH:]
-            owed = {key: refunds.pop(key) for key in batch if key in refunds}
-            pending += self._follow_up(self._refresh_batch(batch, shares, owed), shares)
+            chunk, pending = pending[:REFRESH_CHUNK], pending[REFRESH_CHUNK:]
+            owed = {key: refunds.pop(key) for key in chunk if key in refunds}
+            pending += self._follow_up(self._refresh_chunk(chunk, shares, owed), shares)
 
     def changed_by_jobs(
         self, precedences: Mapping[str, int | None], shares: Mapping[str, float]
@@ -156,7 +156,7 @@ class Partitions:
                 changed.append(key)
         return changed
 
-    def _refresh_batch(
+    def _refresh_chunk(
         self, keys: Sequence[str], shares: Mapping[str, float], refunds: Mapping[str, int]
     ) -> _Refreshed:
         has_waited = False
@@ -403,7 +403,7 @@ class Partitions:
         )
         return rows[0][0] if rows else None
 
-    def prune(self, cursor: Cursor, batch: int) -> int:
+    def prune(self, cursor: Cursor, chunk: int) -> int:
         """Delete partitions that are equivalent to new ones, with their averages. Return how many.
 
         Partitions with scheduled jobs are kept, because promoting a job doesn't look up its share.
@@ -429,7 +429,7 @@ class Partitions:
             # Strictly behind, because the row with the largest tag holds the queue's virtual time.
             f"AND (period < %s OR (virtual_time < %s AND leased_tag < %s)) AND {no_jobs} "
             f"ORDER BY virtual_time LIMIT %s{cursor.dialect.lock_skip}",
-            [self.name, False, False, period, current, current, batch],
+            [self.name, False, False, period, current, current, chunk],
         )
         keys = [key for _, key in rows]
         averages = Lookup(AVERAGE, "partition_key", "id").rows(cursor, self.name, keys)

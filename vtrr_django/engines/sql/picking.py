@@ -8,14 +8,18 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from vtrr_django.domain.leasing.demand import BATCH_BYTES, Demand
 from vtrr_django.domain.leasing.fairness import (
     Contender,
     after_charge,
     after_lease,
-    batch_kind,
     choose,
     overhead,
+    prefetch_kind,
+)
+from vtrr_django.domain.leasing.request import (
+    PREFETCH_BYTES,
+    LeaseRequest,
+    assign_slots,
 )
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.candidates import Candidate, ReadyJob
@@ -30,14 +34,14 @@ class Pick(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Batch:
+class _Prefetch:
     """The bytes that one slot has got, and the kind of its partitions."""
 
     size: int = 0
     kind: object = None
 
     def admits(self, job: ReadyJob, kind: object) -> bool:
-        fits = bool(job.payload) and self.size + len(job.payload) <= BATCH_BYTES
+        fits = bool(job.payload) and self.size + len(job.payload) <= PREFETCH_BYTES
         return not self.size or (fits and kind == self.kind)
 
 
@@ -59,7 +63,7 @@ class Picker:
     """
 
     config: QueueConfig
-    demand: Demand
+    request: LeaseRequest
     held: Held | None
     fetch_more: Callable[[Candidate, int], None]
     fetch_payload: Callable[[ReadyJob], str]
@@ -73,19 +77,21 @@ class Picker:
         waiting = [one for one in candidates if one.jobs and one.capacity > 0]
         self.waiting = waiting = sorted(waiting, key=_order)
         crowded = len(waiting) > n
-        batches: defaultdict[int, _Batch] = defaultdict(_Batch)
-        for slot in self.demand.slots(n):
+        prefetches: defaultdict[int, _Prefetch] = defaultdict(_Prefetch)
+        for slot in assign_slots(self.request.prefetches, n):
             if not waiting or (index := self._choose(slot)) is None:
                 break
-            candidate, batch = waiting[index], batches[slot]
+            candidate, prefetch = waiting[index], prefetches[slot]
             job, kind = candidate.jobs[0], None
             if self.config.cost == "runtime":
-                kind = batch_kind(job.partition_key, quick=bool(candidate.quick), crowded=crowded)
-            if not batch.admits(job, kind):
+                kind = prefetch_kind(
+                    job.partition_key, quick=bool(candidate.quick), crowded=crowded
+                )
+            if not prefetch.admits(job, kind):
                 break
             if not job.payload:
                 job = job._replace(payload=self.fetch_payload(job))
-            batch.size, batch.kind = batch.size + len(job.payload), kind
+            prefetch.size, prefetch.kind = prefetch.size + len(job.payload), kind
             self.picks.append(Pick(job, slot))
             self._take(index, job)
             if not candidate.jobs and candidate.has_more:
@@ -98,14 +104,13 @@ class Picker:
     def _choose(self, slot: int) -> int | None:
         if (held := self.held) is None:
             return 0
-        reserved = False
-        if (unreserved := self.demand.unreserved(self.config)) is not None:
-            self.demand.busy, reserved = held.total, held.total + slot >= unreserved
+        unreserved = self.request.unreserved(self.config)
+        reserved = unreserved is not None and held.total + slot >= unreserved
         if not (reserved or self.config.cost == "runtime"):
             return 0
 
         def contender(one: Candidate) -> Contender:
-            """Leave out this slot, so that its whole batch is chosen as its first job was."""
+            """Leave out this slot, so that its whole prefetch is chosen as its first job was."""
             count = held.by_key[one.partition_key] + len(self._slots_of[one.partition_key] - {slot})
             return Contender(count, one.effective_share, bool(one.quick))
 

@@ -1,7 +1,7 @@
 """Make due jobs ready, without letting one tenant's due jobs delay another's.
 
 Jobs are promoted in the order in which they became due. If there are too many for one call, the
-batch is divided between all partitions that have due jobs. Promoted jobs go to the end of their
+chunk is divided between all partitions that have due jobs. Promoted jobs go to the end of their
 partition's backlog, one microsecond apart so that they keep their order.
 """
 
@@ -15,7 +15,7 @@ from vtrr_django.engines.sql.lookups import list_seqs, select_jobs, update_all, 
 from vtrr_django.models.tables import JOB, READY, SCHEDULED
 
 
-class _Due(NamedTuple):
+class _DueJob(NamedTuple):
     """A scheduled job. These sort in the order of promotion."""
 
     scheduled_at: int
@@ -29,7 +29,7 @@ class _Due(NamedTuple):
         return self.partition_key, self.precedence
 
 
-_COLUMNS = ", ".join(_Due._fields)
+_COLUMNS = ", ".join(_DueJob._fields)
 
 
 class Promoter:
@@ -56,7 +56,7 @@ class Promoter:
             update_all(cursor, assignments, [], [job.seq for job in jobs])
         return {job.partition_key for job in jobs}
 
-    def _by_time(self, cursor: Cursor, now: int, direction: str, limit: int) -> list[_Due]:
+    def _by_time(self, cursor: Cursor, now: int, direction: str, limit: int) -> list[_DueJob]:
         # Ordering by seq too would make PostgreSQL sort all jobs that are due at the same time.
         rows = cursor.rows(
             f"SELECT {_COLUMNS} FROM {JOB}{cursor.dialect.using('vtrr_job_due')} "
@@ -64,9 +64,11 @@ class Promoter:
             f"ORDER BY scheduled_at {direction} LIMIT {limit:d}",
             [self._name, now],
         )
-        return list(map(_Due._make, rows))
+        return list(map(_DueJob._make, rows))
 
-    def _by_partition(self, cursor: Cursor, now: int, oldest: list[_Due], limit: int) -> list[_Due]:
+    def _by_partition(
+        self, cursor: Cursor, now: int, oldest: list[_DueJob], limit: int
+    ) -> list[_DueJob]:
         """Choose an equal number of due jobs for each partition and priority."""
         # The scan may need several calls to reach a job that has just become due.
         newest = self._by_time(cursor, now, "DESC", limit // 4)
@@ -74,16 +76,16 @@ class Promoter:
         heads = self._scan.next(cursor)
         groups |= {(key, precedence) for key, precedence, due in heads if due <= now}
         count = max(1, limit // len(groups))
-        jobs: list[_Due] = []
+        jobs: list[_DueJob] = []
         for precedence in {precedence for _, precedence in groups}:
             keys = [key for key, its in groups if its == precedence]
             where = f"state = {SCHEDULED} AND {cursor.dialect.equals('precedence', precedence)}"
             rows = first_jobs(cursor, _COLUMNS, [self._name], keys, count, where=where)
-            jobs += map(_Due._make, rows)
+            jobs += map(_DueJob._make, rows)
         return [job for job in jobs if job.scheduled_at <= now]
 
 
-def _lock_in_order(cursor: Cursor, jobs: list[_Due], now: int) -> list[_Due]:
+def _lock_in_order(cursor: Cursor, jobs: list[_DueJob], now: int) -> list[_DueJob]:
     """Lock the jobs that are still due, except those behind one that another worker has taken."""
     if not jobs:
         return []

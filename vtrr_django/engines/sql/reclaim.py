@@ -16,7 +16,6 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import append_attempt
 from vtrr_django.domain.job import LEASE_TIMEOUT, Expiry, Reclaimed
-from vtrr_django.domain.leasing.contact import RECLAIM_DEADLINE
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.heads import HeadScan
 from vtrr_django.engines.sql.history import (
@@ -50,10 +49,10 @@ class Reclaimer:
         """Make about ``limit`` due jobs ready."""
         self.partitions.refresh(self.store.transact(partial(self._promoter.promote, limit=limit)))
 
-    def reclaim(self, cursor: Cursor, limit: int) -> list[Reclaimed]:
+    def reclaim(self, cursor: Cursor, limit: int, deadline: float) -> list[Reclaimed]:
         """Make up to ``limit`` jobs with expired leases ready, or fail them at ``MAX_TIMEOUTS``."""
         now = cursor.now()
-        if time.monotonic() > RECLAIM_DEADLINE.get():
+        if time.monotonic() > deadline:
             return []
         rows = cursor.rows(
             f"SELECT stopping_token, {ENDED_COLUMNS} "
@@ -146,7 +145,7 @@ class Reclaimer:
     def sweep(self) -> list[str]:
         """Refresh and return partitions that are wrongly inactive or have an old period's tag.
 
-        Each call checks the next batch of partitions with ready jobs, using one index lookup each.
+        Each call checks the next chunk of partitions with ready jobs, using one index lookup each.
         """
         heads = self.store.call(self._ready.next)
         keys = self.partitions.outdated({head.partition_key for head in heads})

@@ -1,6 +1,6 @@
 """Count the worker slots that partitions hold, for ``COST="runtime"`` and ``RESERVE``.
 
-The jobs of one slot's batch have the same ``claimed_at``. Two leases that read the counts at once
+The jobs of one slot's prefetch have the same ``claimed_at``. Two leases that read the counts at once
 would give the same partition a slot each, so these queues' leases and charges take turns.
 """
 

@@ -10,7 +10,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.contrib.liteworks.envelope import DATA_KEYS, TYPE_KEYS, Envelope
 from vtrr_django.contrib.liteworks.importer import Importer
-from vtrr_django.contrib.liteworks.report import Report, Status, import_warnings
+from vtrr_django.contrib.liteworks.report import ImportReport, Status, import_warnings
 from vtrr_django.contrib.liteworks.rows import ImportOptions
 from vtrr_django.contrib.liteworks.source import open_file
 from vtrr_django.domain.values import check_partition_key, pluralize
@@ -212,7 +212,7 @@ def _import_options(options: dict[str, Any]) -> ImportOptions:
     )
 
 
-def _summary(queue: Queue, report: Report, *, applied: bool) -> str:
+def _summary(queue: Queue, report: ImportReport, *, applied: bool) -> str:
     if applied:
         return f"Imported into queue {queue.name}: {report.summary()}."
     return (
@@ -221,7 +221,7 @@ def _summary(queue: Queue, report: Report, *, applied: bool) -> str:
     )
 
 
-def _problems(report: Report) -> str:
+def _problems(report: ImportReport) -> str:
     invalid, more = report.total(Status.INVALID), ""
     if invalid > len(report.problems):
         more = f"\n  ... and {invalid - len(report.problems):,} more"

@@ -19,7 +19,7 @@ from vtrr_django.management.commands._base import (
 )
 from vtrr_django.queues.controls import MAX_PER_REQUEUE
 
-BATCH = 1000
+CHUNK = 1000
 
 Requeue = Callable[..., list[str]]
 
@@ -89,9 +89,9 @@ def _requeue_tenant(requeue: Requeue, key: str, limit: int | None) -> list[str]:
     done: list[str] = []
     with count_progress(lambda: len(done)):
         while size := min(MAX_PER_REQUEUE, (limit or sys.maxsize) - len(done)):
-            batch = requeue(partition_key=key, limit=size)
-            done += batch
-            if len(batch) < size:
+            chunk = requeue(partition_key=key, limit=size)
+            done += chunk
+            if len(chunk) < size:
                 break
     return done
 
@@ -100,6 +100,6 @@ def _requeue_all(requeue: Requeue, left: int) -> list[str]:
     # Stop at a count, so that jobs that fail again are not requeued forever.
     done: list[str] = []
     with count_progress(lambda: len(done)):
-        while left > len(done) and (more := requeue(limit=min(BATCH, left - len(done)))):
+        while left > len(done) and (more := requeue(limit=min(CHUNK, left - len(done)))):
             done += more
     return done

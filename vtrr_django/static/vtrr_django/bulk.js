@@ -1,5 +1,5 @@
 // Submit a bulk action's form repeatedly until the action ends. Without JavaScript, the user
-// clicks Continue for each batch.
+// clicks Continue for each chunk.
 "use strict";
 
 {

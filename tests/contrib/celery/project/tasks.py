@@ -299,10 +299,10 @@ def _send_retry_slowly(self: Any, label: str, flag: str) -> None:
 def _limit_at_the_end(self: Any, label: str) -> None:
     """Have Celery's soft limit come in the moment in which the lease ends."""
     engine = self.vtrr_queue.engine
-    finish = engine.finish_and_lease
+    finish = engine.exchange
 
     def interrupted(*args: Any, **kwargs: Any) -> Any:
-        del engine.finish_and_lease
+        del engine.exchange
         try:
             os.kill(os.getpid(), signal.SIGUSR1)
             time.sleep(0.01)  # its handler runs here
@@ -312,7 +312,7 @@ def _limit_at_the_end(self: Any, label: str) -> None:
         say("limit", label, "kept out")
         return finish(*args, **kwargs)
 
-    engine.finish_and_lease = interrupted
+    engine.exchange = interrupted
 
 
 def _hang_upkeep(self: Any, label: str, flag: str) -> None:

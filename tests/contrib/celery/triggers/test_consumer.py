@@ -14,7 +14,7 @@ from django.db import connection
 from django.test import override_settings
 
 from tests.contrib.celery.triggers.consumers import stop_consumers
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.worker.fakes import MemorySource
 from vtrr_django import Queue, get_queue
 from vtrr_django.contrib.celery.pool import SoftLimit, SoftTimeLimitExceeded
@@ -138,6 +138,6 @@ def test_reclaim_runs_in_a_process_that_was_forked_during_a_reclaim():
     reclaim.run(queue)
     with reclaim._steps[queue]["measure"].outage._lock:
         child.start()
-    child.join(PATIENCE)
+    child.join(WAIT_TIMEOUT)
     child.kill()
     assert child.exitcode == 0

@@ -8,8 +8,10 @@ from celery.app.task import Context
 from tests.races.waiting import until
 from vtrr_django.contrib.celery.broker import WAKEUP
 from vtrr_django.contrib.celery.triggers.runner import TASK
-from vtrr_django.contrib.celery.triggers.wakeups import Wakeups
-from vtrr_django.domain.leasing.waits import Wait
+from vtrr_django.contrib.celery.triggers.wakeups import WakeupTriggers
+from vtrr_django.domain.leasing.request import (
+    Wait,
+)
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
 
@@ -66,7 +68,7 @@ def test_processes_share_one_wakeup_unless_they_need_an_earlier_one(site, monkey
 
     def lease(seconds, **headers):
         token = TASK.set(SimpleNamespace(request=Context(headers)))
-        Wakeups(queue).on_wait(Wait(seconds))
+        WakeupTriggers(queue).on_wait(Wait(seconds))
         TASK.reset(token)
         return len(sent)
 

@@ -24,7 +24,7 @@ from tests.backend import tasks as django_tasks
 from tests.batches.helpers import summary
 from tests.contract.stores import STORES
 from tests.contrib.celery.triggers.consumers import stop_consumers
-from tests.races.waiting import PATIENCE
+from tests.races.waiting import WAIT_TIMEOUT
 from vtrr_django.contrib.celery import VTRRQueue
 from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.triggers import registration
@@ -161,7 +161,7 @@ def test_who_sends_a_trigger_while_another_thread_declares_the_task(
     def slowly(*args: Any) -> None:
         if not coming.is_set():
             coming.set()
-            assert go.wait(PATIENCE)
+            assert go.wait(WAIT_TIMEOUT)
         declare(*args)
 
     monkeypatch.setattr(registration, "register", slowly)
@@ -172,10 +172,10 @@ def test_who_sends_a_trigger_while_another_thread_declares_the_task(
 
     with ThreadPoolExecutor(1) as other:
         imported = other.submit(module)
-        assert coming.wait(PATIENCE)
+        assert coming.wait(WAIT_TIMEOUT)
         sent = queue.dispatcher.dispatch(1) if queue.dispatcher else 0
         go.set()
-        imported.result(PATIENCE)
+        imported.result(WAIT_TIMEOUT)
     assert sent == 1, caplog.text
 
 

@@ -6,7 +6,7 @@ from importlib.util import find_spec
 
 import pytest
 
-from tests.races.waiting import PATIENCE, until
+from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.worker.fakes import MemorySource
 from vtrr_django.contrib.celery.gate import LONG_JOB_SECONDS, Gate, Slot
 from vtrr_django.domain.job import OutcomeKind
@@ -138,7 +138,7 @@ def arrive(gate, timeouts):
 
 
 def admit(gate, slot):
-    return gate.admit(slot, slot.lease, lambda: PATIENCE * 10)
+    return gate.admit(slot, slot.lease, lambda: WAIT_TIMEOUT * 10)
 
 
 def test_stuck_jobs_do_not_block_the_process():

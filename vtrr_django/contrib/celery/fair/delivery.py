@@ -21,7 +21,9 @@ from vtrr_django.contrib.celery.gate import Slot, gate, longest_wait
 from vtrr_django.contrib.celery.pool import has_processes, is_shutting_down
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.leasing.demand import BATCH_BYTES
+from vtrr_django.domain.leasing.request import (
+    PREFETCH_BYTES,
+)
 from vtrr_django.execution import error_text
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.run import fail, make_outcome
@@ -42,7 +44,7 @@ class Delivery:
 
     Attributes:
         slot: The job's place in the gate. It keeps that until its outcome has been saved.
-        fullness: How much of a batch's bytes its message takes, from 0 to 1.
+        fullness: How much of a prefetch's bytes its message takes, from 0 to 1.
     """
 
     def __init__(
@@ -54,7 +56,7 @@ class Delivery:
     ) -> None:
         self.lease = lease
         self.slot = Slot(lease)
-        self.fullness = min(1.0, len(message.body) / BATCH_BYTES)
+        self.fullness = min(1.0, len(message.body) / PREFETCH_BYTES)
         self._message = message
         self._fair = fair
         self._observer = observer

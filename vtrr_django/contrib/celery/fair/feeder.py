@@ -19,7 +19,7 @@ from vtrr_django.contrib.celery.fair.slots import Slots
 from vtrr_django.contrib.celery.fair.way_back import forward
 from vtrr_django.contrib.celery.gate import gate
 from vtrr_django.contrib.celery.pool import has_processes
-from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, OutcomeKind
+from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, OutcomeKind
 from vtrr_django.domain.leasing.suspects import (
     DRAIN_SECONDS,
 )
@@ -30,7 +30,7 @@ from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.execution.worker_id import new_worker_id
 
-BATCH_SECONDS: Final = 0.1
+PREFETCH_SECONDS: Final = 0.1
 """About this much work is leased ahead, so that short tasks don't wait for the store."""
 
 SHORT_SECONDS: Final = 0.25
@@ -159,7 +159,7 @@ class Feeder(BackgroundThread):
         if job.options is None or CELERY_MESSAGE not in job.options:
             problem = "Job %s was postponed. Queue %s uses make_fair() and cannot run other jobs."
             logger.error(problem, label(job), job.queue, extra=lease.log_extra)
-            lease.outcome = postpone(lease, UNKNOWN_TASK)
+            lease.outcome = postpone(lease, UNKNOWN_TASK, Cause.UNKNOWN_TASK)
         else:
             try:
                 message = HeldMessage.from_options(job.options)
@@ -209,7 +209,7 @@ class Feeder(BackgroundThread):
             feed.poll_at = 0.0  # The task may have sent another, or kept its tenant at its limit.
             runtime = lease.runtime or math.inf
             most = feed.tracker.config.prefetch - 1 if runtime < SHORT_SECONDS else 0
-            self.slots.ahead = min(most, math.ceil(BATCH_SECONDS / runtime))
+            self.slots.ahead = min(most, math.ceil(PREFETCH_SECONDS / runtime))
             if lease.outcome and lease.outcome.kind is OutcomeKind.RELEASE:
                 feed.poll_at = time.monotonic() + POLL_SECONDS  # Let other workers go first.
             feed.tracker.defer([lease])

@@ -14,8 +14,10 @@ from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.gate import Slot
 from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.domain.job import Renewal
-from vtrr_django.domain.leasing.demand import Demand
-from vtrr_django.domain.leasing.waits import Wait
+from vtrr_django.domain.leasing.request import (
+    Wait,
+    assign_slots,
+)
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
@@ -59,26 +61,26 @@ class Feed:
     def _on_wait(self, wait: Wait) -> None:
         self.poll_at = min(self.poll_at, time.monotonic() + max(wait.seconds, MIN_WAIT_SECONDS))
 
-    def call(self, count: int, batch_size: int = 1) -> list[Lease]:
-        """Save the pending outcomes, and lease up to ``count`` jobs in batches for one slot."""
+    def call(self, count: int, prefetch_size: int = 1) -> list[Lease]:
+        """Save the pending outcomes, and lease up to ``count`` jobs in prefetches for one slot."""
         now, count = time.monotonic(), min(count, MAX_PER_LEASE)
         if self.priority is None and self.tracker.config.counts_slots:
             # The last lease was empty. The new jobs may be long, so none is leased ahead.
-            count, batch_size = math.ceil(count / batch_size), 1
-        batches = tuple(min(batch_size, left) for left in range(count, 0, -batch_size))
+            count, prefetch_size = math.ceil(count / prefetch_size), 1
+        prefetches = tuple(min(prefetch_size, left) for left in range(count, 0, -prefetch_size))
         stale, self.called_at = now - self.called_at > RETRY_SECONDS, now
         if count:
             self.poll_at = now + POLL_SECONDS
         try:
-            leases = self.tracker.finish_and_lease([], *batches, stale=stale)
+            leases = self.tracker.finish_and_lease([], *prefetches, stale=stale)
         except Exception as error:  # noqa: BLE001 - the outcomes stay pending
             self.paused_until = time.monotonic() + self.tracker.outage.failed(error)
             return []
         self.tracker.outage.recovered()
         if self.tracker.config.counts_slots:
-            marks = [object() for _ in batches]
-            for lease, slot in zip(leases, Demand(batches).slots(len(leases)), strict=True):
-                lease.batch = marks[slot]
+            marks = [object() for _ in prefetches]
+            for lease, slot in zip(leases, assign_slots(prefetches, len(leases)), strict=True):
+                lease.prefetch = marks[slot]
         if count:
             self.priority = max((lease.job.priority for lease in leases), default=None)
         if leases:

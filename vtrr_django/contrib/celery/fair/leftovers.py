@@ -22,13 +22,13 @@ from vtrr_django.contrib.celery.fair.way_back import has_message_next, publish, 
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage
-from vtrr_django.execution.maintenance import Step
+from vtrr_django.execution.maintenance import MaintenanceStep
 from vtrr_django.queues.queue import Queue
 
 CHECK_SECONDS: Final = 2.0
 """Processes that still have the old routes may store more, and countdowns may end."""
 
-BATCH: Final = 20
+CHUNK: Final = 20
 """The feeder returns to its own queues after this many messages."""
 
 
@@ -37,7 +37,7 @@ class Leftovers:
 
     def __init__(self, fair: FairOptions, hooks: WorkerHooks) -> None:
         self._fair, self._hooks = fair, hooks
-        self._steps: dict[str, Step | None] = {}
+        self._steps: dict[str, MaintenanceStep | None] = {}
 
     def forward(self, consumed: Iterable[str]) -> float:
         """Check those of a worker's queues that are due, and return when to call this again."""
@@ -51,23 +51,25 @@ class Leftovers:
                 due = min(due, step.due)
         return due
 
-    def _create_step(self, source: str) -> Step | None:
+    def _create_step(self, source: str) -> MaintenanceStep | None:
         queue = former_queue(self._fair.app, source) if uncovered(self._fair, [source]) else None
         if queue is None:
             return None
         outage = Outage(f"passing the tasks of {source} to the broker", {"queue": queue.name})
-        step = Step(lambda: self._send(queue, source, step), CHECK_SECONDS, 0, outage, self._hooks)
+        step = MaintenanceStep(
+            lambda: self._send(queue, source, step), CHECK_SECONDS, 0, outage, self._hooks
+        )
         return step
 
-    def _send(self, queue: Queue, source: str, step: Step) -> None:
+    def _send(self, queue: Queue, source: str, step: MaintenanceStep) -> None:
         if not has_message_next(queue):
             return
-        queue.source.with_grace(queue.reclaim)
+        queue.source.with_grace(queue.source.reclaim_before)
         with acquire_producer(self._fair.app) as producer:
             send = partial(self._publish, source, producer)
-            results = list(islice(send_ready(queue, send, self._fair.may_repeat), BATCH))
+            results = list(islice(send_ready(queue, send, self._fair.may_repeat), CHUNK))
         queue.archive()
-        if len(results) == BATCH:
+        if len(results) == CHUNK:
             step.due = 0
 
     def _publish(self, source: str, producer: object, message: HeldMessage, job: LeasedJob) -> None:

@@ -28,7 +28,7 @@ _NOT_PROPERTIES: Final = {
 """Arguments of ``Producer.publish()``. Celery also has the expiration in a header."""
 
 
-class _Message(Message):
+class _LocalMessage(Message):
     """A message without a broker. Its request knows whether it was acknowledged."""
 
     def ack(self, multiple: bool = False) -> None:
@@ -73,7 +73,7 @@ class HeldMessage:
     def to_kombu(self, app: Any, delivery_count: int, tag: str, redelivered: bool) -> Any:
         """Return the message as a worker would receive it from the broker."""
         route = {"exchange": self.exchange, "routing_key": self.routing_key}
-        return _Message(  # type: ignore[no-untyped-call]
+        return _LocalMessage(  # type: ignore[no-untyped-call]
             body=self.body,
             content_type=self.content_type,
             content_encoding=self.content_encoding,

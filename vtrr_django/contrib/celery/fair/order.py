@@ -27,7 +27,7 @@ URGENT_SECONDS: Final = 1.0
 """How often later queues are checked for tasks that have a better priority than the default."""
 
 
-class Leaser(Protocol):
+class PoolFiller(Protocol):
     """The feeder. Its methods fill the pool's room, and return whether a feed has no more jobs."""
 
     def empty(self, feed: Feed) -> bool: ...
@@ -35,7 +35,7 @@ class Leaser(Protocol):
 
 
 @dataclass(eq=False)
-class _Message:
+class _BrokerRequest:
     """A request from the broker, which starts after the jobs that were leased before its turn."""
 
     order: QueueOrder
@@ -89,7 +89,7 @@ class QueueOrder:
         self._usual_priority = self._step(fair.app.conf.task_default_priority)
         self._behind: Sequence[str] = ()
         self._urgent_at = 0.0
-        self._held: defaultdict[str, deque[_Message]] = defaultdict(deque)
+        self._held: defaultdict[str, deque[_BrokerRequest]] = defaultdict(deque)
         self._flowing: set[str] = set()
         self._skipped: set[str] = set()
         internals.skip_queues(self._channel, self._skipped)
@@ -103,7 +103,7 @@ class QueueOrder:
             return False
         if self._step(route.get("priority")) < self._usual_priority:
             return False
-        self._held[name].append(message := _Message(self, request, to_pool))
+        self._held[name].append(message := _BrokerRequest(self, request, to_pool))
         if self._consumer.hub is None:
             # A greenlet pool must get one at a time. Its loop sleeps for seconds once it has filled
             # its prefetch count, and a burst of acknowledgements exhausts its Redis connections.
@@ -111,7 +111,7 @@ class QueueOrder:
             message.gone.wait(0 if self.slots.is_stopped else 2 * HOLD_SECONDS)
         return True
 
-    def serve(self, feeds: Mapping[str, Feed], leaser: Leaser) -> list[Feed]:
+    def serve(self, feeds: Mapping[str, Feed], leaser: PoolFiller) -> list[Feed]:
         """Take work from the queues in order. Return the feeds that should take turns instead."""
         try:
             if self._usual_priority and self._urgent_at <= time.monotonic():
@@ -121,7 +121,7 @@ class QueueOrder:
             logger.warning("Could not keep the order of the broker's queues: %r", error)
             return list(feeds.values())
 
-    def _serve_in_order(self, feeds: Mapping[str, Feed], leaser: Leaser) -> list[Feed]:
+    def _serve_in_order(self, feeds: Mapping[str, Feed], leaser: PoolFiller) -> list[Feed]:
         began, names = time.monotonic(), deque(self._names())
         turns: list[Feed] = []
         for name in set(self._held) - set(names):  # The worker has stopped consuming it.
@@ -142,7 +142,7 @@ class QueueOrder:
             self._return_stale(name, began - HOLD_SECONDS)
         return turns
 
-    def _serve_urgent(self, feeds: Mapping[str, Feed], leaser: Leaser) -> None:
+    def _serve_urgent(self, feeds: Mapping[str, Feed], leaser: PoolFiller) -> None:
         for name in self._behind:
             if name in self._skipped and self._count(name, self._usual_priority - 1):
                 self._skipped.discard(name)

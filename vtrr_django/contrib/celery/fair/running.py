@@ -25,7 +25,7 @@ from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Renewal
-from vtrr_django.domain.job.progress import LISTENERS, Listener
+from vtrr_django.domain.job.progress import LISTENERS, ProgressReceiver
 from vtrr_django.domain.steps.calls import RESUMABLE
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.logs import job_extra, label, logger
@@ -103,7 +103,7 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
     try:
         with tenant(run.key):
             if run.job is not None:
-                LISTENERS[run.job.token] = cast("Listener", _NoProgress())
+                LISTENERS[run.job.token] = cast("ProgressReceiver", _NoProgress())
                 RESUMABLE[run.job.token] = _refuse_steps
                 queue = get_queue(run.job.queue)
                 watch_health_checks(connections[queue.config.database])

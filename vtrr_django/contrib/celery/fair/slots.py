@@ -16,11 +16,11 @@ from vtrr_django.execution.leases import drain
 AHEAD_SECONDS: Final = 1.0
 """A job that was leased ahead is released if the pool has no room for it by then."""
 
-IN_BATCH_SECONDS: Final = 0.3
-"""The same for a job that waits behind others in its batch."""
+IN_PREFETCH_SECONDS: Final = 0.3
+"""The same for a job that waits behind others in its prefetch."""
 
 
-class Turn(Protocol):
+class PoolEntry(Protocol):
     """A delivery, or a message from the broker that must not overtake any."""
 
     def deliver(self, consumer: Any, handler: Callable[[Any], object]) -> None: ...
@@ -31,7 +31,7 @@ class Slots:
     """Connects the feeder's thread to Celery's threads, without making either wait.
 
     Jobs that were leased ahead normally take any free place in the pool. If their queue counts the
-    slots that tenants hold, each batch must stay in one.
+    slots that tenants hold, each prefetch must stay in one.
 
     Attributes:
         consumer: Celery's consumer while it is connected.
@@ -47,9 +47,9 @@ class Slots:
         self.ended: deque[Delivery] = deque()
         self.wake_loop, self.wake_feeder = wake_loop, wake_feeder
         self._all: dict[Delivery, None] = {}  # In the order of their leases.
-        self._undelivered: deque[Turn] = deque()
-        self._ready: deque[Turn] = deque()
-        self._in_pool: dict[object, Turn] = {}  # By _slot_of().
+        self._undelivered: deque[PoolEntry] = deque()
+        self._ready: deque[PoolEntry] = deque()
+        self._in_pool: dict[object, PoolEntry] = {}  # By _slot_of().
         self._loop: int | None = None  # The thread that fills the pool, unless it is doing so.
 
     @property
@@ -66,23 +66,23 @@ class Slots:
         return self.size * (1 + self.ahead) + parked - self.load()
 
     def load(self) -> int:
-        """Count the leased jobs. A batch is full until it ends, and a large job counts more."""
-        count, batches = 0, set()
+        """Count the leased jobs. A prefetch is full until it ends, and a large job counts more."""
+        count, prefetches = 0, set()
         for delivery in self._all.copy():
-            if delivery.lease.batch is None or delivery.is_parked:
+            if delivery.lease.prefetch is None or delivery.is_parked:
                 count += 1 + int(self.ahead * delivery.fullness)
             else:
-                batches.add(delivery.lease.batch)
-        # Until its outcomes are collected, the store would count a batch against its tenant.
-        batches.update(filter(None, (delivery.lease.batch for delivery in self.ended.copy())))
-        return count + len(batches) * (1 + self.ahead)
+                prefetches.add(delivery.lease.prefetch)
+        # Until its outcomes are collected, the store would count a prefetch against its tenant.
+        prefetches.update(filter(None, (delivery.lease.prefetch for delivery in self.ended.copy())))
+        return count + len(prefetches) * (1 + self.ahead)
 
     def add(self, delivery: Delivery) -> None:
         """Accept a leased job. Call :meth:`notify` afterwards."""
         self._all[delivery] = None
         self.enqueue(delivery)
 
-    def enqueue(self, turn: Turn) -> None:
+    def enqueue(self, turn: PoolEntry) -> None:
         """Make something wait for the pool, after the jobs that have been leased."""
         self._undelivered.append(turn)
 
@@ -99,7 +99,7 @@ class Slots:
             if delivery.is_parked:
                 continue
             slot, age = _slot_of(delivery), now - delivery.lease.received_at
-            is_behind = slot in slots and age > IN_BATCH_SECONDS
+            is_behind = slot in slots and age > IN_PREFETCH_SECONDS
             slots.add(slot)
             if stopped or is_behind or (len(slots) > self.size and age > AHEAD_SECONDS):
                 delivery.withdraw()
@@ -124,26 +124,26 @@ class Slots:
         for delivery in self._all.copy():
             delivery.interrupt()
 
-    def on_ready(self, delivery: Turn) -> None:
+    def on_ready(self, delivery: PoolEntry) -> None:
         """Start a task when the pool has room."""
         self._ready.append(delivery)
         self._fill_pool()
 
     def on_start(self) -> None:
-        """Lease the next batch while the pool is busy, so that no task waits for the feeder."""
+        """Lease the next prefetch while the pool is busy, so that no task waits for the feeder."""
         if self.ahead and len(self._all) <= 2 * self.size:
             self.wake_feeder()
 
     def on_end(self, delivery: Delivery) -> None:
-        """Save an outcome now if the pool has room, or else with the next batch."""
+        """Save an outcome now if the pool has room, or else with the next prefetch."""
         self.ended.append(delivery)
         self._all.pop(delivery, None)
         if self._in_pool.get(slot := _slot_of(delivery)) is delivery:
             del self._in_pool[slot]
         if self._ready:
             self._fill_pool()
-        ends_batch = slot is not delivery and slot not in self._in_pool
-        if len(self._all) < self.size or ends_batch or not self.ahead:
+        ends_prefetch = slot is not delivery and slot not in self._in_pool
+        if len(self._all) < self.size or ends_prefetch or not self.ahead:
             self.wake_feeder()
 
     def _fill_pool(self) -> None:
@@ -166,6 +166,6 @@ class Slots:
             self._loop = threading.get_ident()
 
 
-def _slot_of(turn: Turn) -> object:
+def _slot_of(turn: PoolEntry) -> object:
     """Return what is the same for turns that must not run at once."""
-    return (turn.lease.batch or turn) if isinstance(turn, Delivery) else turn
+    return (turn.lease.prefetch or turn) if isinstance(turn, Delivery) else turn

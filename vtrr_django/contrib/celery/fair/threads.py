@@ -57,7 +57,7 @@ class ForkGuard:
         self.lock.release()
 
 
-class _Caller(BackgroundThread):
+class _CallingThread(BackgroundThread):
     def __init__(self) -> None:
         super().__init__("vtrr-store", DjangoHooks(), "")
         self.calls: deque[tuple[Callable[[], Any], Resume, Future[Any]]] = deque()
@@ -85,7 +85,7 @@ class _Process:
     def __init__(self) -> None:
         self.guards: WeakSet[ForkGuard] = WeakSet()
         self.paused: list[ForkGuard] = []
-        self.idle: list[_Caller] = []
+        self.idle: list[_CallingThread] = []
         self.quick_calls = threading.Semaphore(QUICK_CALLS)
         self.lock = threading.RLock()
 
@@ -108,7 +108,7 @@ def call_apart(call: Callable[[], T]) -> T:
     The caller may be in a transaction or an event loop, and Celery closes the caller's connections
     before each task. Calls that overlap have separate threads, so a blocked one delays no other.
     """
-    if isinstance(threading.current_thread(), _Caller):  # A signal receiver has sent a task.
+    if isinstance(threading.current_thread(), _CallingThread):  # A signal receiver has sent a task.
         return call()
     future: Future[T] = Future()
     with _process.quick_calls:
@@ -128,11 +128,11 @@ def call_apart(call: Callable[[], T]) -> T:
     return future.result()
 
 
-def _take_caller() -> _Caller:
+def _take_caller() -> _CallingThread:
     """Prefer the thread that was used last, so that the others close their connections."""
     with suppress(IndexError):
         return _process.idle.pop()
-    start_guarded(caller := _Caller())
+    start_guarded(caller := _CallingThread())
     return caller
 
 

@@ -32,7 +32,7 @@ from vtrr_django.contrib.celery.pool import (
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.runner import CeleryRunner
 from vtrr_django.contrib.celery.triggers.shared import SharedRunner
-from vtrr_django.contrib.celery.triggers.wakeups import Wakeups
+from vtrr_django.contrib.celery.triggers.wakeups import WakeupTriggers
 from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
@@ -97,7 +97,7 @@ class Consumer:
     def __init__(self, queue: Queue) -> None:
         worker_id, hooks = new_worker_id(), _CeleryHooks()
         self.tracker = LeaseTracker(queue.source, worker_id, hooks)
-        self.tracker.on_wait = Wakeups(queue).on_wait
+        self.tracker.on_wait = WakeupTriggers(queue).on_wait
         watchdog = partial(Watchdog, _on_overdue, hooks, worker_id, SoftTimeLimitExceeded)
         self.runner, self.shared_runner = CeleryRunner(watchdog()), SharedRunner(watchdog())
         self.maintenance = CeleryMaintenanceThread(queue, self.tracker)

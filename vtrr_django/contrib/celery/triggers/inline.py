@@ -10,7 +10,7 @@ from celery.exceptions import Retry as CeleryRetry
 from celery.utils import uuid
 
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
-from vtrr_django.contrib.celery.triggers.runner import TASK, Attempt, CeleryRunner
+from vtrr_django.contrib.celery.triggers.runner import TASK, CeleryAttempt, CeleryRunner
 from vtrr_django.contrib.celery.triggers.shared import switch_task
 from vtrr_django.core.dispatch import Dispatcher
 from vtrr_django.exceptions import Retry
@@ -41,7 +41,7 @@ class InlineRunner(CeleryRunner):
                 stack.enter_context(switch_task(task, own, job))
             copy_context().run(super().run, lease)
 
-    def _send_retry(self, attempt: Attempt) -> BaseException | None:
+    def _send_retry(self, attempt: CeleryAttempt) -> BaseException | None:
         if isinstance(retry := attempt.pending_retry, CeleryRetry):
             attempt.pending_retry = Retry(seconds_until(retry.when), retry.exc)
         return attempt.pending_retry

@@ -7,10 +7,10 @@ from typing import Any, cast
 from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.periodic.beat_tasks import reclaim_task
-from vtrr_django.execution.maintenance import OPTIONAL_STEPS, Step, create_steps
+from vtrr_django.execution.maintenance import OPTIONAL_STEPS, MaintenanceStep, create_steps
 from vtrr_django.queues.queue import Queue
 
-_steps: dict[Queue, dict[str, Step]] = {}
+_steps: dict[Queue, dict[str, MaintenanceStep]] = {}
 at_fork(after_in_child=_steps.clear)  # Each has a lock, which another thread may have held.
 
 

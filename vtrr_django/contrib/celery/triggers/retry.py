@@ -25,9 +25,9 @@ from vtrr_django.contrib.celery.failures import short_exception
 from vtrr_django.contrib.celery.pool import get_time_limits, is_prefork
 from vtrr_django.contrib.celery.triggers.consumer import get_consumer
 from vtrr_django.contrib.celery.triggers.retry_message import dump_job, load_job
-from vtrr_django.contrib.celery.triggers.runner import RUNNING, Attempt
+from vtrr_django.contrib.celery.triggers.runner import RUNNING, CeleryAttempt
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.job.keys import RUNNING as RUNNING_KEY
+from vtrr_django.domain.job.unique_keys import RUNNING as RUNNING_KEY
 from vtrr_django.domain.leasing.suspects import is_suspect
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, StoreUnavailable
@@ -113,7 +113,7 @@ class RetryMixin:
 
 
 def _check_retries_left(
-    attempt: Attempt, exc: BaseException | None, max_retries: int | None
+    attempt: CeleryAttempt, exc: BaseException | None, max_retries: int | None
 ) -> None:
     # The first limit also applies when autoretry_for catches the exception and calls retry() again.
     if attempt.retry_limit is None:
@@ -129,7 +129,7 @@ def _check_retries_left(
 
 
 def _prepare(
-    attempt: Attempt,
+    attempt: CeleryAttempt,
     exc: BaseException | None,
     celery_retry: Callable[..., Any],
     options: dict[str, Any],
@@ -149,7 +149,7 @@ def _prepare(
 
 
 def _send(
-    attempt: Attempt,
+    attempt: CeleryAttempt,
     retry: Any,
     delay: float,
     celery_retry: Callable[..., Any],
@@ -190,7 +190,7 @@ def _send(
     return cast("BaseException", retry)
 
 
-def _has_limit(attempt: Attempt) -> bool:
+def _has_limit(attempt: CeleryAttempt) -> bool:
     """Return whether a message would bypass a rate or pause, or seem to occupy a worker."""
     queue = attempt.task.vtrr_queue
     config = queue.config
@@ -209,7 +209,7 @@ def _grace(task: Any) -> float:
     return max(GRACE_LEASES * lease_seconds, lease_seconds + (get_time_limits(task)[0] or 0.0))
 
 
-def _extend_lease(attempt: Attempt, delay: float) -> None:
+def _extend_lease(attempt: CeleryAttempt, delay: float) -> None:
     """Stop renewing the lease and make it outlast the delay. Raise ``Ignore`` if it was lost."""
     queue, lease, job = attempt.task.vtrr_queue, attempt.lease, attempt.job
     grace = _grace(attempt.task)

@@ -18,8 +18,7 @@ from vtrr_django.contrib.celery.pool import (
     is_prefork,
     soft_limit,
 )
-from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.domain.job.progress import STOPPED
+from vtrr_django.domain.job import Cause, LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import JobStopped, Retry
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.error_text import describe_exception
@@ -31,10 +30,10 @@ from vtrr_django.execution.time_limits import Watchdog
 TASK: ContextVar[Any] = ContextVar("vtrr_task")
 """The Celery task of the current trigger, or of its job if the queue has several tasks."""
 
-RUNNING: ContextVar[Attempt | None] = ContextVar("vtrr_running", default=None)
+RUNNING: ContextVar[CeleryAttempt | None] = ContextVar("vtrr_running", default=None)
 
 
-class Attempt(TaskContext):
+class CeleryAttempt(TaskContext):
     """The state of one attempt of a job under Celery.
 
     Attributes:
@@ -139,7 +138,7 @@ class CeleryRunner(Runner):
         return adapter
 
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
-        attempt, job = Attempt(runnable, lease, TASK.get()), lease.job
+        attempt, job = CeleryAttempt(runnable, lease, TASK.get()), lease.job
         request = attempt.celery_request
         request.args, request.kwargs = job.args, job.kwargs
         request.vtrr_job, request.vtrr_timeouts = job, job.timeouts
@@ -152,7 +151,7 @@ class CeleryRunner(Runner):
         ``self.retry()`` cannot send it, because it may be called in a broken transaction, in a
         coroutine, under the soft time limit, or before the task's ``finally`` blocks have run.
         """
-        attempt = cast("Attempt", context)
+        attempt = cast("CeleryAttempt", context)
         try:
             return super().call(lease, runnable, attempt)
         except BaseException as raised:
@@ -161,7 +160,7 @@ class CeleryRunner(Runner):
                 raise
             raise retry from (None if isinstance(raised, (CeleryRetry, Retry)) else raised)
 
-    def _send_retry(self, attempt: Attempt) -> BaseException | None:
+    def _send_retry(self, attempt: CeleryAttempt) -> BaseException | None:
         ends = attempt.lease.overdue or attempt.lease.tracker.monitor.should_stop(attempt.job)
         if attempt.send_retry is not None and attempt.pending_retry is not None and not ends:
             send, attempt.send_retry = attempt.send_retry, None
@@ -183,7 +182,7 @@ class CeleryRunner(Runner):
             finally:
                 soft_limit.close()
             # Celery sends its signal once, and it arrived while the job was being leased.
-            return self._call_signalled(lease, runnable, cast("Attempt", context))
+            return self._call_signalled(lease, runnable, cast("CeleryAttempt", context))
         if not is_green():
             return self._started(self._watchdog).call(lease, runnable, context)
         if not (self.is_shared or TASK.get().shares_queue):
@@ -191,7 +190,7 @@ class CeleryRunner(Runner):
         with green_limits(runnable.time_limit, runnable.soft_time_limit):
             return runnable.run(context, lease.job)
 
-    def _call_signalled(self, lease: Lease, runnable: Runnable, attempt: Attempt) -> object:
+    def _call_signalled(self, lease: Lease, runnable: Runnable, attempt: CeleryAttempt) -> object:
         """Call a job in a prefork pool, and let the watchdog send the soft limit's signal."""
         watchdog = self._started(cast("Watchdog", self._watchdog))
         signalled = _SignalledRunnable(cast("CeleryRunnable", runnable).runnable, attempt.task)
@@ -209,14 +208,14 @@ class CeleryRunner(Runner):
     def handle_exception(
         self, exc: BaseException, lease: Lease, runnable: Runnable, context: TaskContext
     ) -> Outcome | None:
-        attempt = cast("Attempt", context)
+        attempt = cast("CeleryAttempt", context)
         attempt.raised = exc
         if attempt.reclaimed or attempt.retry_sent:
             return None  # This process no longer holds the lease.
         if isinstance(exc, SystemExit) and is_terminating():
             attempt.given_up = None  # The pool raised this, not the task.
         outcome = super().handle_exception(exc, lease, runnable, context)
-        if outcome and outcome.error_class == STOPPED and not isinstance(exc, JobStopped):
+        if outcome and outcome.cause is Cause.STOPPED and not isinstance(exc, JobStopped):
             attempt.raised = JobStopped()  # Celery must not record a retry.
         if outcome and outcome.kind is OutcomeKind.RETRY and attempt.retry_cause is not None:
             # An exception that the task caught is recorded with the attempt, but not logged.

@@ -19,7 +19,7 @@ from celery.exceptions import Retry as CeleryRetry
 
 from vtrr_django.contrib.celery.internals import as_current_task, send_for
 from vtrr_django.contrib.celery.pool import backstop, is_prefork
-from vtrr_django.contrib.celery.triggers.runner import TASK, Attempt, CeleryRunner
+from vtrr_django.contrib.celery.triggers.runner import TASK, CeleryAttempt, CeleryRunner
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.leases import Lease
@@ -49,7 +49,7 @@ class SharedRunner(CeleryRunner):
     is_shared = True
 
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
-        attempt, job = cast("Attempt", super().make_context(runnable, lease)), lease.job
+        attempt, job = cast("CeleryAttempt", super().make_context(runnable, lease)), lease.job
         send_for(signals.task_prerun, attempt.task, task=attempt.task, **_details(attempt))
         try:  # This is outside the job's context, so that after_return can reset its variables.
             attempt.task.before_start(attempt.celery_request.id, job.args, job.kwargs)
@@ -58,13 +58,15 @@ class SharedRunner(CeleryRunner):
         return attempt
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
-        attempt = cast("Attempt", context)
+        attempt = cast("CeleryAttempt", context)
         if attempt.start_error is not None:
             raise attempt.start_error
         attempt.value = self._call_with_signals(lease, runnable, attempt)
         return attempt.value
 
-    def _call_with_signals(self, lease: Lease, runnable: Runnable, attempt: Attempt) -> object:
+    def _call_with_signals(
+        self, lease: Lease, runnable: Runnable, attempt: CeleryAttempt
+    ) -> object:
         has_limits = runnable.soft_time_limit or runnable.time_limit
         if not (has_limits and is_prefork()) or attempt.celery_request.is_eager:
             return super().call_with_limits(lease, runnable, attempt)
@@ -73,7 +75,9 @@ class SharedRunner(CeleryRunner):
 
 
 def call_hooks(
-    attempt: Attempt, outcome: Outcome | None, report: Callable[[Attempt, Outcome | None], None]
+    attempt: CeleryAttempt,
+    outcome: Outcome | None,
+    report: Callable[[CeleryAttempt, Outcome | None], None],
 ) -> None:
     """Call the hooks and receivers that Celery would call if ``report`` were the job's task."""
     task, request = attempt.task, attempt.celery_request
@@ -109,6 +113,6 @@ def call_hooks(
     send_for(signals.task_postrun, task, task=task, retval=value, state=state, **details)
 
 
-def _details(attempt: Attempt) -> dict[str, Any]:
+def _details(attempt: CeleryAttempt) -> dict[str, Any]:
     request = attempt.celery_request
     return {"task_id": request.id, "args": request.args, "kwargs": request.kwargs}

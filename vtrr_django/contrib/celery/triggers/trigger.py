@@ -19,7 +19,7 @@ from vtrr_django.contrib.celery.prefork_gate import PreforkGate
 from vtrr_django.contrib.celery.triggers.consumer import Consumer, get_consumer
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.retry import postpone_message, resume_lease
-from vtrr_django.contrib.celery.triggers.runner import RUNNING, TASK, Attempt
+from vtrr_django.contrib.celery.triggers.runner import RUNNING, TASK, CeleryAttempt
 from vtrr_django.contrib.celery.triggers.shared import call_hooks, switch_task
 from vtrr_django.contrib.celery.triggers.wakeups import wakeup_of
 from vtrr_django.core import integrations
@@ -218,7 +218,7 @@ class _Trigger:
             and not (self._gate is not None and self._gate.is_closed)
         )
 
-    def _finish(self, lease: Lease, attempt: Attempt | None, count: int) -> Lease | None:
+    def _finish(self, lease: Lease, attempt: CeleryAttempt | None, count: int) -> Lease | None:
         """Save a job's outcome, and lease the next job if ``count`` is 1."""
         outcome = lease.outcome
         if outcome is None:
@@ -249,7 +249,7 @@ def _copy_request(attributes: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _report_to_celery(attempt: Attempt | None, outcome: Outcome | None) -> None:
+def _report_to_celery(attempt: CeleryAttempt | None, outcome: Outcome | None) -> None:
     """Raise the last job's exception, or ``Retry``. Raise ``Ignore`` if there is no result."""
     raised = None if attempt is None else attempt.raised
     if outcome is None:

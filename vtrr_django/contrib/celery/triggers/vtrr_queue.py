@@ -38,7 +38,7 @@ class _ConfiguredQueue(Queue):
 
 
 @dataclass(frozen=True, slots=True)
-class _Lease:
+class _VTRRQueueLease:
     id: str
     token: str
 
@@ -120,7 +120,7 @@ class VTRRQueue:
 
     def ack(self, task_id: str, token: str) -> bool:
         """Mark a leased job as completed. Return False if the lease was lost."""
-        return self.queue.ack(_Lease(task_id, token))
+        return self.queue.ack(_VTRRQueueLease(task_id, token))
 
     def reclaim(self) -> int:
         """Reclaim expired leases and return their number."""

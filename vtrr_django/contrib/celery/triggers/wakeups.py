@@ -15,14 +15,16 @@ from vtrr_django.contrib.celery.broker import UNRECORDED, WAKEUP
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.runner import TASK
 from vtrr_django.db.store import Store
-from vtrr_django.domain.leasing.shared_bucket import WAKEUP_PRECISION
-from vtrr_django.domain.leasing.waits import Wait
+from vtrr_django.domain.leasing.rate_bucket import WAKEUP_PRECISION
+from vtrr_django.domain.leasing.request import (
+    Wait,
+)
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.queues.queue import Queue
 
 if TYPE_CHECKING:
-    from vtrr_django.limits.buckets import BucketRow
+    from vtrr_django.limits.rate_buckets import BucketRow
 
 _PRECISION: Final = WAKEUP_PRECISION / SECOND
 """The shortest delay."""
@@ -34,7 +36,7 @@ def wakeup_of(request: Any) -> int | None:
     return stamp
 
 
-class Wakeups:
+class WakeupTriggers:
     """One process's wake-up triggers for one queue."""
 
     def __init__(self, queue: Queue) -> None:
@@ -44,7 +46,7 @@ class Wakeups:
 
     def on_wait(self, wait: Wait) -> None:
         """Handle ``LeaseTracker.on_wait``. An exception would keep the leased job from running."""
-        from vtrr_django.limits.buckets import BucketRow  # noqa: PLC0415 - it imports models
+        from vtrr_django.limits.rate_buckets import BucketRow  # noqa: PLC0415 - it imports models
 
         request, now = TASK.get().request, time.monotonic()
         delay, own = max(wait.seconds, _PRECISION), wakeup_of(request)

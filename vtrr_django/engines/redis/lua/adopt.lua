@@ -1,9 +1,9 @@
--- Import one batch of the jobs that vtrr-queue wrote to `queue`.
+-- Import one chunk of the jobs that vtrr-queue wrote to `queue`.
 --
 -- NEEDS    meta
 -- USES     legacy
 -- KEYS     queue task scheduled line state staged
--- ARGV     2 offset in `queue`, 3 batch size
+-- ARGV     2 offset in `queue`, 3 chunk size
 -- RETURNS  the number of members scanned, and how many of them needed no import
 
 local lined_up = call('ZCARD', key.line) + tonumber(call('HGET', key.state, 'backlog') or '0')

@@ -1,4 +1,4 @@
--- Abort a bulk enqueue unless it is committed. bulk_drop.lua deletes its batches.
+-- Abort a bulk enqueue unless it is committed. bulk_drop.lua deletes its chunks.
 --
 -- NEEDS    clock
 -- KEYS     staged finished

@@ -1,10 +1,10 @@
--- Store one packed batch. This consumes its reservation, so repeating the command has no effect
+-- Store one packed chunk. This consumes its reservation, so repeating the command has no effect
 -- even if some of the jobs have already finished.
 --
 -- NEEDS    partitions
--- USES     packed_batch
+-- USES     packed_chunk
 -- KEYS     task meta staged
--- ARGV     2 enqueue name from bulk_reserve.lua, 3 the batch (see packed_batch.lua), then the
+-- ARGV     2 enqueue name from bulk_reserve.lua, 3 the chunk (see packed_chunk.lua), then the
 --          (id, task) pairs and the (id, meta) pairs
 -- ERRORS   OOM before the first write, when Redis is out of memory
 
@@ -21,5 +21,5 @@ local middle = FIRST + (#ARGV - FIRST + 1) / 2
 write(key.task, FIRST, middle - 1)
 write(key.meta, middle, #ARGV)
 call('HDEL', key.staged, ARGV[2])
-packed_batch().add(ARGV[3])
+packed_chunk().add(ARGV[3])
 save()

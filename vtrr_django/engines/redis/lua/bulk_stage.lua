@@ -1,13 +1,13 @@
--- Stage one batch of a bulk enqueue. Its jobs can't run before bulk_commit.lua.
+-- Stage one chunk of a bulk enqueue. Its jobs can't run before bulk_commit.lua.
 --
 -- NEEDS    clock
 -- KEYS     staged
--- ARGV     2 enqueue name, 3 batch number (from 0), 4 the batch
+-- ARGV     2 enqueue name, 3 chunk number (from 0), 4 the chunk
 -- RETURNS  1, or 0 if the enqueue was aborted
 -- ERRORS   OOM before the first write, when Redis is out of memory
 --
--- staged   hash: "<name>" -> "staged <time>" or "committed <batches>", and "<name> <number>" ->
---          "J" shares \29 jobs (see insert.lua) or "R" and a packed batch (see packed_batch.lua)
+-- staged   hash: "<name>" -> "staged <time>" or "committed <chunks>", and "<name> <number>" ->
+--          "J" shares \29 jobs (see insert.lua) or "R" and a packed chunk (see packed_chunk.lua)
 
 if ARGV[3] == '0' then
   call('HSET', key.staged, ARGV[2], 'staged ' .. text(now))

@@ -1,8 +1,8 @@
--- Extend a batch of leases after an outage. See Engine.grant_grace().
+-- Extend a chunk of leases after an outage. See Engine.grant_grace().
 --
 -- NEEDS    clock
 -- KEYS     inflight lease lease_marks
--- ARGV     2 earliest expiry and 3 new expiry in seconds, 4 offset, 5 batch size
+-- ARGV     2 earliest expiry and 3 new expiry in seconds, 4 offset, 5 chunk size
 -- RETURNS  1 the number of leases that were read, 2 how many of them were skipped
 
 call('HDEL', key.lease_marks, '') -- Lets the script run when Redis is out of memory. See lease.lua.

@@ -1,4 +1,4 @@
--- Remove one batch of ready jobs.
+-- Remove one chunk of ready jobs.
 --
 -- NEEDS    meta
 -- USES     records backlog

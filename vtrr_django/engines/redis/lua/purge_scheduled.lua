@@ -1,9 +1,9 @@
--- Delete one batch of scheduled jobs, starting with those due last.
+-- Delete one chunk of scheduled jobs, starting with those due last.
 --
 -- NEEDS    meta
 -- USES     records delays
 -- KEYS     scheduled
--- ARGV     2 "1" for the partition in 3, "0" for all, 4 offset from the end, 5 batch size
+-- ARGV     2 "1" for the partition in 3, "0" for all, 4 offset from the end, 5 chunk size
 -- RETURNS  the number scanned and the number deleted
 
 local skip, limit = tonumber(ARGV[4]), tonumber(ARGV[5])

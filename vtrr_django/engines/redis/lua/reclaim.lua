@@ -3,8 +3,8 @@
 -- NEEDS    finish
 -- USES     expiry
 -- KEYS     lease lease_marks
--- ARGV     2 batch size, 3 deadline to reclaim
--- RETURNS  1 a number below the batch size if no more jobs are due,
+-- ARGV     2 chunk size, 3 deadline to reclaim
+-- RETURNS  1 a number below the chunk size if no more jobs are due,
 --          2 the reclaimed jobs (see expiry.lua), 3 the time in microseconds
 
 -- Finishing a job leaves its marks behind, so that the jobs without any pay nothing.

@@ -1,4 +1,4 @@
--- Read which partitions are paused and which are waiting. See domain/leasing/turns.py.
+-- Read which partitions are paused and which are waiting. See domain/leasing/steps_turns.py.
 --
 -- NEEDS    scheduler
 -- USES     expiry cost slots

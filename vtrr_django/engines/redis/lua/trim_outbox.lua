@@ -5,7 +5,7 @@
 -- ARGV     2 completed|failed|results, 3 seconds to keep ids, 4... entry ids
 -- RETURNS  the number of ids expired, up to 1000
 
-local EXPIRE_BATCH = 1000
+local EXPIRE_CHUNK = 1000
 
 local outboxes = { completed = key.outbox_completed, failed = key.outbox_failed,
                    results = key.outbox_results }
@@ -20,7 +20,7 @@ for _, stream in pairs(outboxes) do
   local first = call('XRANGE', stream, '-', '+', 'COUNT', 1)[1]
   if first then before = math.min(before, tonumber(string.match(first[1], '^%d+')) / 1000 - 1) end
 end
-local old = call('ZRANGEBYSCORE', key.finished, '-inf', text(before), 'LIMIT', 0, EXPIRE_BATCH)
+local old = call('ZRANGEBYSCORE', key.finished, '-inf', text(before), 'LIMIT', 0, EXPIRE_CHUNK)
 for _, name in ipairs(old) do
   call('ZREM', key.finished, name)
   if string.sub(name, 1, 1) == 'm' then

@@ -1,4 +1,4 @@
--- The token bucket of a queue's RATE. This repeats the changes in domain/leasing/shared_bucket.py.
+-- The token bucket of a queue's RATE. This repeats the changes in domain/leasing/rate_bucket.py.
 -- Each function returns the bucket's new state and the change's result.
 
 CREATE FUNCTION vtrr_v_free_tokens(bucket jsonb, rate bigint[], now bigint)

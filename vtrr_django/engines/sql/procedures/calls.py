@@ -10,12 +10,13 @@ from vtrr_django.db.procedures import Procedures
 from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import encode_error
 from vtrr_django.domain.job import NewJob, Outcome, OutcomeKind
-from vtrr_django.domain.leasing.demand import DEMAND
-from vtrr_django.domain.leasing.tokens import new_token
+from vtrr_django.domain.leasing.request import (
+    LeaseRequest,
+    assign_slots,
+)
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import SECOND, Rate
 from vtrr_django.engines.sql.arrivals import Arrivals
-from vtrr_django.engines.sql.lease import Request
 from vtrr_django.engines.sql.procedures.source import prefix
 
 
@@ -58,20 +59,20 @@ def encode_job(job: NewJob) -> list[Any]:
 
 
 def encode_exchange(
-    config: QueueConfig, outcomes: Sequence[Outcome], request: Request, arrivals: Arrivals | None
+    config: QueueConfig, request: LeaseRequest, arrivals: Arrivals | None
 ) -> dict[str, Any]:
     """Return the request for ``exchange.sql``. Without ``arrivals``, the procedure reads them."""
-    demand, encoded = DEMAND.get(), list(map(_encode_outcome, range(len(outcomes)), outcomes))
+    encoded = [_encode_outcome(index, one) for index, one in enumerate(request.outcomes)]
     # Jobs are locked in this order. Of two outcomes for a job, one that ends it wins.
     encoded.sort(key=lambda one: (one["id"], one["kind"] not in ("ack", "fail")))
     data = {
         "outcomes": encoded,
-        "n": request.n,
-        "slots": _array(demand.slots(request.n)),
-        "unreserved": demand.unreserved(config),
+        "n": request.count,
+        "slots": _array(assign_slots(request.prefetches, request.count)),
+        "unreserved": request.unreserved(config),
         "worker_id": request.worker_id,
         "length": round(request.lease_seconds * SECOND),
-        "prefix": f"{new_token()}-",
+        "prefix": f"{request.new_token()}-",
     }
     if arrivals is not None:
         outdated = list(arrivals.outdated)

@@ -144,8 +144,8 @@ DECLARE
     front_quick boolean[];
     pairs bigint[] := '{}';  -- Has candidate << 32 | slot if that slot has one of its jobs.
     kind int;
-    batch_sizes int[];
-    batch_kinds int[];
+    prefetch_sizes int[];
+    prefetch_kinds int[];
 
     -- These have an element for each chosen job.
     seqs bigint[];
@@ -239,7 +239,7 @@ BEGIN
             front_shares := '{}';
             front_quick := '{}';
             FOREACH own IN ARRAY waiting LOOP
-                -- Leave out this slot, so that its whole batch is chosen as its first job was.
+                -- Leave out this slot, so that its whole prefetch is chosen as its first job was.
                 front_held := front_held
                     || held[own] - (own::bigint << 32 | slot = ANY(pairs))::int;
                 front_shares := front_shares || shares[own];
@@ -253,9 +253,9 @@ BEGIN
         own := waiting[place];
         job := next_jobs[own];
         kind := CASE WHEN NOT measured OR quick[own] THEN 0 WHEN crowded THEN -1 ELSE own END;
-        EXIT WHEN batch_sizes[slot] + job_sizes[job] > :BATCH_BYTES OR batch_kinds[slot] <> kind;
-        batch_sizes[slot] := COALESCE(batch_sizes[slot], 0) + job_sizes[job];
-        batch_kinds[slot] := kind;
+        EXIT WHEN prefetch_sizes[slot] + job_sizes[job] > :PREFETCH_BYTES OR prefetch_kinds[slot] <> kind;
+        prefetch_sizes[slot] := COALESCE(prefetch_sizes[slot], 0) + job_sizes[job];
+        prefetch_kinds[slot] := kind;
         seqs := seqs || job_seqs[job];
         owners := owners || own;
         claims := claims || now - CASE WHEN counts_slots THEN slot ELSE 0 END;

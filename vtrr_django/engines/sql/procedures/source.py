@@ -20,8 +20,10 @@ from vtrr_django.db import planner, timeouts
 from vtrr_django.db.failover import is_forbidden
 from vtrr_django.domain.attempts import MAX_LOG_LENGTH
 from vtrr_django.domain.job.batch_status import BATCH_MARK
-from vtrr_django.domain.leasing import fairness, shared_bucket
-from vtrr_django.domain.leasing.demand import BATCH_BYTES
+from vtrr_django.domain.leasing import fairness, rate_bucket
+from vtrr_django.domain.leasing.request import (
+    PREFETCH_BYTES,
+)
 from vtrr_django.domain.settings import rates
 from vtrr_django.engines.sql import arrivals, history
 from vtrr_django.engines.sql.candidates import ReadyJob
@@ -60,7 +62,7 @@ def _constants() -> dict[str, object]:
         tables: "SCHEDULED READY LEASED NOT_ACTIVATED CLEAR_LEASE",
         fairness: "FIRST_TAG UNCONTESTED QUICK_SECONDS OVERHEAD OVERHEAD_BYTES MAX_LEAD_RUNS "
         "MAX_LEAD_SECONDS",
-        shared_bucket: "RESERVATION RETRY MIN_HOLD MAX_HOLD CREDIT WAKEUP_PRECISION",
+        rate_bucket: "RESERVATION RETRY MIN_HOLD MAX_HOLD CREDIT WAKEUP_PRECISION",
         rates: "MAX_WAIT MAX_REFILL",
         arrivals: "MAX_ARRIVALS UNBLOCKED_IN_LEASE",
     }
@@ -69,10 +71,10 @@ def _constants() -> dict[str, object]:
     settings = dict.fromkeys([*planner.SETTINGS, "enable_bitmapscan"], "off")
     settings |= {"plan_cache_mode": "force_generic_plan", "lock_timeout": f"{timeouts.QUICK.lock}s"}
     return found | {
-        "BATCH_BYTES": BATCH_BYTES,
+        "PREFETCH_BYTES": PREFETCH_BYTES,
         "BATCH_MARK": f"'{BATCH_MARK}'",
         "CHANNEL": f"'{CHANNEL}'",
-        "EMPTY_BUCKET": f"'{json.dumps(vars(shared_bucket.SharedBucket()))}'",
+        "EMPTY_BUCKET": f"'{json.dumps(vars(rate_bucket.SharedBucket()))}'",
         "HISTORY_COLUMNS": ", ".join(history.HISTORY_COLUMNS),
         "MAX_LOG_LENGTH": MAX_LOG_LENGTH,
         "MEMBER_COMPLETED": batches.COMPLETED,

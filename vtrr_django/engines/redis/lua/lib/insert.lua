@@ -63,17 +63,17 @@ local function find_conflicts(jobs, ignored, rerun)
   return found
 end
 
--- Writes are batched, because most of the time is spent on calls.
-local batch
+-- Writes are combined, because most of the time is spent on calls.
+local chunk
 
 local function flush(min_size)
-  if batch and #batch.task < min_size then return end
-  if batch then
-    call('HSET', key.task, unpack(batch.task))
-    call('HSET', key.meta, unpack(batch.meta))
-    if #batch.scheduled > 0 then delays().add(batch.scheduled) end
+  if chunk and #chunk.task < min_size then return end
+  if chunk then
+    call('HSET', key.task, unpack(chunk.task))
+    call('HSET', key.meta, unpack(chunk.meta))
+    if #chunk.scheduled > 0 then delays().add(chunk.scheduled) end
   end
-  batch = nil
+  chunk = nil
 end
 
 local function add(list, field, value)
@@ -114,11 +114,11 @@ local function store(jobs, shares, skip)
     index = index + 1
     -- Custom ids were already checked. Generated ids exist only if the client repeated the command.
     if not skip[index] and (given == '1' or call('HEXISTS', key.meta, id) == 0) then
-      batch = batch or { task = {}, meta = {}, scheduled = {} }
+      chunk = chunk or { task = {}, meta = {}, scheduled = {} }
       local part, position = partition_of(name), next_position(tonumber(priority))
-      add(batch.task, id, task)
+      add(chunk.task, id, task)
       local more = given ~= '' and ',' .. text(EPOCH + 10 * sequence) .. ',+' or ''
-      add(batch.meta, id, weight .. ',' .. position .. more .. ':' .. name)
+      add(chunk.meta, id, weight .. ',' .. position .. more .. ':' .. name)
       local after = string.match(due, '^%+(%d+)$')
       local wait = after and tonumber(after) or (tonumber(due) or now) - now
       if wait <= 0 then
@@ -126,13 +126,13 @@ local function store(jobs, shares, skip)
         add(by_partition[part], position, id)
         if priority ~= '0' or not pack_uuid(id) then by_partition[part].plain = false end
       else
-        table.insert(batch.scheduled, { id = id, name = name, position = position, due = now + wait })
+        table.insert(chunk.scheduled, { id = id, name = name, position = position, due = now + wait })
       end
       if given ~= '' then store_details(id, given, parent, msg_id, deliveries) end
       flush(2000)
     end
   end
-  if batch then flush(0) end
+  if chunk then flush(0) end
   for name, share in string.gmatch(shares, '([^\31\30]*)\31([^\31\30]*)\30') do
     local part = partition_of(name)
     if part.declared ~= share then

@@ -30,7 +30,7 @@ local function read_meta(id)
   return meta and read(id, meta)
 end
 
--- Return whether a msg_id only matches live jobs. See domain/job/keys.py.
+-- Return whether a msg_id only matches live jobs. See domain/job/unique_keys.py.
 local function is_unique(msg_id)
   return string.sub(msg_id, 1, 12) == 'vtrr-unique/'
 end

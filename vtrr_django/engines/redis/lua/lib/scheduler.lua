@@ -5,7 +5,7 @@
 -- KEYS     current_virtual_time queue line task inflight inflight_task lease lease_info details
 --          timeouts attempts blocked
 
-local ADOPTIONS, UNBLOCKED, BATCH_BYTES = 500, 100, 65536 -- See domain/leasing/demand.py.
+local ADOPTIONS, UNBLOCKED, PREFETCH_BYTES = 500, 100, 65536 -- See domain/leasing/demand.py.
 
 -- Remove a partition's next job from the ready jobs, and advance the virtual times. `current` is
 -- the smallest tag of the partitions that are waiting.
@@ -31,7 +31,7 @@ local function next_unblock()
   return tonumber(call('ZRANGE', key.blocked, 0, 0, 'WITHSCORES')[2] or '')
 end
 
--- Return a batch of the partitions that are due to be checked.
+-- Return a chunk of the partitions that are due to be checked.
 local function due_partitions()
   return call('ZRANGEBYSCORE', key.blocked, '-inf', text(now), 'LIMIT', 0, UNBLOCKED)
 end
@@ -84,18 +84,18 @@ local function next_entry(slot, reserved)
   return entry, entry.tag
 end
 
--- Add a job to a slot's batch, unless it is too large or of another kind.
-local function admit(batches, slot, job, kind)
-  local batch = batches[slot]
-  if batch and (batch.bytes + job.bytes > BATCH_BYTES or batch.kind ~= kind) then return false end
-  batches[slot] = { bytes = (batch and batch.bytes or 0) + job.bytes, kind = kind }
+-- Add a job to a slot's prefetch, unless it is too large or of another kind.
+local function admit(prefetches, slot, job, kind)
+  local prefetch = prefetches[slot]
+  if prefetch and (prefetch.bytes + job.bytes > PREFETCH_BYTES or prefetch.kind ~= kind) then return false end
+  prefetches[slot] = { bytes = (prefetch and prefetch.bytes or 0) + job.bytes, kind = kind }
   return true
 end
 
 -- Lease up to `n` jobs; return for each: id, task, meta, timeouts, details, attempts ("" where
 -- there are none), token. If there are none, also return the busy slots. See lease.lua for `demand`.
 local function lease(n, worker, seconds, token, demand)
-  local jobs, batches, adoptions, adopted = {}, {}, 0, nil
+  local jobs, prefetches, adoptions, adopted = {}, {}, 0, nil
   local before = current_virtual_time()
   local numbers = {}
   for number in string.gmatch(demand, '%S+') do numbers[#numbers + 1] = tonumber(number) end
@@ -115,9 +115,9 @@ local function lease(n, worker, seconds, token, demand)
     elseif part and part.head == job.id then
       if measured or numbers[2] then
         job.bytes = call('HSTRLEN', key.task, job.id)
-        -- See fairness.batch_kind().
+        -- See fairness.prefetch_kind().
         local kind = measured and (cost().is_quick(part) or (not crowded and part.name))
-        if not admit(batches, slot, job, kind) then break end
+        if not admit(prefetches, slot, job, kind) then break end
       end
       -- Like partitions at their limit, those that were passed over save up no turns.
       for _, other in ipairs(entry.passed or {}) do move(other.part, entry.tag) end

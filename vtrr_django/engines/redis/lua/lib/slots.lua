@@ -4,15 +4,15 @@
 -- USES     cost
 -- KEYS     prefetched inflight queue
 --
--- A leased job holds one slot, except that the jobs of a batch share one. They have the same
+-- A leased job holds one slot, except that the jobs of a prefetch share one. They have the same
 -- `claimed` time in `lease_info`.
 --
--- prefetched  hash: partition key -> "claimed count ..." for each batch with several of its jobs.
+-- prefetched  hash: partition key -> "claimed count ..." for each prefetch with several of its jobs.
 --             The field NUL has the same for all partitions together.
 
 local ALL, loaded, changed, heads, expected = NUL, {}, {}, {}, 1
 
-local function batches_of(name)
+local function prefetches_of(name)
   if not loaded[name] then
     local counts = {}
     for claimed, count in string.gmatch(call('HGET', key.prefetched, name) or '', '(%d+) (%d+)') do
@@ -26,14 +26,14 @@ end
 -- Return the number of slots that `leased` jobs hold.
 local function count_slots(name, leased)
   if leased == 0 and name ~= ALL then return 0 end
-  local jobs, batches = 0, 0
-  for _, count in pairs(batches_of(name)) do jobs, batches = jobs + count, batches + 1 end
-  if jobs <= leased then return leased - jobs + batches end
+  local jobs, prefetches = 0, 0
+  for _, count in pairs(prefetches_of(name)) do jobs, prefetches = jobs + count, prefetches + 1 end
+  if jobs <= leased then return leased - jobs + prefetches end
   loaded[name], changed[name] = {}, true -- An older worker has ended some of those leases.
   return leased
 end
 
-local function save_batches()
+local function save_prefetches()
   for name in pairs(changed) do
     local fields = {}
     for claimed, count in pairs(loaded[name]) do
@@ -49,7 +49,7 @@ local function save_batches()
 end
 
 local function change(name, claimed, by)
-  local counts = batches_of(name)
+  local counts = prefetches_of(name)
   local count = (counts[claimed] or 0) + by
   if count > 1 or counts[claimed] then changed[name] = true end
   counts[claimed] = count > 0 and count or nil
@@ -61,7 +61,7 @@ local function record(jobs, by)
     change(job.name, job.claimed, by)
     if rule_cap then change(ALL, job.claimed, by) end
   end
-  save_batches()
+  save_prefetches()
 end
 
 local function count_busy()
@@ -69,7 +69,7 @@ local function count_busy()
 end
 
 -- Return the slots that a partition holds. This leaves out the one that is being filled, so that
--- its whole batch is chosen as its first job was. The scheduler sets `held` and `slots`.
+-- its whole prefetch is chosen as its first job was. The scheduler sets `held` and `slots`.
 local function held_by(part, slot)
   if not part.held then
     part.held, part.slots = count_slots(part.name, part.leased), {}
@@ -87,7 +87,7 @@ end
 local function read_front(slot)
   local front = {}
   while true do
-    local count = math.max(expected, 2 * #front) -- A batch's next job usually needs as many.
+    local count = math.max(expected, 2 * #front) -- A prefetch's next job usually needs as many.
     local entries = call('ZRANGE', key.queue, #front, #front + count - 1, 'WITHSCORES')
     for index = 1, #entries, 2 do
       local id = entries[index]

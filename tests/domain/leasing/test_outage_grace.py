@@ -2,7 +2,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from vtrr_django.domain.leasing.contact import Contact
+from vtrr_django.domain.leasing.outage_grace import Contact
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.exceptions import StoreUnavailable
 
@@ -13,4 +13,7 @@ def test_only_the_call_after_an_error_grants_a_grace_period():
     contact.assume()
     with pytest.raises(StoreUnavailable):
         contact.call(config, Mock(side_effect=StoreUnavailable("down")))
-    assert [contact.call(config, granted.copy) for _ in range(2)] == [[25.0], [25.0]]
+    assert [contact.call(config, lambda deadline: granted.copy()) for _ in range(2)] == [
+        [25.0],
+        [25.0],
+    ]

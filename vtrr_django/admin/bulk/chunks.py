@@ -1,7 +1,7 @@
-"""Process a bulk action in batches.
+"""Process a bulk action in chunks.
 
-The cursor moves after a batch is done, and every action is idempotent, so a crash or an outage
-only repeats one batch. A lock keeps the counts exact when several requests continue one action. If
+The cursor moves after a chunk is done, and every action is idempotent, so a crash or an outage
+only repeats one chunk. A lock keeps the counts exact when several requests continue one action. If
 a slow request loses that lock, both count the jobs they changed and the cursor still moves once.
 """
 
@@ -25,7 +25,7 @@ from vtrr_django.exceptions import DuplicateJobError, ValidationError, VTRRError
 from vtrr_django.models import BulkAction, FailedJob
 from vtrr_django.queues.queue import Queue, get_queue
 
-BATCH_SIZE: Final = 250
+CHUNK_SIZE: Final = 250
 REQUEST_SECONDS: Final = 1.0
 MAX_ROWS_SCANNED: Final = 20_000
 LOCK_TIMEOUT: Final = 5.0
@@ -34,7 +34,7 @@ MAX_ATTEMPTS: Final = 5
 
 
 def advance(run: BulkAction) -> None:
-    """Process batches for ``REQUEST_SECONDS``. If this raises, the progress so far is saved."""
+    """Process chunks for ``REQUEST_SECONDS``. If this raises, the progress so far is saved."""
     token = secrets.token_hex(4)
 
     def acquire() -> None:
@@ -50,7 +50,7 @@ def advance(run: BulkAction) -> None:
     deadline = time.monotonic() + REQUEST_SECONDS
     try:
         while run.running and run.locked_by == token:
-            _Batch(run).process()
+            _Chunk(run).process()
             if time.monotonic() >= deadline:
                 break
     finally:
@@ -58,7 +58,7 @@ def advance(run: BulkAction) -> None:
 
 
 def stop(run: BulkAction) -> None:
-    """Stop an action, and wait until its current batch has been counted."""
+    """Stop an action, and wait until its current chunk has been counted."""
 
     def mark_stopped() -> None:
         if run.running:
@@ -83,7 +83,7 @@ def _wait_for_lock(run: BulkAction) -> None:
         progress.reload(run)
 
 
-class _Batch:
+class _Chunk:
     """The next jobs after an action's cursor."""
 
     def __init__(self, run: BulkAction) -> None:
@@ -110,7 +110,7 @@ class _Batch:
             progress.update(self.run, partial(self._record, complete=complete))
 
     def _fetch(self) -> dict[str, dict[str, int]]:
-        """Return ``{queue: {job ID: seq}}``, oldest first, and set where the batch ends."""
+        """Return ``{queue: {job ID: seq}}``, oldest first, and set where the chunk ends."""
         remaining = self.table.filter(seq__gt=self.start, seq__lte=self.end)
         first = remaining.order_by("seq").values_list("seq", flat=True).first()
         if first is None:
@@ -118,10 +118,10 @@ class _Batch:
         self.end = min(self.end, first + MAX_ROWS_SCANNED)
         rows = self.selection.rows(FailedJob).filter(seq__range=(first, self.end)).order_by("seq")
         jobs: dict[str, dict[str, int]] = {}
-        for seq, queue, job_id in rows.values_list("seq", "queue", "id")[:BATCH_SIZE]:
+        for seq, queue, job_id in rows.values_list("seq", "queue", "id")[:CHUNK_SIZE]:
             jobs.setdefault(queue, {})[job_id] = seq
             self.visited += 1
-        if self.visited == BATCH_SIZE:
+        if self.visited == CHUNK_SIZE:
             self.end = seq
         return jobs
 
@@ -157,7 +157,7 @@ class _Batch:
     def _record(self, *, complete: bool) -> None:
         run = self.run
         moves_cursor = complete and run.cursor == self.start
-        # Repeating a batch reports the same copies again, so they only count with the cursor.
+        # Repeating a chunk reports the same copies again, so they only count with the cursor.
         if moves_cursor or not self.action.keeps_jobs:
             run.done = Counter(run.done) + self.done
         if moves_cursor:

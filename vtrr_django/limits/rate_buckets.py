@@ -13,7 +13,7 @@ from typing import TypeVar, cast
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.procedures import Declined, Procedures
 from vtrr_django.db.store import Conflict, Store
-from vtrr_django.domain.leasing.shared_bucket import Refund, Reservation, SharedBucket, Wakeup
+from vtrr_django.domain.leasing.rate_bucket import Refund, Reservation, SharedBucket, Wakeup
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.engines.sql.procedures.calls import encode_rate
 from vtrr_django.engines.sql.procedures.source import prefix

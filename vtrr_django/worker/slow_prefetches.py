@@ -13,7 +13,7 @@ from vtrr_django.worker.executor import Executor
 from vtrr_django.worker.fetcher import Fetcher
 
 
-class SlowBatches:
+class SlowPrefetches:
     """Saves and releases such jobs from the renewer's thread, for the queues of one store."""
 
     def __init__(
@@ -25,30 +25,30 @@ class SlowBatches:
         self._watching = False
         threads.renewer.also = self._tick
 
-    def watch_batch(self, tracker: LeaseTracker) -> None:
-        """Make sure that the thread wakes for the deadline of a new batch from its store."""
+    def watch_prefetch(self, tracker: LeaseTracker) -> None:
+        """Make sure that the thread wakes for the deadline of a new prefetch from its store."""
         if not self._watching and tracker in self._trackers:
             self._renewer.wake()
 
     def _tick(self) -> float:
-        for executor in self._executors_with_batches():
+        for executor in self._executors_with_prefetches():
             if executor.deadline <= time.monotonic() or self._fetcher.stopping:
                 with executor.breaking_up, self._fetcher.background_call():
-                    self._break_up_batch(executor)
-        # An executor sets its deadline before it reads _watching, so no batch is missed.
+                    self._break_up_prefetch(executor)
+        # An executor sets its deadline before it reads _watching, so no prefetch is missed.
         self._watching = False
-        deadlines = (executor.deadline for executor in self._executors_with_batches())
+        deadlines = (executor.deadline for executor in self._executors_with_prefetches())
         next_deadline = min(deadlines, default=math.inf)
         self._watching = next_deadline < math.inf
         return next_deadline
 
-    def _executors_with_batches(self) -> Iterator[Executor]:
+    def _executors_with_prefetches(self) -> Iterator[Executor]:
         for executor in self._executors:
             if executor.tracker in self._trackers and (executor.waiting or executor.finished):
                 yield executor
 
-    def _break_up_batch(self, executor: Executor) -> None:
-        leases = executor.take_batch()
+    def _break_up_prefetch(self, executor: Executor) -> None:
+        leases = executor.take_prefetch()
         if not leases:
             return
         tracker = leases[0].tracker

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.leasing.turns import Standings
+from vtrr_django.domain.leasing.steps_turns import Standings
 from vtrr_django.domain.steps.run import Steps
 from vtrr_django.domain.steps.state import Saved
 from vtrr_django.exceptions import DataRejected
@@ -32,7 +32,7 @@ class StepStore(Protocol):
 
 
 @dataclass(eq=False)
-class Run:
+class ResumableRun:
     """A resumable job in this process."""
 
     job: LeasedJob
@@ -52,13 +52,13 @@ class Slices:
 
     def __init__(self, store: StepStore, time_slice: float | None) -> None:
         self.store = store
-        self.running: dict[str, Run] = {}
+        self.running: dict[str, ResumableRun] = {}
         self.latest = self.previous = Standings()
         half = MAX_INTERVAL if time_slice is None else time_slice / 2
         self.interval = min(max(half, MIN_INTERVAL), MAX_INTERVAL)
         self.due = math.inf
 
-    def add(self, run: Run) -> Run:
+    def add(self, run: ResumableRun) -> ResumableRun:
         """Watch a job. Return the run that counts, because its threads may each create one."""
         self.latest = self.latest._replace(paused={*self.latest.paused} - {run.job.partition_key})
         if self.due and not self.running:
@@ -73,7 +73,7 @@ class Slices:
             standings = self.store.standings({run.job.partition_key for run in runs})
             self.previous, self.latest = self.latest, standings
 
-    def save(self, runs: Sequence[Run]) -> None:
+    def save(self, runs: Sequence[ResumableRun]) -> None:
         """Save what has changed, and note which jobs have lost their lease."""
         changes = {run: new for run in runs if (new := run.steps.state.take_changes())}
         try:

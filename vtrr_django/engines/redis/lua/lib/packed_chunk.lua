@@ -1,9 +1,9 @@
--- Module: batches packed by Python, whose `task` and `meta` records are already written.
+-- Module: chunks packed by Python, whose `task` and `meta` records are already written.
 --
 -- NEEDS    partitions
 -- USES     backlog
 --
--- A batch is "<share or -> <length of the key> <partition key><entries>". See ready.lua.
+-- A chunk is "<share or -> <length of the key> <partition key><entries>". See ready.lua.
 
 -- Return the partition key, the declared share (or "-") and the entries.
 local function read(encoded)

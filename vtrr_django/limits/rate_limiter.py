@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import time
 from collections import Counter, deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from uuid import uuid4
 
 from django.db import Error
 
 from vtrr_django.db.store import Store
-from vtrr_django.domain.job import LeasedJob, Outcome, QueueStats
+from vtrr_django.domain.job import QueueStats
 from vtrr_django.domain.leasing.limits import availability
-from vtrr_django.domain.leasing.shared_bucket import Refund, Reservation
-from vtrr_django.domain.leasing.waits import Wait, with_wait
+from vtrr_django.domain.leasing.rate_bucket import Refund, Reservation
+from vtrr_django.domain.leasing.request import (
+    LeaseReply,
+    LeaseRequest,
+    Wait,
+)
 from vtrr_django.domain.settings.config import QueueRate
 from vtrr_django.domain.settings.rates import MAX_REFILL, SECOND
 from vtrr_django.engines.base import Engine
@@ -33,7 +37,7 @@ class Limiter:
     """Leases from an engine as many jobs as the rate allows."""
 
     def __init__(self, engine: Engine, rate: QueueRate) -> None:
-        from vtrr_django.limits.buckets import BucketRow  # noqa: PLC0415 - it imports models
+        from vtrr_django.limits.rate_buckets import BucketRow  # noqa: PLC0415 - it imports models
 
         self.engine = engine
         self._rate = rate
@@ -42,34 +46,30 @@ class Limiter:
         # When this process spent the tokens of its latest leases.
         self._recent: deque[tuple[float, set[str]]] = deque(maxlen=_RECENT_LEASES)
 
-    def finish_and_lease(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        """See :meth:`Engine.finish_and_lease`."""
-        if not n:
-            return self.engine.finish(outcomes), []
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
+        """Call :meth:`Engine.exchange` with a count that the rate allows."""
+        if not request.count:
+            return LeaseReply(self.engine.finish(request.outcomes))
         try:
-            request = self._request(n)
-            count, wait = self._row.reserve(request)
+            reservation = self._reservation(request.count)
+            count, wait = self._row.reserve(reservation)
         except StoreUnavailable:
-            if not outcomes:
+            if not request.outcomes:
                 raise
             count, wait = 0, 0  # Redis can still save the outcomes. The next call reports it.
         if not count:
-            done = self.engine.finish(outcomes) if outcomes else []
-            return done, with_wait([], Wait(wait / SECOND, whole_queue=True))
+            done = self.engine.finish(request.outcomes) if request.outcomes else []
+            return LeaseReply(done, wait=Wait(max(0, wait) / SECOND, whole_queue=True))
         try:
-            done, jobs = self.engine.finish_and_lease(
-                outcomes, count, worker_id=worker_id, lease_seconds=lease_seconds
-            )
+            reply = self.engine.exchange(replace(request, count=count))
         except Exception:
-            self._settle(request, 0)  # Even if jobs were leased, they will not start.
+            self._settle(reservation, 0)  # Even if jobs were leased, they will not start.
             raise
-        if jobs:
-            self._recent.appendleft((time.monotonic(), {job.token for job in jobs}))
-        return done, with_wait(jobs, self._settle(request, len(jobs)))
+        if reply.jobs:
+            self._recent.appendleft((time.monotonic(), {job.token for job in reply.jobs}))
+        return replace(reply, wait=self._settle(reservation, len(reply.jobs)) or reply.wait)
 
-    def _request(self, n: int) -> Reservation:
+    def _reservation(self, n: int) -> Reservation:
         share = None
         if len(self._rate.queues) > 1:
             if (now := time.monotonic()) >= self._share_expires:
@@ -80,13 +80,13 @@ class Limiter:
             id=uuid4().hex, queue=self.engine.name, rate=self._rate.rate, wanted=n, share=share
         )
 
-    def _settle(self, request: Reservation, used: int) -> Wait | None:
+    def _settle(self, reservation: Reservation, used: int) -> Wait | None:
         try:
-            wait = self._row.settle(request, used)
+            wait = self._row.settle(reservation, used)
         except (StoreUnavailable, Error) as error:
             self.engine.on_left_undone(error)  # The tokens are spent when the reservation expires.
             return None
-        return None if wait is None else Wait(wait / SECOND, whole_queue=True)
+        return None if wait is None else Wait(max(0, wait) / SECOND, whole_queue=True)
 
     def refund(self, ages: Mapping[str, float]) -> None:
         """Return the tokens of unstarted jobs, given the seconds since each lease by its token."""

@@ -20,7 +20,7 @@ from vtrr_django.exceptions import JobStopped, JobYielded, StoreUnavailable, Val
 from vtrr_django.execution.context import Runnable
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.slices import Run, Slices
+from vtrr_django.execution.steps_saving import ResumableRun, Slices
 
 T = TypeVar("T")
 
@@ -80,7 +80,9 @@ class Slice(Keeper):
         job, store = self._job, self._slices.store
         has_state = STEPS_OPTION in (job.options or {})
         saved = self._call_patiently(partial(store.load, job)) if has_state else {}
-        self._run = Run(job, Steps(self, JobScope(saved, self._tracker.config.max_result_bytes)))
+        self._run = ResumableRun(
+            job, Steps(self, JobScope(saved, self._tracker.config.max_result_bytes))
+        )
         return self._slices.add(self._run).steps
 
     def _call(self, function: Callable[[], T]) -> T:

@@ -12,7 +12,7 @@ from django.db import connections
 from vtrr_django.db.store import in_test_case, in_transaction
 from vtrr_django.db.transactions import after_commit_once, named_callback
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.keys import draft_key, is_unique, next_key
+from vtrr_django.domain.job.unique_keys import draft_key, is_unique, next_key
 from vtrr_django.engines.base import Engine
 
 Settle = Callable[[Engine, Mapping[str, bool]], object]

@@ -1,0 +1,92 @@
+"""Custom engines that only know the released methods still get everything in a lease request."""
+
+import time
+from importlib import import_module
+
+import pytest
+
+from tests.contract.jobs import exchange, put
+from vtrr_django.domain.leasing.request import LeaseReply, Wait
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.engines.base import Engine
+
+pytestmark = pytest.mark.stores("sqlite", "redis")
+
+RELEASED = {
+    "lease",
+    "finish",
+    "finish_and_lease",
+    "reclaim",
+    "throttle",
+    *Engine.__abstractmethods__,
+}
+
+
+def wrapper_of(inner):
+    """Return an engine that passes its released methods to a built-in engine."""
+    methods = {name: staticmethod(getattr(inner, name)) for name in RELEASED}
+    return type("Wrapper", (Engine,), methods)(inner.name, inner.config)
+
+
+def overriding(name, engine, calls=None):
+    """Turn a built-in engine into a subclass that overrides one method and calls ``super()``."""
+    base = type(engine)
+
+    def method(self, *args, **kwargs):
+        if calls is not None:
+            calls.append(name)
+        return getattr(base, name)(self, *args, **kwargs)
+
+    engine.__class__ = type("Subclass", (base,), {name: method})
+    return engine
+
+
+@pytest.mark.parametrize("kind", ["wrapper", "lease", "finish_and_lease", "reclaim"])
+def test_a_request_and_its_reply_pass_through_released_methods(store, kind):
+    inner = store.engine(reserve=1)
+    engine = wrapper_of(inner) if kind == "wrapper" else overriding(kind, inner)
+    put(engine, *"aaaaaa")
+    prefetched = exchange(engine, 2, prefetches=(2,), capacity=3, token_prefix="ours").jobs
+    assert inner.leases_with_prefix("ours").keys() == {job.token for job in prefetched}
+    assert len(exchange(engine, 2, capacity=3).jobs) == 1  # The prefetch holds only one slot.
+    assert exchange(engine, capacity=3) == LeaseReply(busy_slots=2)
+
+    engine.throttle(None, 7200)
+    assert exchange(engine).wait.whole_queue
+    engine.resume()
+    store.advance(engine.name, 3600)
+    passed = time.monotonic() - 1
+    exchange(engine, reclaim_deadline=passed)
+    assert engine.reclaim_before(passed) == []
+    assert len(engine.reclaim_before(passed + 3600)) == 3
+
+
+@pytest.mark.parametrize(("name", "count"), [("lease", 1), ("finish_and_lease", 2), ("reclaim", 1)])
+def test_a_queue_calls_the_method_that_a_subclass_overrides(make_queue, name, count):
+    queue, calls = make_queue(), []
+    put(overriding(name, queue.engine, calls), "a")
+    [job] = queue.lease()
+    assert queue.ack(job)
+    queue.reclaim()
+    assert calls == [name] * count
+
+
+@pytest.mark.parametrize("package", ["vtrr_django.domain", "vtrr_django.domain.leasing"])
+def test_an_engine_can_import_what_the_released_contract_names(package):
+    tokens, waits = import_module(f"{package}.tokens"), import_module(f"{package}.waits")
+    contact = import_module("vtrr_django.domain.leasing.contact")
+    demand = import_module("vtrr_django.domain.leasing.demand")
+    seen = []
+
+    def lease(n, **options):
+        slots = demand.DEMAND.get()
+        seen.extend([tokens.PREFIX.get(), tokens.new_token()[:4], contact.RECLAIM_DEADLINE.get()])
+        seen.extend([slots.slots(n), slots.unreserved(QueueConfig(reserve=1))])
+        return waits.with_wait([], waits.Wait(2.0))
+
+    methods = dict.fromkeys(Engine.__abstractmethods__) | {"lease": staticmethod(lease)}
+    engine = type("Custom", (Engine,), methods)("custom", QueueConfig())
+    fields = {"token_prefix": "ours", "reclaim_deadline": 5.0, "prefetches": (2, 1), "capacity": 4}
+    assert exchange(engine, 3, **fields) == LeaseReply(wait=Wait(2.0))
+    assert seen == ["ours", "ours", 5.0, [0, 1, 0], 3]
+    assert tokens.PREFIX.get() == ""

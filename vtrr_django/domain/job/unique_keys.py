@@ -1,0 +1,58 @@
+"""The keys of unique jobs. They are ``msg_id`` values that never match a finished job.
+
+An ``until_started`` job exchanges its WAITING key for a RUNNING key before it starts. That lets one
+more job be enqueued, which cannot start while the first is running. An ``until_finished`` job keeps
+its LIVE key.
+
+A job that cannot have its key yet is a *draft*. It has a key of its own, until it gets the real one
+or is merged into the job that has it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+from uuid import uuid4
+
+PREFIX: Final = "vtrr-unique/"
+WAITING: Final = PREFIX + "waiting/"
+RUNNING: Final = PREFIX + "running/"
+LIVE: Final = PREFIX + "live/"
+
+# This sorts before the others, because InnoDB's check for a duplicate also locks the next key.
+DRAFT: Final = PREFIX + "draft/"
+
+PREFIXES: Final = {"until_started": WAITING, "until_finished": LIVE}
+
+
+def is_unique(msg_id: str | None) -> bool:
+    """Return whether a ``msg_id`` is the key of a unique job."""
+    return msg_id is not None and msg_id.startswith(PREFIX)
+
+
+def is_draft(msg_id: str | None) -> bool:
+    """Return whether a ``msg_id`` is the key of a draft."""
+    return msg_id is not None and msg_id.startswith(DRAFT)
+
+
+def request_key(msg_id: str) -> str:
+    """Return the key that a new request for the same job has."""
+    if is_draft(msg_id):
+        return PREFIX + msg_id.removeprefix(DRAFT).rpartition("/")[0]
+    return WAITING + msg_id.removeprefix(RUNNING) if msg_id.startswith(RUNNING) else msg_id
+
+
+def draft_key(msg_id: str, name: str | None = None) -> str:
+    """Return the key of a draft of the same job. Without a name, no other draft has it."""
+    return (
+        f"{DRAFT}{request_key(msg_id).removeprefix(PREFIX)}/{uuid4().hex if name is None else name}"
+    )
+
+
+def next_key(msg_id: str) -> str:
+    """Return the key of the draft that requests join while the real job is being stopped."""
+    return draft_key(msg_id, "next")
+
+
+def digest_of(msg_id: str) -> str:
+    """Return the part of a key that all identical jobs share."""
+    return request_key(msg_id).removeprefix(PREFIX).partition("/")[2].partition("/")[0]

@@ -1,0 +1,69 @@
+"""Let workers renew their leases after an outage, before another process reclaims them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.exceptions import StoreUnavailable
+
+T = TypeVar("T")
+
+GRACE_SECONDS: Final = 25.0
+"""How long a worker may need to notice a silent connection and to renew over a new one."""
+
+MIN_GAP_SECONDS: Final = 2.5
+"""This exceeds the polling interval of an idle worker."""
+
+STARTUP_GAP_SECONDS: Final = 300.0
+"""A new process assumes that an outage may have begun one lease and this long ago."""
+
+
+class Contact:
+    """When a process last reached a queue's store.
+
+    After an error or a gap, the workers may not have reached it either. The grace period that their
+    leases then get is stored, so it also restrains other processes, and outlasts this one.
+
+    Threads need no lock. Each that notices the gap grants the same grace period.
+    """
+
+    def __init__(self, grant_grace: Callable[[float, float], object]) -> None:
+        self._grant_grace = grant_grace
+        self._reached_at: float | None = None
+        self._failed = False
+
+    def assume(self) -> None:
+        """Assume that there has been no outage, because the caller cannot wait for workers."""
+        self._reached_at, self._failed = time.monotonic(), False
+
+    def begin(self) -> None:
+        """Record the first contact, if a lease has made it without :meth:`call`."""
+        if self._reached_at is None:
+            self.assume()
+
+    def call(self, config: QueueConfig, operation: Callable[[float], T]) -> T:
+        """Call an operation that may reclaim, after granting a grace period if one is needed.
+
+        The operation gets the ``time.monotonic()`` after which it must not reclaim any more.
+        """
+        now = time.monotonic()
+        if self._reached_at is None:
+            self._reached_at = now - STARTUP_GAP_SECONDS - config.lease_seconds
+        # A healthy lease always has half of its time left.
+        gap, max_gap = now - self._reached_at, max(MIN_GAP_SECONDS, config.lease_seconds / 4)
+        try:
+            if self._failed or (gap > max_gap and config.heartbeat):
+                # After a real outage, reconnecting takes no less time because leases are short.
+                is_long = self._failed and gap > config.lease_seconds
+                seconds = gap if is_long else config.lease_seconds / 2
+                self._grant_grace(min(GRACE_SECONDS, seconds), gap)
+                self._failed = False
+            result = operation(now + max_gap)
+        except StoreUnavailable:
+            self._failed = True
+            raise
+        self._reached_at = max(self._reached_at, now)
+        return result

@@ -1,0 +1,98 @@
+"""Adapt ``exchange()`` to the released methods ``lease()``, ``finish_and_lease()``, ``reclaim()``.
+
+Their signatures cannot change, so a custom engine or source gets the rest of a request in context
+variables, and attaches the wait to its list of jobs. No other module uses either technique.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+
+from vtrr_django.domain.job import LeasedJob, Outcome
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait, assign_slots
+from vtrr_django.domain.settings.config import QueueConfig
+
+Result = tuple[list[bool], list[LeasedJob]]
+
+
+@dataclass(slots=True)
+class Demand:
+    """A request's ``prefetches`` and ``capacity``, and the ``busy_slots`` that the engine sets."""
+
+    batches: tuple[int, ...] = ()
+    capacity: int = 0
+    busy: int = 0
+
+    def slots(self, n: int) -> list[int]:
+        return assign_slots(self.batches, n)
+
+    def unreserved(self, config: QueueConfig) -> int | None:
+        return LeaseRequest(capacity=self.capacity).unreserved(config)
+
+
+PREFIX: ContextVar[str] = ContextVar("vtrr_token_prefix", default="")
+RECLAIM_DEADLINE: ContextVar[float] = ContextVar("vtrr_reclaim_deadline", default=math.inf)
+DEMAND: ContextVar[Demand] = ContextVar("vtrr_demand", default=Demand())  # noqa: B039 - it has no capacity
+
+
+@contextmanager
+def in_context(request: LeaseRequest) -> Iterator[Demand]:
+    """Put a request's values in the context variables while a released method runs."""
+    demand = Demand(request.prefetches, request.capacity)
+    prefix, deadline = (
+        PREFIX.set(request.token_prefix),
+        RECLAIM_DEADLINE.set(request.reclaim_deadline),
+    )
+    outer = DEMAND.set(demand)
+    try:
+        yield demand
+    finally:
+        PREFIX.reset(prefix)
+        RECLAIM_DEADLINE.reset(deadline)
+        DEMAND.reset(outer)
+
+
+def call_released(request: LeaseRequest, method: Callable[[], Result]) -> LeaseReply:
+    """Implement ``exchange()`` by calling a released method."""
+    with in_context(request) as demand:
+        accepted, jobs = method()
+    wait = jobs.wait if isinstance(jobs, _JobsWithWait) else None
+    return LeaseReply(accepted, list(jobs), wait, demand.busy)
+
+
+def call_exchange(
+    exchange: Callable[[LeaseRequest], LeaseReply],
+    outcomes: Sequence[Outcome],
+    n: int,
+    worker_id: str,
+    seconds: float,
+) -> Result:
+    """Implement ``finish_and_lease()`` by calling ``exchange()``, for code that wraps ours."""
+    demand = DEMAND.get()
+    context = demand.batches, demand.capacity, PREFIX.get(), RECLAIM_DEADLINE.get()
+    reply = exchange(LeaseRequest(outcomes, n, worker_id, seconds, *context))
+    if reply.busy_slots:
+        demand.busy = reply.busy_slots
+    return reply.accepted, with_wait(reply.jobs, reply.wait)
+
+
+def new_token() -> str:
+    """Return a lease token that starts with ``PREFIX``."""
+    return LeaseRequest(token_prefix=PREFIX.get()).new_token()
+
+
+class _JobsWithWait(list[LeasedJob]):
+    wait: Wait
+
+
+def with_wait(jobs: list[LeasedJob], wait: Wait | None) -> list[LeasedJob]:
+    """Attach a wait, if there is one, to the jobs that a released method returns."""
+    if wait is None:
+        return jobs
+    limited = _JobsWithWait(jobs)
+    limited.wait = wait._replace(seconds=max(0.0, wait.seconds))
+    return limited

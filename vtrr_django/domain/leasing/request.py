@@ -1,0 +1,92 @@
+"""What a worker sends to lease jobs, and what it gets back.
+
+A *slot* is a thread or process that runs one job at a time. The jobs that it leases together, to
+run them one after another, are a *prefetch*.
+"""
+
+from __future__ import annotations
+
+import math
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from itertools import count, islice
+from typing import NamedTuple
+
+from vtrr_django.domain.job import LeasedJob, Outcome
+from vtrr_django.domain.settings.config import QueueConfig
+
+PREFETCH_BYTES = 64 * 1024
+"""A prefetch only gets further jobs while its payloads fit in this size."""
+
+REPORT_SECONDS = 5.0
+"""How often the workers of a queue with ``RESERVE`` report their slots."""
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseRequest:
+    """A request to save the ``outcomes`` of finished jobs, and then lease up to ``count`` jobs.
+
+    Attributes:
+        prefetches: How many jobs each free slot wants. If it is empty, each job has its own slot.
+        capacity: The worker's slots. ``LocalSource`` adds the other workers' slots before it calls
+            the engine. With 0, no slot is kept free for ``RESERVE``.
+        token_prefix: The start of each new lease token, by which the leases can be found if their
+            process dies or the reply is lost.
+        reclaim_deadline: After this ``time.monotonic()``, the engine must not reclaim expired
+            leases. The request has hung, so their workers may have been cut off too.
+    """
+
+    outcomes: Sequence[Outcome] = ()
+    count: int = 0
+    worker_id: str = ""
+    lease_seconds: float = 0.0
+    prefetches: tuple[int, ...] = ()
+    capacity: int = 0
+    token_prefix: str = ""
+    reclaim_deadline: float = math.inf
+
+    def unreserved(self, config: QueueConfig) -> int | None:
+        """Return how many slots may be busy before ``RESERVE`` applies. None means all."""
+        return self.capacity - config.reserve if self.capacity and config.reserve else None
+
+    def new_token(self) -> str:
+        """Return an unguessable token, with room for a 20-character suffix in the limit of 64."""
+        return (self.token_prefix + secrets.token_hex(16))[:44]
+
+
+class Wait(NamedTuple):
+    """When to lease again. With ``whole_queue``, not even a new tenant's job can start earlier."""
+
+    seconds: float
+    whole_queue: bool = False
+
+
+@dataclass(slots=True)
+class LeaseReply:
+    """The result of a :class:`LeaseRequest`.
+
+    Attributes:
+        accepted: For each outcome, whether it was saved. False means that its lease was lost.
+        wait: When a rate or throttle lets the next job start, if one is holding jobs back.
+        busy_slots: The slots in use by all workers, if the engine counted them for ``RESERVE``.
+    """
+
+    accepted: list[bool] = field(default_factory=list)
+    jobs: list[LeasedJob] = field(default_factory=list)
+    wait: Wait | None = None
+    busy_slots: int = 0
+
+
+def assign_slots(prefetches: Sequence[int], n: int) -> list[int]:
+    """Return the slot of each of ``n`` jobs. Every slot gets one job before any gets a second."""
+    if len(prefetches) == 1 and n <= prefetches[0]:
+        return [0] * n
+    rounds = range(min(n, max(prefetches, default=0)))
+    dealt = [slot for turn in rounds for slot, size in enumerate(prefetches) if size > turn]
+    return [*dealt[:n], *islice(count(len(prefetches)), max(0, n - len(dealt)))]
+
+
+def new_prefix() -> str:
+    """Return 12 random characters that identify one process, or one of its requests."""
+    return secrets.token_hex(6)

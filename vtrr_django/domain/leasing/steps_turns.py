@@ -1,0 +1,88 @@
+"""Decide whether a job that has used its ``TIME_SLICE`` should give its slot to another tenant.
+
+The decision predicts the next lease, as if the job were waiting again. With ``COST="weight"``,
+a slice costs one turn, and only the job's last slice costs its weight.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Collection, Sequence
+from typing import Final, NamedTuple
+
+from vtrr_django.domain.leasing.fairness import UNCONTESTED, Contender, after_charge, choose
+from vtrr_django.domain.settings.config import QueueConfig
+
+MAX_WAITING: Final = 20
+"""The number of waiting tenants that are read. A new tenant is always near the front."""
+
+TIE: Final = 0.01
+"""A waiting tenant goes first unless it is ahead by more than this many turns or seconds."""
+
+
+class Standing(NamedTuple):
+    """A tenant's virtual time and slots, and the id of its next job if it is waiting."""
+
+    key: str
+    tag: float
+    share: float
+    held: int = 0
+    quick: bool = False
+    head_id: str = ""
+
+
+class Standings(NamedTuple):
+    """What running jobs need to know about their queue.
+
+    Attributes:
+        paused: Their tenants that are paused, or all of them if the queue is.
+        waiting: The first tenants that could start a job now.
+        own, charged: One job's tenant, and the seconds that the job has been charged for.
+        virtual_time: The queue's. Like ``held``, it is only read for one job.
+    """
+
+    paused: Collection[str] = ()
+    waiting: Sequence[Standing] = ()
+    own: Standing | None = None
+    charged: float = 0.0
+    virtual_time: float = 0.0
+
+    def rivals(self, key: str) -> list[Standing]:
+        """Return the waiting tenants other than this one."""
+        return [one for one in self.waiting if one.key != key]
+
+
+class YieldDecision(NamedTuple):
+    """The tenant that gets the slot, if any, and what to add to the job's tenant's virtual time."""
+
+    rival: Standing | None
+    advance: float
+
+
+def next_turn(
+    standings: Standings, config: QueueConfig, weight: int, runtime: float
+) -> YieldDecision | None:
+    """Decide for a job that has run for ``runtime``. Return None if no other tenant is waiting."""
+    own, current = standings.own, standings.virtual_time
+    if own is None or not (rivals := standings.rivals(own.key)):
+        return None
+    if config.cost == "weight":
+        start = tag = max(own.tag - (weight - 1) / own.share, current)
+        kept = tag + weight / own.share
+    elif standings.charged == UNCONTESTED:  # The engine charges nothing for this lease.
+        start = tag = max(own.tag, current)
+        kept = after_charge(own.tag, config.time_slice or 0.0, runtime, own.share, current)
+    else:
+        start, kept = max(own.tag, current), own.tag
+        tag = after_charge(own.tag, runtime - standings.charged, runtime, own.share, current)
+    tie = TIE / own.share
+    returning = own._replace(tag=tag + tie, held=max(0, own.held - 1), quick=False)
+    order = sorted([*rivals, returning], key=lambda one: one.tag)
+    contenders = (Contender(one.held, one.share, one.quick) for one in order)
+    winner = order[choose(contenders, reserved=False) or 0 if config.cost == "runtime" else 0]
+    if winner is returning:
+        return YieldDecision(None, kept - own.tag)
+    # The older job wins a tie. Tenants that take turns must therefore differ slightly, or a new
+    # tenant would wait for all of them.
+    behind = min(max(winner.tag - tag, 0.0), tie) + tie * random.uniform(0.01, 0.1)  # noqa: S311
+    return YieldDecision(winner, start + behind - own.tag)
