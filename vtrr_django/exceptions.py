@@ -195,3 +195,7 @@ def is_yield(exc: BaseException | None) -> bool:
     if isinstance(exc, BaseExceptionGroup):
         return all(map(is_yield, exc.exceptions))
     return isinstance(exc, JobYielded)
+
+
+OUTAGE_ERRORS = (StoreUnavailable, ConfigurationError)
+"""Errors that affect one queue, which a page shows without hiding the other queues."""

@@ -6,9 +6,8 @@ from tests.contract.jobs import put
 from tests.health.conftest import findings, status
 from tests.health.test_workers import watched
 from vtrr_django import StoreUnavailable, get_queue
-from vtrr_django.health.probe import Probe, ProbeSession
+from vtrr_django.health.probe import Probe, ProbeSession, overviews
 from vtrr_django.health.status import queue_state
-from vtrr_django.reports.overview import overviews
 
 pytestmark = pytest.mark.stores("sqlite")  # advance() does not age the ready jobs in Redis.
 

@@ -10,10 +10,9 @@ from tests.contract.stores import every_store
 from tests.health.conftest import findings, idle, status
 from tests.steps.test_state import recording, run_slice
 from vtrr_django.engines.redis import scripts
-from vtrr_django.health.probe import Probe, ProbeSession
+from vtrr_django.health.probe import Probe, ProbeSession, overviews
 from vtrr_django.health.status import queue_state
 from vtrr_django.models import JobStep
-from vtrr_django.reports.overview import overviews
 
 pytestmark = every_store
 

@@ -17,7 +17,7 @@ from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from vtrr_django.domain.statistics import durations
 from vtrr_django.domain.statistics.estimates import Estimate
-from vtrr_django.reports.overview import MAX_HISTORY_COUNT
+from vtrr_django.reports.activity import MAX_HISTORY_COUNT
 
 MAX_NAME_LENGTH: Final = 48
 REASON_LENGTH: Final = 200

@@ -14,10 +14,10 @@ from vtrr_django.domain.http.protocol import with_unix_times
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import load_result
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.health.probe import Probe, overviews
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
 from vtrr_django.queues.registry import all_queues
 from vtrr_django.redact import redact_result
-from vtrr_django.reports.overview import Overview, overviews
 from vtrr_django.reports.tenant_lookup import tenant_names
 
 HIDDEN: Final = "(hidden: requires the see_payloads permission)"
@@ -37,10 +37,10 @@ def queues(call: ApiCall) -> Any:
     return {"queues": [_serialize(one) for one in overviews(all_queues(), completed=True)]}
 
 
-def _serialize(overview: Overview) -> dict[str, Any]:
-    config, stats, activity = overview.queue.config, overview.stats, overview.activity
+def _serialize(probe: Probe) -> dict[str, Any]:
+    config, stats, activity = probe.queue.config, probe.stats, probe.activity
     return {
-        "queue": overview.queue.name,
+        "queue": probe.queue.name,
         "engine": config.engine,
         "celery_queue": config.celery_queue,
         "paused": None if stats is None else stats.paused,
@@ -52,9 +52,9 @@ def _serialize(overview: Overview) -> dict[str, Any]:
         "failed": None if activity is None else activity.failed,
         "completed": None if activity is None else activity.completed,
         "workers": None if activity is None else activity.workers,
-        "trouble": overview.error or overview.history_error or None,
-        "state": queue_state(overview),
-        "note": state_summary(overview),
+        "trouble": probe.error or probe.history_error or None,
+        "state": queue_state(probe),
+        "note": state_summary(probe),
     }
 
 

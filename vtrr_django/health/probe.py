@@ -1,4 +1,4 @@
-"""Read the data for a health check or a scrape, recording errors instead of raising them."""
+"""Load the state of queues for health checks, metrics, commands, the HTTP API and the admin."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
 from vtrr_django.health import beat_schedule, yields
 from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import all_queues, depths, store_key
-from vtrr_django.reports.overview import has_waiting_jobs, with_rate
+from vtrr_django.queues.registry import all_queues, depths, dues, store_key
+from vtrr_django.reports.activity import QueueActivity, load_activity
 from vtrr_django.stats.reader import ALIVE, SeenWorker, Totals, busy_workers
 from vtrr_django.stats.unblocking import startable_seconds
 
@@ -45,18 +45,55 @@ def is_active(worker: SeenWorker, now: datetime) -> bool:
     return now - worker.seen_at <= ALIVE
 
 
-class ProbeSession:
-    """The state shared by the probes of one check, so that each store times out at most once."""
+def has_waiting_jobs(stats: QueueStats) -> bool:
+    """Return whether a queue has ready or scheduled jobs and is not paused."""
+    return not stats.paused and stats.ready + stats.scheduled > 0
 
-    def __init__(self) -> None:
+
+def overviews(queues: Sequence[Queue], *, completed: bool = False) -> list[Probe]:
+    """Return probes with all that a list of queues shows, in a fixed number of queries.
+
+    The completed jobs in the history are only counted if ``completed`` is set.
+    """
+    session = ProbeSession(is_page=True)
+    probes = {probe.queue.name: probe for probe in session.count_jobs(queues)}
+    for alias in dict.fromkeys(queue.config.database for queue in queues):
+        names = [queue.name for queue in queues if queue.config.database == alias]
+        query = partial(load_activity, Store(alias), names, completed)
+        found, error = session.run(_database_key(alias), query, f"reading database {alias}")
+        for name in names:
+            probes[name].activity, probes[name].history_error = (found or {}).get(name), error
+    # Reading the limits now records a database error before the page checks for one.
+    counted = {name: one.stats for name, one in probes.items() if one.limits and one.stats}
+    waiting = [probes[name].queue for name, stats in counted.items() if has_waiting_jobs(stats)]
+    for name, due in dues(waiting, counted).items():
+        if isinstance(due, VTRRError):
+            probes[name].stats, probes[name].error = None, str(due)
+        else:
+            probes[name].due = due
+    return list(probes.values())
+
+
+class ProbeSession:
+    """The state shared by the probes of one check, so that each store times out at most once.
+
+    It first replaces broken connections, except for a page, whose request has just done that.
+    """
+
+    def __init__(self, *, is_page: bool = False) -> None:
         self._outages: dict[Hashable, str] = {}
         try:
-            DjangoHooks().before_store()  # A connection that broke earlier is not an outage.
+            if not is_page:
+                DjangoHooks().before_store()
         except Exception as error:  # noqa: BLE001 - Django discards it even if closing fails
             _log_unexpected("closing broken connections", error)
 
     @repeatable()
     def probe_all(self, queues: Sequence[Queue]) -> list[Probe]:
+        """Call :meth:`count_jobs`, but give up on a silent connection, as a health check must."""
+        return self.count_jobs(queues)
+
+    def count_jobs(self, queues: Sequence[Queue]) -> list[Probe]:
         """Return a probe for each queue. Jobs in the same database are counted together."""
         probes = [Probe(queue, self) for queue in queues]
         try:
@@ -122,10 +159,11 @@ class ProbeSession:
 
 
 class Probe:
-    """One queue's data, loaded on first use.
+    """One queue's state. Each property is loaded on first use, unless it has been assigned.
 
     A failed query gives None or an empty list. It sets ``error`` for the job store, or
-    ``history_error`` for the statistics database, so check those after reading.
+    ``history_error`` for the statistics database, so check those after reading. Only pages set
+    ``activity``.
     """
 
     def __init__(self, queue: Queue, session: ProbeSession) -> None:
@@ -133,6 +171,7 @@ class Probe:
         self.session = session
         self.store_key = store_key(queue.config)
         self.error = self.history_error = ""
+        self.activity: QueueActivity | None = None
 
     def query_store(self, query: Callable[[], T], operation: str) -> T | None:
         """Run a query against the job store."""
@@ -156,11 +195,15 @@ class Probe:
 
     @cached_property
     def limits(self) -> QueueStats | None:
-        """The same, but including the queue's ``RATE``."""
-        if self.stats is None or self.queue.config.rate is None or self.worker_count is None:
-            return self.stats
-        query = partial(with_rate, self.queue, self.stats, self.worker_count)
-        return self.query_database(query, "reading the rate") or self.stats
+        """``stats`` with the effect of the queue's ``RATE``, if that can be why jobs wait."""
+        stats, rate = self.stats, self.queue.config.rate
+        if stats is None or rate is None or self.worker_count is None or stats.paused:
+            return stats
+        # Queues that share the rate would use every token, and hide that this one has no workers.
+        is_abandoned = self.worker_count == 0 and len(rate.queues) > 1
+        if not stats.ready or is_abandoned or (limiter := self.queue.limits.limiter) is None:
+            return stats
+        return self.query_database(partial(limiter.add_status, stats), "reading the rate") or stats
 
     @cached_property
     def due(self) -> Due:
@@ -190,7 +233,9 @@ class Probe:
     @property
     def worker_count(self) -> int | None:
         """The number of active workers, or None if it is unknown."""
-        count = len(self.workers)
+        if self.activity is not None:
+            return self.activity.workers
+        count = 0 if self.history_error else len(self.workers)
         return None if self.history_error else count
 
     @cached_property
@@ -205,7 +250,7 @@ class Probe:
         return 0.0 if self.limits is None else startable_seconds(self.limits, tenant)
 
     def wait_seconds(self, tenant: PartitionStats, limit: float) -> float:
-        """Return the same, but if it exceeds ``limit``, count from each job's last yield."""
+        """Like :meth:`ready_seconds`, but above ``limit``, count from each job's last yield."""
         wait = self.ready_seconds(tenant)
         if wait > limit and (since := self.waiting_since.get(tenant.partition_key)):
             return min(wait, self.ready_seconds(replace(tenant, oldest_ready_at=since)))

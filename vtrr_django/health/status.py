@@ -11,7 +11,8 @@ from django.utils.translation import gettext, ngettext
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
 from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.domain.values import pluralize
-from vtrr_django.health.probe import Probe
+from vtrr_django.exceptions import OUTAGE_ERRORS
+from vtrr_django.health.probe import Probe, has_waiting_jobs
 from vtrr_django.health.workers import (
     STALL_SECONDS,
     check_workers,
@@ -19,8 +20,7 @@ from vtrr_django.health.workers import (
     is_recent,
     within_max_wait,
 )
-from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.overview import OUTAGE_ERRORS, Overview, QueueActivity, has_waiting_jobs
+from vtrr_django.reports.activity import QueueActivity
 from vtrr_django.stats.reader import SeenWorker, StatisticsReader
 
 QUEUE_STATES: Final = ("unavailable", "paused", "no_workers", "rate_limited", "blocked", "active")
@@ -48,85 +48,85 @@ def tenant_state(stats: PartitionStats) -> str:
     return "scheduled" if stats.scheduled else "idle"
 
 
-def queue_state(source: Overview | Probe) -> str:
+def queue_state(probe: Probe) -> str:
     """Return one of ``QUEUE_STATES``."""
-    stats, due = source.limits, _why_waiting(source)
-    if stats is None or source.error:
+    stats, due = probe.limits, _why_waiting(probe)
+    if stats is None or probe.error:
         return "unavailable"
     if stats.paused:
         return "paused"
-    if source.worker_count == 0 and _needs_worker(source.queue, stats, due):
+    if probe.worker_count == 0 and _needs_worker(probe, stats, due):
         return "no_workers"
     if due.rate_limited:
         return "rate_limited"
     return "blocked" if due.held else "active"
 
 
-def _why_waiting(source: Overview | Probe) -> Due:
+def _why_waiting(probe: Probe) -> Due:
     """Combine the tenants' limits with the queue's own rate and throttle."""
-    stats, due = source.limits, source.due
+    stats, due = probe.limits, probe.due
     if stats is None or not (stats.ready and stats.rate_limited):
         return due
     return Due(held=True, rate_limited=due.rate_limited or not due.held)
 
 
-def _unserved_jobs(queue: Queue, stats: QueueStats, due: Due) -> int:
+def _unserved_jobs(probe: Probe, stats: QueueStats, due: Due) -> int:
     """Count the running and ready jobs that should have a worker now."""
-    return stats.leased + (0 if due.held or within_max_wait(queue, stats) else stats.ready)
+    return stats.leased + (0 if due.held or within_max_wait(probe, stats) else stats.ready)
 
 
-def _needs_worker(queue: Queue, stats: QueueStats, due: Due) -> bool:
-    return bool(_unserved_jobs(queue, stats, due) or (stats.scheduled and due.overdue))
+def _needs_worker(probe: Probe, stats: QueueStats, due: Due) -> bool:
+    return bool(_unserved_jobs(probe, stats, due) or (stats.scheduled and due.overdue))
 
 
-def infer_due(overview: Overview, tenants: Sequence[PartitionStats], *, complete: bool) -> Due:
+def infer_due(probe: Probe, tenants: Sequence[PartitionStats], *, complete: bool) -> Due:
     """Return ``Engine.due()``, with fewer queries because the busiest tenants are loaded."""
-    stats = overview.stats
-    if stats is None or stats.paused or overview.error:
+    stats = probe.stats
+    if stats is None or stats.paused or probe.error:
         return Due()
     waiting = [tenant for tenant in tenants if tenant.ready]
     blocked = bool(waiting) and not any(tenant.may_run for tenant in waiting)
     certain = complete or not blocked
     if certain:
         stats = replace(stats, ready=0, partitions_waiting=0)
-    if overview.worker_count:  # Overdue jobs only matter without workers.
+    if probe.worker_count:  # Overdue jobs only matter without workers.
         stats = replace(stats, scheduled=0)
-    due = overview.queue.engine.due(stats) if has_waiting_jobs(stats) else Due()
+    due = probe.queue.engine.due(stats) if has_waiting_jobs(stats) else Due()
     by_rate = blocked and any(tenant.rate_limited for tenant in waiting)
     return replace(due, held=blocked, rate_limited=by_rate) if certain else due
 
 
-def state_summary(overview: Overview) -> str:
+def state_summary(probe: Probe) -> str:
     """Explain in one line why a queue's jobs are not starting. Otherwise, return ""."""
-    state, stats, due = queue_state(overview), overview.stats, _why_waiting(overview)
+    state, stats, due = queue_state(probe), probe.stats, _why_waiting(probe)
     if state == "paused":
         return "Running jobs will finish. No new jobs will start."
     if state == "no_workers" and stats is not None:
-        jobs = _unserved_jobs(overview.queue, overview.limits or stats, due) + stats.scheduled
+        jobs = _unserved_jobs(probe, probe.limits or stats, due) + stats.scheduled
         return f"No active workers for {pluralize(jobs, 'job')}."
     if stats is not None and (end := stats.throttled_until):
         return f"Throttled until {end:%Y-%m-%d %H:%M:%S} UTC. Resuming the queue ends the throttle."
     if state == "rate_limited":
-        rate = None if overview.due.held else overview.queue.config.rate
+        rate = None if probe.due.held else probe.queue.config.rate
         return f"Limited to {rate.rate}." if rate else "Waiting tenants are rate limited."
     return "Waiting tenants are paused or at their limit." if state == "blocked" else ""
 
 
-def queue_notes(overview: Overview) -> list[str]:
+def queue_notes(probe: Probe) -> list[str]:
     """Explain in full why jobs are waiting and how to fix it."""
-    stats, activity, notes = overview.limits, overview.activity, []
+    stats, activity, notes = probe.limits, probe.activity, []
     if stats is None or activity is None:
         return []
     if stats.paused:
         return [gettext("This queue is paused. Running jobs will finish. No new jobs will start.")]
-    if overview.due.rate_limited:
+    if probe.due.rate_limited:
         notes.append(
             gettext(
                 "Tenants are waiting for their rate or a throttle. Their jobs will start "
                 "automatically. Open a tenant to change its rate or end its throttle."
             )
         )
-    elif overview.due.held:
+    elif probe.due.held:
         notes.append(
             gettext(
                 "Every tenant with ready jobs is paused or at its concurrency limit. Resume a "
@@ -142,17 +142,17 @@ def queue_notes(overview: Overview) -> list[str]:
             )
         )
     if not activity.workers:
-        notes += _no_worker_notes(overview.queue, stats, activity, _why_waiting(overview))
+        notes += _no_worker_notes(probe, stats, activity, _why_waiting(probe))
     return notes
 
 
 def _no_worker_notes(
-    queue: Queue, stats: QueueStats, activity: QueueActivity, due: Due
+    probe: Probe, stats: QueueStats, activity: QueueActivity, due: Due
 ) -> list[str]:
-    jobs = _unserved_jobs(queue, stats, due) + stats.scheduled
+    queue, jobs = probe.queue, _unserved_jobs(probe, stats, due) + stats.scheduled
     if not jobs:
         return []
-    if _needs_worker(queue, stats, due):
+    if _needs_worker(probe, stats, due):
         need = ngettext("%(count)s job needs a worker.", "%(count)s jobs need a worker.", jobs)
     else:
         need = ngettext(
@@ -185,13 +185,13 @@ def _no_worker_notes(
 
 
 def stall_notes(
-    overview: Overview,
+    probe: Probe,
     reader: StatisticsReader,
     workers: Sequence[SeenWorker],
     tenants: Sequence[PartitionStats],
 ) -> list[str]:
     """Report active workers that start no jobs. This only runs queries if a stall is likely."""
-    stats, activity = overview.stats, overview.activity
+    stats, activity = probe.stats, probe.activity
     if not (stats and activity and workers) or stats.oldest_wait_seconds <= STALL_SECONDS:
         return []
     if is_recent(activity.unknown_task_at, activity.now):
@@ -200,7 +200,7 @@ def stall_notes(
         return []
     try:
         totals = reader.totals()
-        finding = check_workers(overview.queue, stats, totals, workers=workers, partitions=tenants)
+        finding = check_workers(probe.queue, stats, totals, workers=workers, partitions=tenants)
     except OUTAGE_ERRORS as error:
         return [str(error)]
     return [] if finding.status == "ok" else [finding.sentence]

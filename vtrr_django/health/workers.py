@@ -91,7 +91,7 @@ def _unknown_task(probe: Probe, totals: Totals) -> tuple[Status, str]:
 
 def _no_workers(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status, str]:
     missing = f"No worker was seen in the last {duration(ALIVE.total_seconds())}"
-    if within_max_wait(probe.queue, depth, probe):
+    if within_max_wait(probe, depth):
         return "ok", f"{missing}. No job has waited longer than HEALTH_MAX_WAIT."
     runnable = runnable_waits(probe, totals)
     waits = [wait for tenant, wait in runnable if not _was_just_limited(probe, depth, tenant)]
@@ -225,15 +225,12 @@ def runnable_waits(probe: Probe, totals: Totals) -> list[tuple[PartitionStats, f
     return [(one, since_resume(probe.wait_seconds(one, STALL_SECONDS), totals)) for one in tenants]
 
 
-def within_max_wait(queue: Queue, depth: QueueStats, probe: Probe | None = None) -> bool:
+def within_max_wait(probe: Probe, depth: QueueStats) -> bool:
     """Return whether HEALTH_MAX_WAIT allows the ready jobs to wait without a worker."""
-    if (limit := queue.config.health_max_wait) is None:
+    if (limit := probe.queue.config.health_max_wait) is None:
         return False
     if startable_seconds(depth) <= limit:
         return True
-    if probe is None:
-        probe = Probe(queue, ProbeSession())
-        probe.stats = probe.limits = depth
     return bool(probe.waiting_since) and all(
         tenant.paused or probe.wait_seconds(tenant, limit) <= limit for tenant in probe.waiting
     )

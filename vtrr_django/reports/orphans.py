@@ -15,10 +15,9 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OrphanedJobs
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql import orphans as rows
-from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 MAX_WARNINGS: Final = 10
 

@@ -18,8 +18,8 @@ from vtrr_django.admin.bulk import audit_log, legacy
 from vtrr_django.admin.history_queries import history_database
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
+from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.models import BulkAction
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.routers import queue_databases
 
 RETENTION: Final = timedelta(days=90)

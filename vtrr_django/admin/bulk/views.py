@@ -26,9 +26,8 @@ from vtrr_django.admin.bulk import audit_log, chunks, confirmation, legacy, prog
 from vtrr_django.admin.bulk.actions import ACTIONS, skip_reason, skipped_message
 from vtrr_django.admin.links import admin_url
 from vtrr_django.admin.rendering import AdminView, outage_page, render, report_unchanged
-from vtrr_django.exceptions import VTRRError
+from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
 from vtrr_django.models import BulkAction
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 _AUTOSTART_KEY: Final = "vtrr_django.run"
 """The session key that makes the next progress page continue by itself, once.

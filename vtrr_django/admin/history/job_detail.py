@@ -31,7 +31,7 @@ from vtrr_django.domain.job import CELERY_MESSAGE, LEASE_TIMEOUT, JobInfo, expir
 from vtrr_django.domain.job.celery_ids import celery_task_id
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
-from vtrr_django.exceptions import VTRRError
+from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.redact import (
@@ -40,7 +40,6 @@ from vtrr_django.redact import (
     result_for_people,
     steps_for_people,
 )
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 MAX_TEXT_LENGTH: Final = 200_000
 

@@ -21,10 +21,9 @@ from vtrr_django.admin.links import Links
 from vtrr_django.admin.markup import state_label
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import JobInfo
-from vtrr_django.exceptions import VTRRError
+from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.registry import all_queues, live_jobs
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.routers import queue_databases
 from vtrr_django.stats.reader import StatisticsReader
 

@@ -26,10 +26,10 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.settings.rates import check_rate
-from vtrr_django.exceptions import ValidationError, VTRRError, count_progress
+from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError, VTRRError, count_progress
 from vtrr_django.models import QueueState
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.overview import OUTAGE_ERRORS, count_history
+from vtrr_django.reports.activity import count_history
 
 T = TypeVar("T")
 

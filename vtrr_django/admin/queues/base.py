@@ -14,9 +14,8 @@ from vtrr_django.admin.rendering import AdminView, render
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.job import QueueStats
-from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
 from vtrr_django.queues.queue import Queue, get_queue
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.reports.tenant_lookup import check_quiet_tenant
 
 

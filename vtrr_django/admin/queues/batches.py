@@ -14,11 +14,10 @@ from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.batches.reading import BatchReader
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.statistics.estimates import Estimate
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import FailedJob, QueueState
 from vtrr_django.models.batches import FAILED, PENDING
 from vtrr_django.queues.estimates import estimate_batches
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 PER_PAGE: Final = 20
 

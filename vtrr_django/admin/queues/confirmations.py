@@ -9,8 +9,8 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.permissions import REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.actions import count_failed
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.models import QueueState
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.schedules.discovery import load_schedules
 
 

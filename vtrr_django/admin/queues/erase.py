@@ -13,9 +13,8 @@ from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.actions import BaseActionView
 from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.domain.values import check_partition_key
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import QueueState
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 ERASE_SECONDS: Final = 5.0
 

@@ -35,10 +35,9 @@ from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import Batch, CompletedJob, FailedJob, JobResult
 from vtrr_django.redact import arguments_for_people, context_for_people
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 
 MAX_TEXT_LENGTH: Final = 100_000
 

@@ -20,9 +20,8 @@ from vtrr_django.admin.queues.progress import progress_cells, stop_badge
 from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.queues.inspect import MAX_PER_PAGE
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.reports.tenant_lookup import strip_key
 
 PER_PAGE: Final = 50

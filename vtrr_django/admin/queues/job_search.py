@@ -13,11 +13,10 @@ from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.status import JobStatus
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.inspect import checked_key
 from vtrr_django.reports.job_search import LIVE_STATES, STATES, JobSearch
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.reports.search_terms import SearchTerms
 from vtrr_django.reports.tenant_lookup import strip_key
 

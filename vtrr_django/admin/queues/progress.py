@@ -15,7 +15,7 @@ from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.core.running_jobs import read_progress
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job.progress import has_stop_option
-from vtrr_django.reports.overview import OUTAGE_ERRORS
+from vtrr_django.exceptions import OUTAGE_ERRORS
 
 
 def progress_cells(view: QueueView, jobs: Mapping[str, datetime | None]) -> dict[str, str]:

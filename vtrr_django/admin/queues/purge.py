@@ -12,8 +12,7 @@ from vtrr_django.admin.queues.actions import BaseActionView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.calls.all_tenants import or_all
-from vtrr_django.exceptions import ValidationError
-from vtrr_django.reports.overview import OUTAGE_ERRORS
+from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 
 
 class PurgeView(BaseActionView):

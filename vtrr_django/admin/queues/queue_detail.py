@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from typing import Any, Final
 
 from django.contrib.admin.utils import quote
@@ -23,15 +24,15 @@ from vtrr_django.admin.queues.tenant_rows import tenant_rows
 from vtrr_django.admin.queues.tenant_table import TenantTable
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.job import PartitionStats
+from vtrr_django.domain.job import Due, PartitionStats
 from vtrr_django.domain.statistics.estimates import Forecast
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.health.probe import MAX_TENANTS, is_active
+from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession, is_active
 from vtrr_django.health.schedules import schedule_statuses
 from vtrr_django.health.status import infer_due, stall_notes
 from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
-from vtrr_django.reports.overview import OUTAGE_ERRORS, Overview, count_history
+from vtrr_django.reports.activity import count_history
 from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader, TenantCounts
 
 MAX_WORKERS: Final = 50
@@ -64,8 +65,8 @@ class QueueDetailView(QueueView):
     def get(self, request: HttpRequest) -> HttpResponse:
         name, names = self.queue.name, self.names
         store = _FrozenClockStore(self.queue.config.database)
-        overview = self._load(store)
-        stats, activity = overview.stats, overview.activity
+        probe = self._load(store)
+        stats, activity = probe.stats, probe.activity
         rows = tenant_rows(self.queue, self.tenants, self.last_hour, stats.now if stats else None)
         table = TenantTable(self, rows, self.forecast)
         paused = [tenant for tenant in self.tenants if tenant.paused and tenant.ready]
@@ -74,17 +75,17 @@ class QueueDetailView(QueueView):
         imbalance = find_imbalance(rows) if self.queue.config.cost == "weight" else None
         names.load([*table.tenant_keys, *charted, *named, *(row.key for row in imbalance or ())])
 
-        context = summarize(overview, self.links)
+        context = summarize(probe, self.links)
         context["facts"].append(Stat(gettext("Active workers"), context["worker_count"]))
         if (rate := self.queue.config.rate) is not None:
             others = ", ".join(other for other in rate.queues if other != name)
             hint = others and gettext("shared with %(queues)s") % {"queues": others}
             context["facts"].append(Stat(gettext("Rate"), rate.rate.text, hint=hint))
-        is_blocked = overview.due.held and not overview.due.rate_limited
+        is_blocked = probe.due.held and not probe.due.rate_limited
         if paused and stats and not (stats.paused or is_blocked):
             context["notes"].append(self._paused_note(paused, named))
         reader = StatisticsReader(name, store)
-        context["notes"] += stall_notes(overview, reader, self.active_workers, self.tenants)
+        context["notes"] += stall_notes(probe, reader, self.active_workers, self.tenants)
         starts = {key: tenant.leases for key, tenant in self.last_hour.items()}
         if stats and activity and jobs_without_tenant(self.tenants, starts):
             context["notes"].append(gettext(NO_TENANTS))
@@ -110,25 +111,16 @@ class QueueDetailView(QueueView):
         }
         return self.render("queue.html", context)
 
-    def _load(self, store: _FrozenClockStore) -> Overview:
-        overview = Overview(self.queue)
-        try:
-            overview.stats = stats = self.queue.engine.depth()
+    def _load(self, store: _FrozenClockStore) -> Probe:
+        probe = Probe(self.queue, ProbeSession(is_page=True))
+        if (stats := probe.stats) is not None:
             if stats.now and self.queue.engine.transaction_alias == store.alias:
                 store.frozen_at = to_microseconds(stats.now)
-            self._load_tenants()
-        except OUTAGE_ERRORS as error:
-            overview.error = str(error)
-        try:
-            self._load_activity(overview, store)
-        except OUTAGE_ERRORS as error:
-            overview.history_error = str(error)
-        overview.load_limits()
-        try:
-            overview.due = infer_due(overview, self.tenants, complete=not self.truncated)
-        except OUTAGE_ERRORS as error:
-            overview.error = str(error)
-        return overview
+            probe.query_store(self._load_tenants, "listing tenants")
+        probe.query_database(partial(self._load_activity, probe, store), "reading statistics")
+        query = partial(infer_due, probe, self.tenants, complete=not self.truncated)
+        probe.due = probe.query_store(query, "checking waiting jobs") or Due()
+        return probe
 
     def _load_tenants(self) -> None:
         tenants = self.queue.partitions(limit=MAX_TENANTS + 1)
@@ -138,18 +130,18 @@ class QueueDetailView(QueueView):
                 with suppress(ValidationError):  # An invalid key matches no tenant.
                     self.tenants = [*self.tenants, *self.queue.partitions(key)]
 
-    def _load_activity(self, overview: Overview, store: Store) -> None:
+    def _load_activity(self, probe: Probe, store: Store) -> None:
         [activity] = count_history(store, [self.queue.name]).values()
         reader = StatisticsReader(self.queue.name, store)
         self.minutes = activity.minutes = reader.minutes()
         self.last_hour, finishes, now = reader.activity()
-        if overview.stats is not None:
-            self.forecast = Forecast(overview.stats, self.tenants, finishes, now)
+        if probe.stats is not None:
+            self.forecast = Forecast(probe.stats, self.tenants, finishes, now)
         self.workers = reader.workers()
         self.active_workers = [worker for worker in self.workers if is_active(worker, activity.now)]
         activity.workers = len(self.active_workers)
         activity.worker_seen_at = self.workers[0].seen_at if self.workers else None
-        overview.activity = activity
+        probe.activity = activity
         statuses = schedule_statuses(self.queue, activity.now)
         self.schedules = [schedule_row(self.request, one, activity.now) for one in statuses]
 

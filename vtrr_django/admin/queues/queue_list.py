@@ -15,11 +15,11 @@ from vtrr_django.admin.markup import capped_count, duration, number, state_label
 from vtrr_django.admin.queues import charts
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.health.probe import Probe, overviews
 from vtrr_django.health.status import queue_notes, queue_state
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.registry import all_queues
 from vtrr_django.reports import orphans
-from vtrr_django.reports.overview import Overview, overviews
 
 
 class Stat(NamedTuple):
@@ -40,17 +40,17 @@ def queue_list_context(links: Links) -> dict[str, Any]:
     except ConfigurationError as error:
         return {"title": gettext("Queues"), "error": str(error)}
     rows = []
-    for index, overview in enumerate(results):
-        row = summarize(overview, links) | {"plot": ""}
-        if activity := overview.activity:
+    for index, probe in enumerate(results):
+        row = summarize(probe, links) | {"plot": ""}
+        if activity := probe.activity:
             row["plot"] = charts.throughput_sparkline(f"throughput-{index}", activity.minutes)
         rows.append(row)
     return {"title": gettext("Queues"), "warnings": warnings, "rows": rows}
 
 
-def summarize(overview: Overview, links: Links) -> dict[str, Any]:
+def summarize(probe: Probe, links: Links) -> dict[str, Any]:
     """Return a queue's state and counts."""
-    name, stats, activity = overview.queue.name, overview.stats, overview.activity
+    name, stats, activity = probe.queue.name, probe.stats, probe.activity
     history = partial(links.url, page="changelist", queue=name)
     # The number of completed jobs in the history is usually just the retention limit.
     completed = number(sum(minute.completed for minute in activity.minutes) if activity else None)
@@ -63,15 +63,15 @@ def summarize(overview: Overview, links: Links) -> dict[str, Any]:
     oldest = stats.oldest_wait_seconds if stats and stats.oldest_ready_at else None
     throttled = throttle_notes(stats, stats.now) if stats else []
     return {
-        "queue": overview.queue,
+        "queue": probe.queue,
         "stats": stats,
-        "state": markup.state_badge(queue_state(overview)),
-        "notes": throttled + queue_notes(overview),
+        "state": markup.state_badge(queue_state(probe)),
+        "notes": throttled + queue_notes(probe),
         "throttled": bool(throttled),
-        "error": overview.error,
-        "history_error": overview.history_error,
+        "error": probe.error,
+        "history_error": probe.history_error,
         "facts": [*facts, Stat(gettext("Oldest ready job"), duration(oldest))],
-        "worker_count": number(overview.worker_count),
+        "worker_count": number(probe.worker_count),
         "failed": activity and activity.failed and capped_count(activity.failed),
         "waiting": stats and number(stats.ready + stats.scheduled),
     }

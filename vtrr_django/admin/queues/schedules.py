@@ -12,8 +12,8 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.permissions import SEE_PAYLOADS, STEER, has_perm
 from vtrr_django.admin.queues.actions import ButtonView
 from vtrr_django.admin.rendering import report_unchanged
+from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.health.schedules import ScheduleStatus
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.schedules.discovery import load_schedules
 
 

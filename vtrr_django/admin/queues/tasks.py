@@ -16,8 +16,8 @@ from vtrr_django.admin.history_queries import all_rows
 from vtrr_django.admin.markup import REASON_LENGTH, duration, number, percent
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.models import FailedJob
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.stats.counts import OTHER_TASKS, TaskCounts
 
 MAX_GROUPED: Final = 20_000

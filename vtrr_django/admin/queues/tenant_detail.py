@@ -16,11 +16,10 @@ from vtrr_django.admin.queues.queue_list import Stat, job_counts, throttle_notes
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import check_partition_key
-from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError, ValidationError
 from vtrr_django.health.status import tenant_state
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.estimates import forecast
-from vtrr_django.reports.overview import OUTAGE_ERRORS
 from vtrr_django.reports.tenant_lookup import idle_tenants
 from vtrr_django.stats.reader import TenantCounts
 
