@@ -1,1 +1,1 @@
-"""What every feature builds on: a queue's engine, and the way in and out of it for a job."""
+"""The parts of ``Queue`` that enqueue jobs, send signals and run jobs in transactions."""

@@ -42,10 +42,10 @@ def require_database(queue: BaseQueue) -> SQLEngine:
 class AtomicJob:
     """One attempt of an atomic task.
 
-    ``lease.outcome`` is only set after the commit. Otherwise, a worker that is shutting down could
-    save it from another thread, without the writes.
+    ``lease.outcome`` is only set after the commit, or a worker that is shutting down could save it
+    from another thread without the task's writes.
 
-    Create it outside ``TENANT_SCOPE``. ``scoped`` specifies whether it will run inside.
+    Create this object outside ``TENANT_SCOPE``. ``scoped`` is whether :meth:`run` runs inside.
     """
 
     def __init__(self, queue: BaseQueue, lease: Lease, call: Call, *, scoped: bool) -> None:
@@ -57,7 +57,6 @@ class AtomicJob:
         self._ended: EndedJob | None = None
 
     def run(self) -> Outcome | None:
-        """Run the job and complete it in one transaction."""
         store, started = self._engine.store, False
         try:
             with ExitStack() as deadline, transaction.atomic(using=store.alias):
@@ -86,7 +85,7 @@ class AtomicJob:
 
     def _finish(self, outcome: Outcome) -> bool:
         if not self._in_callers_transaction:
-            # The task has returned. Once its row is locked, the job could never be reclaimed.
+            # Limit idle time, because the job cannot be reclaimed while its row is locked.
             idle = max(QUICK.idle, math.ceil(self._queue.config.lease_seconds))
             limit_rest(self._engine.store.connection, Timeouts(idle=idle, lock=None))
         self._session.switch_to_worker()
@@ -95,7 +94,7 @@ class AtomicJob:
         return self._ended is not None
 
     def confirm(self) -> None:
-        """Raise an exception unless the transaction has ended. Call this outside all scopes."""
+        """Raise an error if the transaction was not committed. Call this outside the scope."""
         if self._in_callers_transaction:
             self._settle(True)
             self._session.switch_back()

@@ -43,8 +43,8 @@ class BaseQueue(TaskRegistry):
         self._engine: Engine | None = None
         self._dispatcher: Dispatcher | None = None
         self._lock = fork_safe_lock()
-        self.has_django_tasks = False  # Set when this process enqueues one, or a trigger finds one.
-        self.has_django_limits = False  # The same, for one that has its own time limits.
+        self.has_django_tasks = False  # Set once a Django task is enqueued or found here.
+        self.has_django_limits = False  # Set once such a task has its own time limits.
         self.recorder = Recorder()
         self.limits = QueueLimits(self)
         self._holds_for: Callable[[], str] | None = None
@@ -64,14 +64,14 @@ class BaseQueue(TaskRegistry):
         config = self._fixed_config or conf.get_config(self.name)
         if self._holds_for is None:
             return config
-        # A Celery worker counts a task's starts instead, so one that hasn't started never fails.
+        # With make_fair(), the worker counts starts instead, so an unstarted task never fails.
         if (held := self._held_config) is None or held[0] is not config:
             held = self._held_config = config, replace(config, max_timeouts=None, heartbeat=True)
         return held[1]
 
     @property
     def declared_config(self) -> QueueConfig:
-        # The first use of a queue reports that it is unknown. Importing a task must not fail.
+        # Importing a task must not fail, so an unknown queue is only reported on first use.
         return self._fixed_config or conf.declared_settings().queues.get(self.name) or QueueConfig()
 
     @property
@@ -88,7 +88,7 @@ class BaseQueue(TaskRegistry):
 
     @abstractmethod
     def sibling(self, name: str) -> BaseQueue:
-        """Return this queue, or another one from the settings."""
+        """Return the queue with this name, which may be this queue."""
 
     def _database(self) -> Store:
         """Return the database that holds the queue's statistics."""
@@ -135,11 +135,11 @@ class BaseQueue(TaskRegistry):
 
     @property
     def holds_for(self) -> str | None:
-        """The Celery queue whose messages this queue holds, if ``make_fair()`` has named it."""
+        """The Celery queue whose messages ``make_fair()`` stores in this queue, or None."""
         return None if self._holds_for is None else self._holds_for()
 
     def hold_for(self, celery_queue: Callable[[], str] | None) -> None:
-        """Set :attr:`holds_for`. It is a function because settings may not be loaded yet."""
+        """Set :attr:`holds_for` from a function, because settings may not be loaded yet."""
         self._holds_for = celery_queue
 
     def attach(self) -> None:

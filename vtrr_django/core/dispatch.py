@@ -1,4 +1,4 @@
-"""Notify Celery of new jobs, without importing it. ``vtrr_worker`` doesn't need this."""
+"""Send Celery triggers for new jobs, without importing Celery."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MAX_WAKE_DELAY = 60
 """A job with a longer delay, in seconds, gets its trigger from the periodic reclaim."""
 
 LOOK_BACK = 4
-"""The number of recent ``on_commit`` callbacks to search for a pending dispatch."""
+"""How many recent ``on_commit`` callbacks to search for a ``PendingDispatch``."""
 
 
 class Dispatcher(Protocol):

@@ -1,7 +1,7 @@
-"""The one way into a queue: build jobs, apply the queue's rules, store them and announce them.
+"""Build jobs, apply the queue's rules, store the jobs, and send signals and triggers.
 
-:func:`enqueue` does all of it. A caller that has finished jobs starts at :func:`store`, and one
-that writes them in its own transaction uses :class:`Insertion`.
+:func:`enqueue` does it all. A caller that has built its jobs starts at :func:`store`, and one that
+writes them in its own transaction uses :class:`Insertion`.
 """
 
 from __future__ import annotations
@@ -40,19 +40,19 @@ CHUNK = 500
 
 
 class Exempt(Flag):
-    """The rules that a caller can opt out of. By default, all of them apply."""
+    """The enqueue rules that a caller opts out of."""
 
     NOTHING = 0
     CONTEXT = auto()
-    """The jobs don't get the caller's ``CONTEXT``, because they weren't requested there."""
+    """Don't capture ``CONTEXT``, because the jobs were requested elsewhere."""
     BACKLOG = auto()
-    """``PARTITION_BACKLOG`` doesn't apply, because the work has already been accepted."""
+    """Ignore ``PARTITION_BACKLOG``, because the work has already been accepted."""
     SETTINGS = auto()
-    """A failing function in the settings rejects no job. Workers look up the tenants' limits."""
+    """Reject no job if a per-tenant setting's function fails. Workers read the limits later."""
     RERUN = auto()
-    """``RERUN_FINISHED_IDS`` doesn't apply, because the ids are idempotency keys."""
+    """Ignore ``RERUN_FINISHED_IDS``, because the ids are idempotency keys."""
     ALL_OR_NONE = auto()
-    """Jobs are stored in chunks. A tenant's error is raised after the other tenants' jobs."""
+    """Store jobs in chunks. Raise one tenant's error only after storing the others' jobs."""
     TASK_ENQUEUED = auto()
     """The caller sends Django's ``task_enqueued`` itself."""
 
@@ -66,7 +66,7 @@ def enqueue(
     adjust: Callable[[NewJob], NewJob] | None = None,
     **options: Any,
 ) -> list[str]:
-    """Build and store jobs, and return their ids. ``adjust`` changes each job before that.
+    """Build and store jobs, and return their ids. ``adjust`` can change each built job.
 
     See :meth:`TaskRegistry.build` for ``items`` and ``options``.
     """
@@ -85,7 +85,7 @@ def store(
 ) -> list[str]:
     """Store jobs now, after the caller's commit, or with the open batch.
 
-    Return their ids, or those of their duplicates.
+    Return each job's id, or the id of the existing job that it duplicates.
     """
     if not jobs:
         return []
@@ -143,14 +143,15 @@ def _unknown(jobs: Sequence[NewJob], known: Sequence[str | None]) -> list[NewJob
 
 
 class Insertion:
-    """Jobs that are ready to be written.
+    """Built jobs that are ready to be written to the store.
 
-    Creating it calls the functions in the settings, unless the caller has ``declared`` their
-    results, so create it before the first write.
+    Create it before the first write, because it calls the per-tenant settings' functions unless
+    ``declared`` has their results.
 
     Attributes:
-        ids: After :meth:`write`, the ids of the jobs or of their duplicates.
-        stored_ids: The same, but with the ids of drafts that a commit will merge into those.
+        ids: After :meth:`write`, each job's id, or that of the job it duplicates.
+        stored_ids: Like ``ids``, but with the id of each draft itself (a unique job stored in a
+            transaction, and merged after the commit).
     """
 
     def __init__(
@@ -181,7 +182,6 @@ class Insertion:
         return [job for job, job_id in zip(self.jobs, self.ids, strict=False) if job.id == job_id]
 
     def run(self) -> list[str]:
-        """Write and announce the jobs, and return their ids."""
         self.write()
         return self.announce()
 
@@ -218,7 +218,7 @@ class Insertion:
             self.ids = self.stored_ids = engine.enqueue(self.jobs, shares) if self.jobs else []
 
     def announce(self) -> list[str]:
-        """Send the signals and triggers. Return the ids for the caller."""
+        """Send the signals and Celery triggers, and return the job ids."""
         if not self.ids:
             return []
         queue, jobs, ids, alias = self.queue, self.jobs, self.ids, self.engine.transaction_alias
@@ -240,7 +240,7 @@ def must_wait(engine: Engine, on_commit: bool) -> bool:
     if not on_commit or (alias is not None and in_transaction(connections[alias])):
         return False
     default = connections[DEFAULT_DB_ALIAS]
-    # With "AUTOCOMMIT": False, only an atomic() block shows that the caller means a transaction.
+    # With "AUTOCOMMIT": False, only atomic() shows that a transaction is intended.
     if is_manual(default) and (default.in_atomic_block or default.settings_dict["AUTOCOMMIT"]):
         raise transaction.TransactionManagementError(
             f"Queue {engine.name!r} is not stored in the default database, so it cannot wait for "

@@ -73,7 +73,7 @@ def started(queue: TaskRegistry, job: LeasedJob, worker_id: str) -> None:
 def read_unknown_jobs(
     queue: TaskRegistry, engine: Engine, recorder: Recorder, outcomes: Sequence[Outcome]
 ) -> dict[str, JobInfo | None]:
-    """Read the jobs that other processes leased, for :func:`finished`. Call this before saving."""
+    """For :func:`finished`, read the jobs that other processes leased. Call it before they end."""
     if not (signals.job_finished.has_listeners(queue) or signals.job_retried.has_listeners(queue)):
         return {}
     ids = [outcome.job_id for outcome in outcomes if not recorder.knows_job(outcome.token)]

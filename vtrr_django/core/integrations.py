@@ -1,6 +1,6 @@
-"""What a queue needs from the layers that use optional packages.
+"""Loaders for the Celery and Django Tasks integrations.
 
-Those layers import ``Queue``, so the package's ``__init__`` provides the functions that load them.
+Those modules import ``Queue``, so ``vtrr_django/__init__.py`` assigns these functions.
 """
 
 from __future__ import annotations

@@ -18,10 +18,10 @@ _STATUS = {OutcomeKind.ACK: "completed", OutcomeKind.FAIL: "failed"}
 def confirm(
     queue: BaseQueue, outcomes: Sequence[Outcome], done: Sequence[bool], worker_id: str
 ) -> list[bool]:
-    """Return ``done``, with True for the refused outcomes that the store already has."""
+    """Return whether each outcome is saved: ``done`` says so, or an earlier call saved it."""
     confirmed = list(done)
     for index, outcome in enumerate(outcomes):
-        # The recorder forgets a lease once this process has had a reply to its outcome.
+        # The recorder only knows a lease until a reply to its outcome arrives.
         if done[index] or (job := outcome.job) is None or not queue.recorder.knows_job(job.token):
             continue
         try:
@@ -34,7 +34,7 @@ def confirm(
 
 
 def _shows(found: JobStatus | None, job: LeasedJob, kind: OutcomeKind, worker_id: str) -> bool:
-    """Return whether a job's state results from this lease, and not from a reclaim."""
+    """Return whether the job's status, ``found``, results from this lease and not a reclaim."""
     if found is None or found.timeouts > job.timeouts:
         return False
     if kind is OutcomeKind.RETRY:

@@ -1,4 +1,4 @@
-"""The rows that describe live jobs on both engines: progress, stop requests and merged ids."""
+"""Store jobs' progress, stop requests and merged ids in the database, for every engine."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _KEPT: Final = {
     MergedJob: (timedelta(days=1), "merged_into"),
     YieldClaim: (timedelta(minutes=1), "id"),
 }
-"""How old a row must be before it is pruned, and the field of the job that must have ended."""
+"""For each model, the minimum age of a row to prune, and the field with its job's id."""
 
 
 @dataclass
@@ -60,7 +60,7 @@ class RunningJobs:
         return [self.engine.name, job_id, partition_key, *times]
 
     def save_progress(self, reports: Sequence[ProgressReport]) -> None:
-        """Save the reports whose leases are still held."""
+        """Save the progress reports, except those whose lease was lost."""
         wanted = {report.job_id: report for report in reports}
 
         def write(cursor: Cursor) -> None:
@@ -68,7 +68,7 @@ class RunningJobs:
             for job_id, _, enqueued_at, key, (done, total, text) in sorted(wanted.values()):
                 columns = self._columns(job_id, key, enqueued_at)
                 rows.append([*columns, done, total, storable(text, MAX_TEXT_LENGTH)])
-            # The rows stay locked during the check, so the next holder of a lease writes later.
+            # The rows stay locked during the check, so a job's next worker writes later.
             insert_rows(cursor, [_PROGRESS], rows)
             tokens = self.engine.lease_tokens(list(wanted))
             valid = [one for one in reports if one.token in (None, tokens.get(one.job_id))]
@@ -83,7 +83,7 @@ class RunningJobs:
         """Ask a job to stop, or cancel it if its lease has just ended.
 
         This waits for the caller's commit, because a lock on the job would block its worker.
-        A job that has yielded is marked, and then passed to ``on_yielded``.
+        A job that has yielded is marked to fail, and then passed to ``on_yielded``.
         """
         if self.store.in_transaction:
             after_commit(self.store.alias, lambda: self._stop(job_id, on_yielded))
@@ -129,7 +129,7 @@ class RunningJobs:
         return self.store.with_retries(lambda: dict(rows.values_list("id", "enqueued_at")))
 
     def record_merges(self, merges: Sequence[tuple[StoredJob, str]]) -> None:
-        """Remember, for each job, the id of the job that will do its work."""
+        """Save pairs of a merged job and the id of the job that replaces it."""
         rows = [[*self._columns(j.id, j.partition_key, j.enqueued_at), into] for j, into in merges]
         targets = {job.id: into for job, into in merges}
 
@@ -142,7 +142,7 @@ class RunningJobs:
         self.store.transact(write)
 
     def merged_into(self, ids: Sequence[str]) -> dict[str, str]:
-        """Map the ids of those jobs that were merged to the jobs that replaced them."""
+        """Map each id of a merged job to the id of the job that replaced it."""
         found: dict[str, str] = {}
         for page in chunked(ids, CHUNK_SIZE):
             rows = self._merged.filter(id__in=page).values_list("id", "merged_into")
@@ -154,7 +154,6 @@ class RunningJobs:
         return MergedJob.objects.using(self.store.alias).filter(queue=self.engine.name)
 
     def prune(self) -> None:
-        """Delete the old rows of jobs that have ended."""
         for model, (age, field) in _KEPT.items():
             rows = model._default_manager.using(self.store.alias).filter(queue=self.engine.name)
             old = rows.filter(updated_at__lt=datetime.now(UTC) - age)
@@ -176,7 +175,7 @@ class RunningJobs:
 def read_progress(
     store: Store, queue: str, times: Mapping[str, datetime | None]
 ) -> dict[str, Progress]:
-    """Return the progress of the jobs that have reported any, given their ``enqueued_at`` by id."""
+    """Return the reported progress by job id. ``times`` maps the ids to their ``enqueued_at``."""
     rows = JobProgress.objects.using(store.alias).filter(queue=queue, id__in=times)
     return {
         row.id: Progress(

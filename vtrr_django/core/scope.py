@@ -1,4 +1,4 @@
-"""What surrounds a running job: its tenant's scope, and the transaction of an atomic task."""
+"""Run a job in its ``TENANT_SCOPE``, and in a transaction if its task is atomic."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 def call_in_scope(queue: BaseQueue, lease: Lease, call: Call, *, atomic: bool) -> Outcome | None:
-    """Run a job inside ``TENANT_SCOPE``, and inside a transaction if it is atomic."""
+    """Run the job through ``call``, in ``TENANT_SCOPE`` and, if ``atomic``, in a transaction."""
     scoped = get_settings().tenant_scope is not None and bool(lease.job.partition_key)
     if not atomic:
         return (

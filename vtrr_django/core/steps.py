@@ -1,4 +1,4 @@
-"""The rows of resumable jobs on both engines: their steps, and the claims to yield."""
+"""Store the steps of resumable jobs in the database, and decide which job yields its slot."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _STEPS = Table(JobStep._meta.db_table, (*_COLUMNS, "name", "state"), True, key="
 _CLAIMS = Table(YieldClaim._meta.db_table, (*_COLUMNS, "tag"))
 
 CLAIM_MICROSECONDS: Final = 1_000_000
-"""The time that a job gets to yield, and its worker to lease the waiting tenant's job."""
+"""How long a claim lasts: the time for a job to yield, and for the next job to be leased."""
 
 KEPT_WHEN_COMPLETED: Final = timedelta(days=1)
 
@@ -49,15 +49,14 @@ class StepRows:
         return Store(self.queue.config.database)
 
     def outside_scope(self) -> AbstractContextManager[object]:
-        """Let a job's own connection reach these rows, whichever role its scope has selected."""
+        """Leave the database role that ``TENANT_SCOPE`` selected, to access these rows."""
         return default_session(self._store) if get_settings().tenant_scope else nullcontext()
 
     def load(self, job: LeasedJob) -> dict[str, Saved]:
-        """Return a job's steps and loops by name."""
         return read_steps(self._store, job.queue, job.id, job.options or {})
 
     def load_one(self, job: LeasedJob, name: str) -> Saved | None:
-        """Return a page of a queryset's keys, which :meth:`load` omits."""
+        """Return one row by name. It is for a queryset's saved keys, which :meth:`load` omits."""
         rows = self._rows().filter(id=job.id, name=name).values_list("state", flat=True)
         found = self._store.with_retries(lambda: list(rows.all()))
         return load_saved(found[0]) if found else None
@@ -70,7 +69,7 @@ class StepRows:
             rows[job.id, job.token] = [[*columns, name, dump_saved(steps[name])] for name in steps]
 
         def write(cursor: Cursor) -> None:
-            # The rows stay locked during the check, so the next holder of a lease writes later.
+            # The rows stay locked during the check, so a job's next worker writes later.
             newest = {job_id: own for (job_id, _), own in rows.items()}
             insert_rows(cursor, [_STEPS], [row for own in newest.values() for row in own])
             if lost := rows.keys() - self.queue.engine.lease_tokens(list(newest)).items():
@@ -83,7 +82,7 @@ class StepRows:
         return {token for _, token in rows}
 
     def record_progress(self, job: LeasedJob) -> None:
-        """Link a job to its steps, and remove its expiry and the count of its expired leases."""
+        """Mark a job as having saved steps, and clear its ``expires`` and expired lease count."""
         engine = self.queue.engine
         options = {STEPS_OPTION: _began(job).isoformat(), "expires": None}
 
@@ -97,11 +96,13 @@ class StepRows:
             engine.reset_timeouts(job.id, job.token)
 
     def standings(self, keys: Collection[str]) -> Standings:
-        """Return which of these tenants are paused, and which tenants are waiting."""
         return self.queue.engine.standings(keys)
 
     def take_turn(self, job: LeasedJob, runtime: float) -> bool | None:
-        """Return True if a job must yield, False if it gets another slice, or else None."""
+        """Decide whether a job that has used its ``TIME_SLICE`` must yield to another tenant.
+
+        Return True if so, False if it gets a new time slice, or None to check again later.
+        """
         engine, limiter = self.queue.engine, self.queue.limits.limiter
         if limiter is not None and limiter.add_status(QueueStats()).rate_limited:
             return None  # The other tenant is not waiting for a slot.
@@ -114,7 +115,7 @@ class StepRows:
         return turn.rival is not None
 
     def _claim(self, rival: Standing) -> bool:
-        """Return False if another job is about to yield for the same turn of this tenant."""
+        """Claim a waiting tenant's next turn. Return False if another job is yielding for it."""
 
         def write(cursor: Cursor) -> bool:
             now = cursor.now()
@@ -132,7 +133,7 @@ class StepRows:
         return JobStep.objects.using(self._store.alias).filter(queue=self.queue.name)
 
     def delete(self, ids: Sequence[str]) -> None:
-        """Delete the steps of those jobs that are not waiting or running."""
+        """Delete these jobs' steps, unless the job is waiting or running."""
         for page in chunked(ids, CHUNK_SIZE):
             if ended := set(page) - self.queue.engine.live_ids(page):
                 self._store.with_retries(self._rows().filter(id__in=ended).delete)
@@ -151,7 +152,7 @@ class StepRows:
         ids: list[str] = self._store.with_retries(partial(list, unused.all()))
         for page in chunked(ids, CHUNK_SIZE):
             if ended := set(page) - engine.live_ids(page):
-                # One of them may have failed since the query, or still be in Redis's outbox.
+                # A job may have failed since the query, or still be in Redis's outbox.
                 waiting = engine.transaction_alias is None and engine.depth().outbox
                 if waiting and engine.archive(waiting) == 0:
                     return
@@ -169,7 +170,7 @@ def _began_at(options: Mapping[str, Any]) -> datetime | None:
 def read_steps(
     store: Store, queue: str, job_id: str, options: Mapping[str, Any]
 ) -> dict[str, Saved]:
-    """Return the steps and loops of the job with these payload options, oldest first."""
+    """Return a job's saved steps and loops, oldest first. ``options`` are from its payload."""
     if (began_at := _began_at(options)) is None:
         return {}
     rows = JobStep.objects.using(store.alias).filter(queue=queue, id=job_id)

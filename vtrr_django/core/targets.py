@@ -1,4 +1,4 @@
-"""A task, a handler or one of Django's tasks, with the arguments of a later call."""
+"""Describe a later call of a task, a handler or a Django task."""
 
 from __future__ import annotations
 
@@ -19,21 +19,20 @@ from vtrr_django.tasks.using import TaskWithOptions
 
 @dataclass
 class Target:
-    """The item that the jobs of a schedule, a periodic task or a callback start from."""
+    """The call that a schedule, periodic task or batch callback enqueues, as an enqueue item."""
 
     queue: str
     item: dict[str, Any]
     runnable: Runnable | None = None
 
     def prepare(self, job: NewJob, now: datetime) -> NewJob:
-        """Return a validated job as it is stored."""
         return job
 
 
 def target_of(
     queue: BaseQueue, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> Target:
-    """Validate a task and its arguments."""
+    """Validate a task and its arguments, and return them as a ``Target``."""
     if not isinstance(args, list | tuple):
         raise ValidationError("args", f"Must be a list, not {describe_kind(args)}.")
     if not isinstance(kwargs, Mapping):

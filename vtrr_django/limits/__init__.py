@@ -1,1 +1,1 @@
-"""Rates, throttles, concurrency limits and backlog limits, above the engines."""
+"""Rates, throttles, concurrency limits and backlog limits."""

@@ -21,7 +21,7 @@ from vtrr_django.limits.settings import read_setting
 from vtrr_django.limits.unique_drafts import duplicates, open_drafts
 
 COUNT_MARGIN: Final = 10_000
-"""How far beyond its limit a backlog is counted. It may be older than the limit, and any size."""
+"""How many jobs to count beyond the limit. A backlog that predates its limit can be any size."""
 
 _check_limit = partial(check_integer, minimum=0, maximum=MAX_INT32)
 
@@ -37,7 +37,7 @@ def check_backlog(engine: Engine, jobs: Sequence[NewJob]) -> None:
 
 
 def read_limits(config: QueueConfig, keys: Iterable[str]) -> dict[str, int]:
-    """Return the limits of those tenants that have one. This may call the project's function."""
+    """Return ``PARTITION_BACKLOG`` for each tenant that has one, calling it if it is a function."""
     limits = read_setting("PARTITION_BACKLOG", config.partition_backlog, keys, _check_limit)
     return {key: limit for key, limit in limits.items() if limit is not None}
 

@@ -1,4 +1,4 @@
-"""A queue's limits as one object. ``Queue`` validates the arguments and delegates to it."""
+"""Pause, resume, throttle and limit a queue. ``Queue`` validates the arguments."""
 
 from __future__ import annotations
 
@@ -43,7 +43,6 @@ class QueueLimits:
 
     @property
     def limiter(self) -> Limiter | None:
-        """What applies the queue's ``RATE``, if it has one."""
         engine, limiter = self._queue.engine, self._limiter
         if engine.config.rate is None:
             return None
@@ -71,7 +70,7 @@ class QueueLimits:
         return {} if key is None else self.shares_of([key])
 
     def update_plans(self) -> None:
-        """Read the plans of the tenants with the most ready jobs again."""
+        """Refresh the rates and concurrency limits of the tenants with the most ready jobs."""
         if (engine := self._queue.engine).config.has_plans:
             tenants = engine.partitions(limit=MAX_PLAN_UPDATES)
             update_plans(engine, [one.partition_key for one in tenants if one.ready])

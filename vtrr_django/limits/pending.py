@@ -1,4 +1,4 @@
-"""Count the jobs that will be stored when a transaction commits, and detect their duplicates."""
+"""Count pending jobs, which will be stored on commit, and detect their duplicates."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class PendingEnqueue:
         self.queue = queue
         self.jobs = list(jobs)
         self._store = store
-        # The transaction's pending jobs up to and including these. It is built only if needed.
+        # The first _count jobs of _index are those pending up to this callback. Built on demand.
         self._index: JobIndex | None = None
         self._count = 0
         self._has_run = False
@@ -82,7 +82,6 @@ class JobIndex:
         return len(self._added)
 
     def truncate(self, count: int) -> None:
-        """Forget all but the first ``count`` jobs."""
         while len(self._added) > count:
             job = self._added.pop()
             self.tenants[job.partition_key] -= 1
@@ -91,7 +90,7 @@ class JobIndex:
                 del self._by_msg_id[job.msg_id]
 
     def get_or_add(self, job: NewJob, stored: str | None) -> str:
-        """Return the id of the job that ``job`` duplicates, or add it and return its own."""
+        """Return a pending or ``stored`` duplicate's id, or else add ``job`` and return its id."""
         other = self._by_id.get(job.id)
         if other is not None:
             check_same_job(job, other.partition_key, other.task_name, other.payload)

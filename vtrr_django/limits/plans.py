@@ -1,7 +1,7 @@
-"""Give the engine the tenants' values of settings that are mappings or functions.
+"""Pass each tenant's share and *plan* (its rate and concurrency limit) to the engine.
 
-An enqueue reads them for its tenants. If an engine meets a tenant whose plan it doesn't know, such
-as one whose jobs are older than the setting, it leases none of them until it has been given one.
+An enqueue reads them from the settings. An engine leases no job of a tenant whose plan it doesn't
+know yet, as when the jobs are older than the setting.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ RETRY_SECONDS = 10.0
 
 
 class Declared(NamedTuple):
-    """The settings of an enqueue's tenants."""
+    """The shares and plans of an enqueue's tenants, by tenant."""
 
     shares: Mapping[str, float]
     plans: Mapping[str, Plan]
@@ -37,7 +37,7 @@ class Declared(NamedTuple):
 
 
 def read_declared(config: QueueConfig, keys: Collection[str]) -> Declared:
-    """Read the settings that are stored with an enqueue. This may call the project's functions."""
+    """Read the tenants' shares and plans. This may call the project's functions."""
     plans = read_plans(config, keys) if config.has_plans else {}
     return Declared(declared_shares(config.shares, keys), plans)
 
@@ -54,7 +54,7 @@ def _check_rate(value: object, path: str) -> Rate | None:
 
 
 def update_plans(engine: Engine, keys: Collection[str]) -> list[str]:
-    """Store the tenants' current plans. Log and return those that could not be read."""
+    """Store the tenants' current plans. Log and return the tenants whose plan was unreadable."""
     plans, errors = read_each(partial(read_plans, engine.config), keys)
     if first := next(iter(errors.values()), None):
         logger.error(
@@ -70,7 +70,7 @@ def update_plans(engine: Engine, keys: Collection[str]) -> list[str]:
 
 
 def look_up_plans(engine: Engine, keys: Collection[str]) -> None:
-    """Handle ``Engine.on_unknown_plans``."""
+    """Store the plans that the engine lacks, and throttle tenants whose plan is unreadable."""
     for key in update_plans(engine, keys):
         engine.throttle(key, RETRY_SECONDS)
 

@@ -1,4 +1,4 @@
-"""Store the token buckets of ``RATE``. Queues of every engine keep them in the database."""
+"""Store the token buckets of ``RATE`` in the database, for every engine."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _SELECT = f"SELECT state FROM {BUCKET} WHERE name = %s"
 
 @dataclass
 class BucketRow:
-    """One bucket in one database."""
+    """The database row of one token bucket."""
 
     name: str
     store: Store
@@ -35,17 +35,14 @@ class BucketRow:
         self._procedures = Procedures(self.store, prefix, {"bucket": self.name})
 
     def reserve(self, request: Reservation) -> tuple[int, int]:
-        """See :meth:`Reservation.reserve`."""
         count, wait = self._apply(request.reserve, "reserve", **asdict(request) | _rate(request))
         return count, wait
 
     def settle(self, request: Reservation, used: int) -> int | None:
-        """See :meth:`Reservation.settle`."""
         values = asdict(request) | _rate(request)
         return self._apply(partial(request.settle, used=used), "settle", used=used, **values)
 
     def refund(self, refund: Refund) -> None:
-        """Return the tokens of jobs that never started."""
         began = time.monotonic()
 
         def change(bucket: SharedBucket, now: int) -> None:
@@ -60,7 +57,7 @@ class BucketRow:
         return stamp, delay / SECOND
 
     def _apply(self, change: Callable[[SharedBucket, int], T], kind: str, **values: object) -> T:
-        """Make a change, or have the procedure make the one that these values describe."""
+        """Run the stored procedure with ``kind`` and ``values``, or fall back to ``change``."""
         if self._procedures.usable:
             with suppress(Declined):
                 return cast("T", self._procedures.call("change_bucket", values | {"kind": kind}))
@@ -85,11 +82,11 @@ class BucketRow:
                 cursor.run(f"UPDATE {BUCKET} SET state = %s WHERE name = %s", [state, self.name])
             return result
 
-        # A database that crashes and loses this commit takes longer to restart than it forgot.
+        # A crash may lose the latest commits, but a restart takes longer than the time they cover.
         return self.store.transact(work, durable=False)
 
     def _lock(self, cursor: Cursor) -> tuple[str, int]:
-        """Return the state, and the time after the wait for its lock."""
+        """Lock or create the row. Return its JSON, and the database's time after locking."""
         dialect = cursor.dialect
         clock = "NULL" if dialect.waited is None else f"{dialect.clock} + {dialect.waited}"
         select = f"SELECT state, {clock} FROM {BUCKET} WHERE name = %s{dialect.lock_wait}"

@@ -1,4 +1,4 @@
-"""Apply a queue's ``RATE`` to its leases, whatever its engine."""
+"""Apply a queue's ``RATE`` to its leases."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import StoreUnavailable
 
 _SHARE_SECONDS = 1.0
-"""How long a process keeps the sum of the waiting tenants' shares."""
+"""How long to cache the sum of the waiting tenants' shares."""
 
 _SETTLE_SECONDS = 0.05
 """An allowance for the time between spending a token and recording its lease."""
@@ -56,7 +56,7 @@ class Limiter:
         except StoreUnavailable:
             if not request.outcomes:
                 raise
-            count, wait = 0, 0  # Redis can still save the outcomes. The next call reports it.
+            count, wait = 0, 0  # Redis can still save the outcomes. The next call raises.
         if not count:
             done = self.engine.finish(request.outcomes) if request.outcomes else []
             return LeaseReply(done, wait=Wait(max(0, wait) / SECOND, whole_queue=True))
@@ -89,7 +89,7 @@ class Limiter:
         return None if wait is None else Wait(max(0, wait) / SECOND, whole_queue=True)
 
     def refund(self, ages: Mapping[str, float]) -> None:
-        """Return the tokens of unstarted jobs, given the seconds since each lease by its token."""
+        """Refund the rate for unstarted jobs. ``ages`` maps lease tokens to ages in seconds."""
         now, recent = time.monotonic(), self._recent.copy()
         spent = Counter(
             next((at for at, tokens in recent if token in tokens), now - age - _SETTLE_SECONDS)
@@ -102,7 +102,7 @@ class Limiter:
             self.engine.on_left_undone(error)
 
     def add_status(self, stats: QueueStats) -> QueueStats:
-        """Add the rate's effect to an engine's statistics, which only cover the throttle."""
+        """Add the effect of ``RATE`` to an engine's statistics, which only cover throttles."""
         bucket, now = self._row.read()
         own = availability(self._rate.rate.available_at(bucket.empty_at), None, now)
         is_later = own and (stats.available_at is None or stats.available_at < own["available_at"])

@@ -19,14 +19,14 @@ Exchange = Callable[[LeaseRequest], LeaseReply]
 
 
 class Reserve:
-    """One process's knowledge of the slots of one queue."""
+    """Caches the total number of worker slots of one queue."""
 
     def __init__(self) -> None:
         self._total = 0
         self._is_too_low = False
 
     def report(self, engine: Engine, worker_id: str | None = None, slots: int = 0) -> None:
-        """Record a worker's slots, if one is given, and read those of all workers."""
+        """Record a worker's slots, if one is given, and refresh the total."""
         from vtrr_django.stats import capacity  # noqa: PLC0415 - it imports models
 
         store = Store(engine.config.database)
@@ -35,10 +35,10 @@ class Reserve:
         self._total, self._is_too_low = capacity.read_slots(store, engine.name), False
 
     def exchange(self, engine: Engine, send: Exchange, request: LeaseRequest) -> LeaseReply:
-        """Send a request with all workers' slots. If all seem busy, count again and retry.
+        """Send a lease request with the total slots. If all seem busy, recount and retry.
 
-        A worker may just have been added. Otherwise the leases are those of a dead worker, or of
-        one that reports no slots, and nothing is reserved until the next report.
+        A worker may just have been added. If not, the leases belong to a worker that is dead or
+        reports no slots, and ``RESERVE`` is ignored until the next :meth:`report`.
         """
         own, reply = request.capacity, send(self._with_capacity(engine, request))
         if reply.jobs or not own or reply.busy_slots < self._capacity(engine, own):

@@ -18,7 +18,7 @@ _OUTAGES = (InterfaceError, OperationalError, OSError)
 def read_each(
     read: Callable[[list[str]], Mapping[str, T]], keys: Iterable[str]
 ) -> tuple[dict[str, T], dict[str, VTRRError]]:
-    """Call ``read`` for one tenant at a time. Return the values, and the other tenants' errors."""
+    """Call ``read`` for each tenant separately. Return the values and the errors, by tenant."""
     values: dict[str, T] = {}
     errors: dict[str, VTRRError] = {}
     for key in keys:
@@ -36,12 +36,12 @@ def read_setting(
     check: Callable[[Any, str], T | None],
     expected: str = "a number",
 ) -> dict[str, T | None]:
-    """Return each tenant's value, which is None if it has none.
+    """Return each tenant's value, or None, of a setting that is a constant, mapping or function.
 
-    A function need not answer for "", which stands for the jobs without a tenant.
+    A function may raise an exception for "", the key of jobs without a tenant.
 
     Raises:
-        ConfigurationError: The setting is a function, which raised an exception.
+        ConfigurationError: The function raised an exception.
         ValidationError: ``check`` rejected the function's result.
     """
     if isinstance(setting, Mapping) and not callable(setting):
@@ -66,6 +66,5 @@ def read_setting(
 
 
 def _name(function: object) -> str:
-    """Return the dotted path of a function, or of the class of another callable."""
     named = function if hasattr(function, "__qualname__") else type(function)
     return f"{named.__module__}.{named.__qualname__}"

@@ -1,6 +1,6 @@
-"""Throttle queues and tenants, whatever happens to the transaction of the job that requests it.
+"""Throttle queues and tenants, even if the requesting job's transaction is rolled back.
 
-A job that gets a 429 usually raises an exception, which would roll the throttle back.
+A job that gets an HTTP 429 usually raises an exception, which would undo its throttle.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _deferred: dict[str, list[Callable[[], None]]] = {}
 """The throttles that running jobs have requested inside a transaction, by lease token."""
 
 _HEADER_VALUE = re.compile(r"[\d. ]+(?=,|$)|[^,][^:]*:[^,]*|[^,]+")
-"""Seconds, a date, or anything else. The commas before a date's time don't end the value."""
+"""Matches one value of the header. A comma before a date's time doesn't end the value."""
 
 
 def parse_retry_after(header: str) -> float | None:
@@ -58,7 +58,7 @@ def check_throttle(value: object) -> float:
 
 
 def throttle(engine: Engine, partition_key: str | None, seconds: float) -> None:
-    """Call :meth:`Engine.throttle`. In a job's transaction, wait until that or the job ends."""
+    """Throttle a tenant or queue. In a job's transaction, wait for the commit or job's end."""
     job, alias, until = current_job(), engine.transaction_alias, time.monotonic() + seconds
 
     def apply() -> None:
@@ -72,12 +72,12 @@ def throttle(engine: Engine, partition_key: str | None, seconds: float) -> None:
 
 
 def has_deferred_throttles(job: LeasedJob) -> bool:
-    """Return whether :func:`apply_deferred_throttles` has anything to do."""
+    """Return whether the job has requested a throttle inside a transaction."""
     return job.token in _deferred
 
 
 def apply_deferred_throttles(job: LeasedJob) -> None:
-    """Call this when a job has ended. Applying a throttle twice changes nothing."""
+    """Apply the throttles from an ended job's transactions. Repeating one changes nothing."""
     for apply in _deferred.pop(job.token, ()):
         try:
             apply()

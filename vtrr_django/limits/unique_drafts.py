@@ -1,4 +1,4 @@
-"""The drafts of unique jobs in the open transaction, which a backlog must not count twice."""
+"""Track a transaction's drafts: unique jobs that have temporary keys until it commits."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ Settle = Callable[[Engine, Mapping[str, bool]], object]
 
 
 class Drafts:
-    """One queue's drafts, and the ``on_commit`` callback that settles them.
+    """One queue's drafts, and the ``on_commit`` callback that merges them.
 
     Attributes:
-        name: The end of their keys.
+        name: The suffix of the drafts' keys.
         ids: Whether each draft's id was returned to the caller.
-        repeats: How many of each tenant's drafts duplicate a job that was already there.
+        repeats: How many of each tenant's drafts are duplicates, which its backlog doesn't count.
     """
 
     def __init__(self, engine: Engine, settle: Settle) -> None:
@@ -40,7 +40,7 @@ class Drafts:
 
 
 def needs_drafts(engine: Engine) -> bool:
-    """Return whether a key that is stored now would stay locked, and block other connections."""
+    """Return whether a unique key stored now would block other connections until the commit."""
     if engine.transaction_alias is None or not engine.merges_jobs:
         return False
     connection = connections[engine.transaction_alias]
@@ -55,7 +55,10 @@ def open_drafts(engine: Engine) -> Drafts | None:
 
 
 def duplicates(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
-    """Like :meth:`Engine.duplicates`, but with the jobs that unique requests would really join."""
+    """Return the id of each job's stored duplicate, or None.
+
+    Unlike :meth:`Engine.duplicates`, this finds drafts, and skips stopped or expired unique jobs.
+    """
     found, drafts = engine.duplicates(jobs), open_drafts(engine)
     choices: dict[int, list[str]] = {}
     for index, job in enumerate(jobs if engine.merges_jobs else ()):

@@ -1,1 +1,1 @@
-"""Unique jobs: how requests join them, how duplicates are merged, and when they may start."""
+"""Enqueue, merge and start unique jobs. ``domain/job/unique_keys.py`` defines the terms."""

@@ -1,7 +1,7 @@
-"""Make one job do the work of other requests and jobs.
+"""Merge requests for a unique job, and its drafts (copies with temporary keys), into one job.
 
-Each step reads jobs and then changes them only if they are still the same, so no lock outlasts it.
-A step that fails leaves a duplicate, and never loses a request.
+Jobs are only changed if they are still as they were read, so no lock is held in between. A failed
+merge leaves a duplicate, and never loses a request.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _PAUSES: Final = (0.0, 0.0, 0.002, 0.01, 0.05)
 
 
 def apply(engine: Engine, plan: Callable[[], list[Change]]) -> bool:
-    """Apply the changes that ``plan`` finds necessary. Return False if some kept failing."""
+    """Apply the changes that ``plan()`` returns, retrying on conflict. Return whether it worked."""
     for pause in _PAUSES:
         if pause:
             time.sleep(pause)
@@ -53,9 +53,10 @@ def set_options(engine: Engine, job_id: str, options: Mapping[str, object]) -> N
 
 
 def join(engine: Engine, requests: Mapping[str, Sequence[NewJob]]) -> dict[str, bool]:
-    """Make the jobs with these ids also do the work of their requests.
+    """Add each list of enqueue requests to the existing job whose id is its key.
 
-    Return the ids of those that won't, and for each whether that is because it is closed.
+    Return the ids of the jobs that refused, each mapped to whether it is closed (stopped or
+    expired).
     """
     refused: dict[str, bool] = {}
     for ids in chunked(list(requests), PAGE_SIZE):
@@ -89,17 +90,17 @@ def _join(engine: Engine, requests: Mapping[str, Sequence[NewJob]]) -> dict[str,
 
 
 def settle(engine: Engine, drafts: Mapping[str, bool], *, starting: str = "") -> None:
-    """Give drafts their real keys, or merge them into the jobs that have those.
+    """Give drafts their real keys, or merge them into the jobs that already have those keys.
 
-    ``drafts`` specifies for each id whether a caller knows it. Leased drafts are left to their
-    workers, and ``starting`` is this one's.
+    ``drafts`` maps each id to whether a caller was given it. Leased drafts are skipped, except
+    ``starting``, the id of the one that this worker is about to start.
     """
     for ids in chunked(list(drafts), PAGE_SIZE):
         apply(engine, partial(_settlements, engine, ids, drafts, starting))
 
 
 def settle_requeued(engine: Engine, jobs: Sequence[NewJob]) -> None:
-    """Handle ``Engine.on_requeued``."""
+    """Merge the requeued unique jobs, which are drafts, after the commit."""
     if drafts := {job.id: True for job in jobs if is_draft(job.msg_id)}:
         alias = engine.transaction_alias if needs_drafts(engine) else None
         after_commit(alias, lambda: settle(engine, drafts))
@@ -141,7 +142,10 @@ def _settlement(
 def record_merged_ids(
     engine: Engine, changes: Sequence[Change], is_known: Mapping[str, bool]
 ) -> None:
-    """Let ``find()`` follow the ids of jobs that are about to be absorbed."""
+    """Record which job replaces each duplicate that ``changes`` delete, for ``find()``.
+
+    ``is_known`` maps each duplicate's id to whether a caller was given it. Others are skipped.
+    """
     from vtrr_django.core.running_jobs import RunningJobs  # noqa: PLC0415 - it imports models
 
     merges = [(job, one.job.id) for one in changes for job in one.absorbs if is_known[job.id]]

@@ -1,7 +1,8 @@
-"""Store requests for unique jobs, so that none is lost and none waits for another transaction.
+"""Enqueue unique jobs without losing a request or waiting for another transaction.
 
-In a transaction that other connections could wait for, each request becomes a draft, even if an
-identical job is waiting. That job may start before the commit, or belong to a rolled-back request.
+In a transaction that could block other connections, each request is stored as a draft (a job with a
+temporary key). An identical waiting job is not enough: it may start before the commit, or belong to
+a rolled-back request.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ def store_requests(
 ) -> tuple[list[str], list[str]]:
     """Store jobs of which some are unique.
 
-    Return the ids for the caller, and the ids of the jobs that have the requests until the commit.
+    Return the ids for the caller, and the stored ids, which differ for drafts that will be merged.
     """
     if not needs_drafts(engine):
         ids = _store_or_join(engine, jobs, shares)
@@ -49,7 +50,7 @@ def _store_drafts(
     found = engine.read_jobs(msg_ids=[*keys, *map(next_key, keys), *own.values()])
     holders = {job.msg_id: job for job in found if not job.is_closed}
     existing = {key: holders.get(key) or holders.get(next_key(key)) for key in keys}
-    if is_manual(connections[str(engine.transaction_alias)]):  # Own drafts may be committed.
+    if is_manual(connections[str(engine.transaction_alias)]):  # Its drafts may be committed.
         name = uuid4().hex
         for key in [key for key in keys if own[key] in holders]:
             existing[key], own[key] = existing[key] or holders[own[key]], draft_key(key, name)
@@ -74,7 +75,7 @@ def _store_drafts(
 def _store_or_join(
     engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
 ) -> list[str]:
-    """Store jobs, and make sure that those which the engine has merged will be done."""
+    """Store jobs. Join each unique duplicate to the existing job, or retry if that job refuses."""
     ids, attempt = engine.enqueue(jobs, shares), 0
     pending = dict(enumerate(jobs)) if engine.merges_jobs else {}
     while pending := {i: j for i, j in pending.items() if ids[i] != j.id and is_unique(j.msg_id)}:
@@ -105,14 +106,13 @@ class CommittedRequests:
 
     @classmethod
     def of(cls, connection: BaseDatabaseWrapper) -> CommittedRequests:
-        """Return the object for a connection's open transaction."""
         commit: CommittedRequests | None = vars(connection).get("vtrr_commit")
         if commit is None or commit._handled:  # Only an earlier commit can have filled it.
             commit = vars(connection)["vtrr_commit"] = cls()
         return commit
 
     def unhandled(self, queue: str, jobs: Sequence[NewJob]) -> list[NewJob]:
-        """Return the jobs, except unique ones that an earlier call has seen."""
+        """Return the jobs, without the unique ones that an earlier call has returned."""
         rest = [job for job in jobs if (queue, job.msg_id) not in self._handled]
         self._handled.update((queue, job.msg_id) for job in rest if is_unique(job.msg_id))
         return rest
@@ -124,7 +124,7 @@ def repeat_after_commit(
     ids: Sequence[str],
     store: Callable[[Sequence[NewJob]], object],
 ) -> None:
-    """Store duplicates after all if the existing job starts before the caller has committed."""
+    """After the caller's commit, ``store`` each unique duplicate whose existing job has started."""
     unique = [job for job in jobs if is_unique(job.msg_id)]
     stored = {job.msg_id for job, job_id in zip(jobs, ids, strict=True) if job.id == job_id}
 

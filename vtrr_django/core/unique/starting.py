@@ -26,7 +26,7 @@ from vtrr_django.domain.job.unique_keys import (
 from vtrr_django.engines.base import Engine
 
 MIN_WAIT, MAX_WAIT = 0.5, 30.0
-"""How long a job is postponed while an identical one is running. It grows with the job's age."""
+"""The range of seconds to postpone a job while an identical one runs. Older jobs wait longer."""
 
 _BUSY: Final = "The previous job with these arguments is still running."
 _DRAFT: Final = "An identical job is waiting or running."
@@ -36,7 +36,7 @@ _CHANGING: Final = ("expires", BATCH_OPTION, OWNERS_OPTION, STOP_OPTION)
 
 
 def start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
-    """Return the job with its current options if it may start, or else the outcome to save."""
+    """Return the job with its current options if it may start, or else a SNOOZE outcome."""
     return _start_unique(engine, job) if is_unique(job.msg_id) else job
 
 
@@ -54,13 +54,13 @@ def _start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
 
 
 def settle_postponed(engine: Engine, outcomes: Sequence[Outcome]) -> None:
-    """Merge the drafts among these jobs, which was impossible while they were leased."""
+    """Merge the jobs that were snoozed for being drafts, which cannot be merged while leased."""
     if drafts := {one.job_id: True for one in outcomes if one.cause is Cause.UNMERGED_DRAFT}:
         settle(engine, drafts)
 
 
 class _Start:
-    """Each kind of unique job first has its own key, and then checks the other kind's."""
+    """An attempt to start. The job first holds its RUNNING or LIVE key, then checks the other."""
 
     def __init__(self, engine: Engine, job: LeasedJob) -> None:
         self.engine, self.job = engine, job
@@ -71,7 +71,7 @@ class _Start:
         self.others: dict[str | None, StoredJob] = {}
 
     def read(self, *more: str) -> StoredJob | None:
-        """Read the job and the identical ones. Return the job, unless it is gone."""
+        """Load the job and its identical jobs. Return the job, or None if it is gone."""
         jobs = self.engine.read_jobs([self.job.id, *more], [self.running, self.live])
         self.others = {job.msg_id: job for job in jobs if job.id != self.job.id}
         self.own = next((job for job in jobs if job.id == self.job.id), None)
@@ -104,7 +104,7 @@ class _Start:
         return self.engine.take_msg_id(self.job.id, self.job.token, self.running, spare)
 
     def _begin(self) -> bool:
-        """Admit the next request, and replace the previous job if it is waiting for a retry."""
+        """Take the RUNNING key, and merge in its previous holder if that is awaiting a retry."""
         previous = [self.others[self.running].id] if self.running in self.others else []
 
         def absorb() -> list[Change]:
@@ -127,7 +127,7 @@ class _Start:
         return True
 
     def _give_up_key(self) -> list[Change]:
-        """Let an ``until_finished`` job go first, or the two could postpone each other forever."""
+        """Release the RUNNING key, or this job and an ``until_finished`` one could deadlock."""
         if (own := self.read()) is None or own.msg_id != self.running:
             return []
         return [own.change(msg_id=draft_key(self.running))]

@@ -157,7 +157,7 @@ def expiry_time(options: Mapping[str, Any] | None, enqueued_at: datetime) -> dat
 
 
 CELERY_MESSAGE = "celery"
-"""The payload option that has a whole Celery message. The job's arguments are only a copy."""
+"""The payload option with a whole Celery message. The job's arguments are only a copy."""
 
 LEASE_TIMEOUT = "vtrr_django.LeaseTimeout"
 """The ``error_class`` recorded for an expired lease."""
@@ -222,14 +222,14 @@ class Outcome:
 
     @property
     def is_unstarted(self) -> bool:
-        """Whether the job never started. Rates don't count those."""
+        """Whether the job never started, so that rates don't count it."""
         if self.kind is OutcomeKind.FAIL:
             return self.before_start
         return self.kind in (OutcomeKind.RELEASE, OutcomeKind.SNOOZE) and self.runtime == 0
 
     @property
     def returns_token(self) -> bool:
-        """Whether the tenant's rate gets the lease's token back. A job that resumes needs it."""
+        """Whether to refund the tenant's rate token, because the job yielded or never started."""
         return self.yielded or self.is_unstarted
 
 
@@ -255,8 +255,8 @@ class Renewal:
 class Expiry:
     """A request to reclaim one lease now, because its process died.
 
-    ``reason`` is empty unless the job is known to have caused that. The reason and ``traceback``
-    are only stored if the job fails.
+    ``reason`` is empty unless the job is known to have killed the process. It and ``traceback`` are
+    only stored if the job fails.
     """
 
     job_id: str
@@ -357,7 +357,7 @@ class PartitionStats:
 
 
 def tenant_may_run(paused: object, rate_limited: object, limit: int | None, leased: int) -> bool:
-    """Return ``PartitionStats.may_run``. Engines need it first, and copying many stats is slow."""
+    """Compute ``PartitionStats.may_run`` before the object exists, because copying it is slow."""
     return not (paused or rate_limited) and (limit is None or leased < limit)
 
 
@@ -421,14 +421,12 @@ class QueueStats:
 
     @property
     def outbox_seconds(self) -> float:
-        """The age of the oldest job in the outbox, or 0."""
         if self.outbox_since is None or self.now is None:
             return 0.0
         return max(0.0, (self.now - self.outbox_since).total_seconds())
 
     @property
     def oldest_wait_seconds(self) -> float:
-        """How long the oldest ready job has waited, or 0."""
         if self.oldest_ready_at is None or self.now is None:
             return 0.0
         return max(0.0, (self.now - self.oldest_ready_at).total_seconds())

@@ -10,13 +10,13 @@ from typing import Any, Final
 from vtrr_django.domain.payloads.payload import load_options
 
 BATCH_OPTION: Final = "vtrr_batch"
-"""The payload option that has the id of a member's or a callback's batch."""
+"""The payload option with the batch id of a member or a callback."""
 
 BATCH_MARK: Final = f'"{BATCH_OPTION}":"'
 """Stores find the option by this text, so that they don't parse every payload."""
 
 OWNERS_OPTION: Final = "vtrr_owners"
-"""The payload option of a job that several batches requested. "" stands for other requests."""
+"""The payload option that lists a shared job's batches. "" means a request outside any batch."""
 
 BATCH_ID_LENGTH: Final = 36
 MAX_NAME_LENGTH: Final = 200
@@ -70,7 +70,7 @@ def owners(options: Mapping[str, Any] | None) -> list[str]:
 
 
 def owner_options(names: Iterable[str]) -> dict[str, Any]:
-    """Reverse :func:`owners`. An option that the job doesn't need is None."""
+    """Return the payload options for these :func:`owners`. An unneeded option is None."""
     unique = list(dict.fromkeys(names))
     first = next(filter(None, unique), None)
     return {BATCH_OPTION: first, OWNERS_OPTION: unique if len(unique) > 1 else None}

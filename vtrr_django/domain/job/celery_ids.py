@@ -1,4 +1,4 @@
-"""Where a job keeps the ID of the Celery task that it was made from."""
+"""Map Celery task IDs to jobs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from vtrr_django.domain.job import CELERY_MESSAGE
 
 
 def celery_task_id(options: Mapping[str, Any]) -> str:
-    """Return the ID in a message that ``make_fair()`` holds. Protocol 1 has it only in the body."""
+    """Return the task ID in a ``make_fair()`` job's message headers, or "", as for protocol 1."""
     try:
         task_id = json.loads(options[CELERY_MESSAGE])["headers"]["id"]
     except (KeyError, RecursionError, TypeError, ValueError):
@@ -25,5 +25,5 @@ def converted_msg_id(task_id: str) -> str:
 
 
 def converted_job_id(task_id: str) -> str:
-    """Return that job's ID if it is a unique job, whose ``msg_id`` is taken."""
+    """Return the id of a Celery call converted to a unique job, whose ``msg_id`` is its key."""
     return str(uuid.uuid5(uuid.NAMESPACE_URL, converted_msg_id(task_id)))

@@ -36,7 +36,6 @@ class IdGenerator:
         self._lock = threading.Lock()
 
     def take(self, n: int) -> list[str]:
-        """Return ``n`` ids that sort after all earlier ones."""
         if n < 1:
             return []
         steps = unpack(f"<{n}I", self._entropy(4 * n))
@@ -52,7 +51,7 @@ class IdGenerator:
         return [_format(number) for number in numbers]
 
     def after_fork(self) -> None:
-        """Diverge from the parent's sequence, and replace the lock in case it was held."""
+        """Diverge from the parent's sequence, and replace a lock that may be held."""
         self._lock = threading.Lock()
         # One millisecond ahead: still greater than the ids that were inherited.
         self._last = ((self._last >> _RANDOM_BITS) + 1) << _RANDOM_BITS | self._random_bits()

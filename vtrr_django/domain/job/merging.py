@@ -1,4 +1,4 @@
-"""What changes when one job does the work of several requests."""
+"""Compute the changes that merge requests or duplicates into a unique job."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from vtrr_django.domain.steps.state import STEPS_OPTION
 EXPIRED_OPTION: Final = "expired"
 """The payload option of a unique job that a worker is about to fail because it has expired.
 
-A leased job that was found to be in time has False, which is never stored.
+False, which is never stored, marks a leased job that was checked and had not expired.
 """
 
 
 class UniqueRequest(NamedTuple):
-    """The payload options of a request, and when it was made by the store's clock."""
+    """The payload options of one enqueue call, and its time by the store's clock."""
 
     options: Mapping[str, Any]
     made_at: datetime
@@ -53,12 +53,12 @@ class StoredJob:
 
     @property
     def is_closed(self) -> bool:
-        """Whether it will not start again, so that no request may join it."""
+        """Whether the job was stopped or marked as expired, so that no request may join it."""
         return EXPIRED_OPTION in self.options or has_stop_option(self.options, self.enqueued_at)
 
     @property
     def has_steps(self) -> bool:
-        """Whether it will resume, instead of doing all of its work."""
+        """Whether the job will resume from saved steps, instead of doing all of its work."""
         return STEPS_OPTION in self.options and not self.is_closed
 
     @property
@@ -67,7 +67,6 @@ class StoredJob:
 
     @property
     def seconds_left(self) -> float:
-        """The time until it expires, which can be infinite or negative."""
         return self._seconds_left(self.request)
 
     def _seconds_left(self, request: UniqueRequest) -> float:
@@ -77,7 +76,7 @@ class StoredJob:
         return (deadline - now).total_seconds()
 
     def serving(self, requests: Sequence[UniqueRequest]) -> dict[str, Any]:
-        """Return the options that must change so that it also does the work of these requests."""
+        """Return the options (batches and expiry) to change when merging in these requests."""
         requests = [self.request, *requests]
         options = owner_options(owner for one in requests for owner in owners(one.options))
         if is_unique(self.msg_id):
@@ -88,7 +87,7 @@ class StoredJob:
         return {name: new for name, new in options.items() if new != self.options.get(name)}
 
     def covers(self, job: NewJob) -> bool:
-        """Return whether it does the work of a new request without any change."""
+        """Return whether a new request could be merged into this job without changing it."""
         return not self.serving([UniqueRequest(load_options(job.payload), self.read_at)])
 
     def change(
@@ -98,13 +97,13 @@ class StoredJob:
         msg_id: str | None = None,
         absorbs: Iterable[StoredJob] = (),
     ) -> Change:
-        """Describe a change of its options or its key. An option that is None is removed."""
+        """Describe new options (None removes one), a new key, and the duplicates to delete."""
         payload = change_options(self.payload, options) if options else self.payload
         return Change(self, payload, msg_id or self.msg_id, tuple(absorbs))
 
 
 class Change(NamedTuple):
-    """A job's new payload and ``msg_id``, and the waiting jobs that it replaces."""
+    """A job's new payload and ``msg_id``. ``absorbs`` are the waiting duplicates to delete."""
 
     job: StoredJob
     payload: str
@@ -113,14 +112,14 @@ class Change(NamedTuple):
 
 
 def has_yielded(job: JobInfo | None) -> bool:
-    """Return whether a job is between two slices."""
+    """Return whether a job has saved steps and is ready to resume."""
     return (
         job is not None and job.state is State.READY and STEPS_OPTION in load_options(job.payload)
     )
 
 
 def revived(job: NewJob) -> NewJob:
-    """Return a failed job as it is requeued. If it is unique, it becomes a draft."""
+    """Prepare a failed job for requeueing. A unique job gets a temporary (draft) key."""
     if not is_unique(job.msg_id):
         return job
     if EXPIRED_OPTION in load_options(job.payload):

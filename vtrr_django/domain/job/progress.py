@@ -18,7 +18,7 @@ MAX_AMOUNT: Final = 2**53
 MAX_TEXT_LENGTH: Final = 200
 
 STOP_OPTION: Final = "stop"
-"""The payload option that keeps a job from starting again. It has the job's ``enqueued_at``."""
+"""The payload option that keeps a job from starting again. Its value is ``enqueued_at``."""
 
 STOPPED: Final = "vtrr_django.exceptions.JobStopped"
 """The ``error_class`` of a stopped job."""
@@ -46,7 +46,7 @@ class Progress:
 
 
 class ProgressReport(NamedTuple):
-    """Progress to save. Without a token, the caller has just ended the lease itself."""
+    """Progress to save. ``token`` is None if the caller has just ended the lease itself."""
 
     job_id: str
     token: str | None
@@ -56,7 +56,7 @@ class ProgressReport(NamedTuple):
 
 
 class ProgressReceiver(Protocol):
-    """What receives a running job's calls. See ``execution.monitor``."""
+    """Receives a running job's progress. ``execution.monitor`` describes the methods."""
 
     def report(self, job: Any, values: Values | None) -> bool: ...
     def remember(self, job: Any, values: Values) -> None: ...
@@ -65,7 +65,7 @@ class ProgressReceiver(Protocol):
 
 
 LISTENERS: Final[dict[str, ProgressReceiver]] = {}
-"""By lease token. Unlike a context variable, this also works in a job's own threads."""
+"""The receivers by lease token. Unlike a context variable, this works in a job's own threads."""
 
 
 def check_progress(done: Any, total: Any, text: object) -> Values:

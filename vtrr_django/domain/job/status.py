@@ -36,7 +36,6 @@ class JobStatus:
         finished_at: When the job completed or failed.
         result_json: The return value as it is stored, or None if it was not stored or has expired.
         reason: Why the job failed. ``error_class`` and ``traceback`` describe the exception.
-        stop_requested: Whether the job has been asked to stop.
         earlier_attempts: Expired leases, and the retries of a task that stores results. A completed
             job keeps them as long as its result.
     """

@@ -4,8 +4,9 @@ An ``until_started`` job exchanges its WAITING key for a RUNNING key before it s
 more job be enqueued, which cannot start while the first is running. An ``until_finished`` job keeps
 its LIVE key.
 
-A job that cannot have its key yet is a *draft*. It has a key of its own, until it gets the real one
-or is merged into the job that has it.
+A *request* is one enqueue call. A *draft* is a job with a temporary key, until it gets the real key
+or is merged into the job that has it. A *closed* job was stopped or has expired, and takes no
+requests.
 """
 
 from __future__ import annotations
@@ -35,21 +36,21 @@ def is_draft(msg_id: str | None) -> bool:
 
 
 def request_key(msg_id: str) -> str:
-    """Return the key that a new request for the same job has."""
+    """Return the WAITING or LIVE key that a new request for the same job would have."""
     if is_draft(msg_id):
         return PREFIX + msg_id.removeprefix(DRAFT).rpartition("/")[0]
     return WAITING + msg_id.removeprefix(RUNNING) if msg_id.startswith(RUNNING) else msg_id
 
 
 def draft_key(msg_id: str, name: str | None = None) -> str:
-    """Return the key of a draft of the same job. Without a name, no other draft has it."""
+    """Return a draft key for the same job, ending in ``name`` or else a random suffix."""
     return (
         f"{DRAFT}{request_key(msg_id).removeprefix(PREFIX)}/{uuid4().hex if name is None else name}"
     )
 
 
 def next_key(msg_id: str) -> str:
-    """Return the key of the draft that requests join while the real job is being stopped."""
+    """Return the draft key that new requests use while a closed job has the real key."""
     return draft_key(msg_id, "next")
 
 

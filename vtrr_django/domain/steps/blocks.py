@@ -1,4 +1,4 @@
-"""Recognize the ``with`` block of a batch that an earlier run of the job has already stored."""
+"""Keep a resumed job from enqueueing the same ``with batch()`` block twice."""
 
 from __future__ import annotations
 
@@ -11,10 +11,9 @@ from vtrr_django.domain.steps.state import BATCH_PREFIX, Saved, internal_name
 
 
 class BlockRecord:
-    """The record of a block that has steps or loops. It is named after the first of them.
+    """The record of a ``with batch()`` block, named after the first step or loop inside it.
 
-    Attributes:
-        earlier_id: The batch that an earlier run has probably stored for this block.
+    ``earlier_id`` is the batch that an earlier run has probably stored for this block.
     """
 
     def __init__(self, label: str) -> None:
@@ -26,7 +25,7 @@ class BlockRecord:
         self.earlier_id = ""
 
     def open(self, steps: Steps | None) -> None:
-        """Find the next block with the same label, because the job may use the id at once."""
+        """Guess ``earlier_id`` from the label, because the job may use the id before any step."""
         self._entered = entered_scope()
         if steps is None:
             return
@@ -37,7 +36,7 @@ class BlockRecord:
                 return
 
     def reach(self, scope: Scope, name: str) -> None:
-        """Note a step or a loop in the block."""
+        """Load the block's record, if ``name`` is its first step or loop."""
         if self._place is None:
             key = internal_name(BATCH_PREFIX, name)
             self._place, self._saved = (scope, key), scope.saved.get(key)
@@ -50,7 +49,7 @@ class BlockRecord:
         return entered_scope() is not self._entered
 
     def close(self, calls: Iterable[str], *, has_new_work: bool) -> bool:
-        """Return whether an earlier run has stored the block, with these calls outside steps."""
+        """Return whether an earlier run stored this batch. ``calls`` are its jobs outside steps."""
         if self._place is not None:
             self._checksum = sum(map(digest, calls)) % 2**64
         if self._saved is None:
@@ -63,7 +62,6 @@ class BlockRecord:
         return False
 
     def save(self, batch_id: str) -> None:
-        """Record that the block has been stored."""
         if self._place is not None:
             scope, key = self._place
             details = {"label": self._label, "id": batch_id, "calls": self._checksum}

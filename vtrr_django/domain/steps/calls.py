@@ -26,7 +26,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 RESUMABLE: Final[dict[str, Callable[[], Steps]]] = {}
-"""What returns a running job's steps, by lease token. Its first call reads the saved state."""
+"""Functions that return a running job's ``Steps``, by lease token. The first call loads them."""
 
 
 def _steps_of(token: str) -> Steps:
@@ -62,7 +62,7 @@ def _state(token: str, name: str, default: object) -> Any:
 
 
 class StepMethods:
-    """The methods of a resumable job. Outside a worker, they only do the work."""
+    """The methods of a resumable job. Outside a worker, they run but save nothing."""
 
     __slots__ = ()
 

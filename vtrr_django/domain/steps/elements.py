@@ -29,7 +29,7 @@ def sorted_set(name: str, items: set[Any] | frozenset[Any]) -> list[Any]:
 
 
 class Elements(ItemReader):
-    """An iterable. A later run reads the finished items again, and compares their checksum."""
+    """Reads an iterable. A later run rereads the finished items, and compares their checksum."""
 
     def start(self) -> Awaiting[None]:
         saved = self.position
@@ -63,7 +63,7 @@ class Elements(ItemReader):
             self._refuse(f"The sequence keeps growing, so the job would never end. {_KEEP_ITEMS}")
 
     def _skip(self, count: int) -> Awaiting[bool]:
-        """Begin to read, and return whether there were this many items."""
+        """Skip the first ``count`` items, and return whether there were that many."""
         items = self._items
         self._is_async = isinstance(items, AsyncIterable) and not isinstance(items, Iterable)
         self._iterator = aiter(items) if self._is_async else iter(items)

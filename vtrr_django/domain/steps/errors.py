@@ -16,13 +16,13 @@ from vtrr_django.domain.values import simplify
 MAX_LENGTH: Final = 100_000
 
 _UNTIL_RETRY: Final = ("returned", "changes")
-"""The details of a loop that a retry ignores, so that it gets the failed row as it is now."""
+"""The keys of a loop's ``details`` that a retry drops, so that it rereads the failed row."""
 
 ERROR_HINT: Final = "Catch it inside the step's function or the item."
 
 
 class _StandIn:
-    """An object in an exception, such as a response. Only its str() and numbers were saved."""
+    """Replaces an unsaveable object in an exception. Only its text and numeric attributes work."""
 
     def __init__(self, step: str, parts: dict[str, Any]) -> None:
         vars(self).update(parts["numbers"], _step=step, _parts=parts)
@@ -47,10 +47,9 @@ class _StandIn:
 
 
 class _ErrorCodec(StepCodec):
-    """Adds exceptions. Their own constructors aren't called, because few accept their ``args``.
+    """Also encodes exceptions, bypassing their constructors because few accept their ``args``.
 
-    Attributes:
-        replaced: The objects that became stand-ins, each with the attribute that contains it.
+    ``replaced`` has the attribute name and value of each object that became a ``_StandIn``.
     """
 
     def __init__(self, step: str) -> None:
@@ -109,7 +108,7 @@ class _ErrorCodec(StepCodec):
 
 
 def _numbers(value: object) -> dict[str, Any]:
-    """Return attributes such as a status code. Others may have a request's credentials."""
+    """Return numeric attributes, such as a status code. Others may contain credentials."""
     attributes = getattr(value, "__dict__", {}).items()
     return {name: one for name, one in attributes if type(one) in (int, float, bool)}
 
@@ -125,7 +124,7 @@ def _path_of(kind: type) -> str:
 
 
 def _find_class(path: str, base: type) -> Any:
-    if "<locals>" in path:  # A function defines it, so the newest one is in use.
+    if "<locals>" in path:  # The class cannot be imported, so use its newest definition.
         return [kind for kind in _subclasses(base) if _path_of(kind) == path][-1]
     if not issubclass(kind := resolve_name(path), base):
         raise TypeError(f"{path} is not a subclass of {base.__name__}.")
@@ -148,7 +147,7 @@ class Raised:
         self.saved = Saved(self._dump(), details=details, states=states)
 
     def _dump(self) -> str:
-        """Return the exception as text, or "" if that would not give an equal one."""
+        """Return the exception as text, or "" if the text would not restore an equal one."""
         try:
             copy = self._codec.load(text := self._codec.dump(self.error))
             is_equal = type(copy) is type(self.error) and str(copy) == str(self.error)
@@ -157,7 +156,7 @@ class Raised:
         return text if is_equal and len(text) <= MAX_LENGTH else ""
 
     def can_replay(self) -> bool:
-        """Return False if the function that has caught it names a part that was not saved."""
+        """Return False if the exception, or a part that its handler may read, was not saved."""
         traceback = self.error.__traceback__
         names = _names_in(traceback.tb_frame) if traceback else set()
         if not self.saved.value or names & {"__cause__", "__context__"}:
@@ -175,7 +174,7 @@ class Raised:
 
 
 def _names_in(frame: FrameType) -> set[str]:
-    """Return the attributes that a function may read, itself or in a function that it names."""
+    """Return the names in a frame's code, and in the global functions that it refers to."""
     names = frame.f_code.co_names
     helpers = (one for one in map(frame.f_globals.get, names) if type(one) is FunctionType)
     return set(names).union(*(one.__code__.co_names for one in helpers))
@@ -200,7 +199,7 @@ def load_error(name: str, saved: Saved) -> Exception:
 
 
 def without_errors(saved: Saved) -> Saved:
-    """Return a record in which a step or a loop that has not finished can take another path."""
+    """Return a record without the exceptions of unfinished steps and loops, so they run again."""
     inner = {name: without_errors(one) for name, one in saved.inner.items()}
     inner = {name: one for name, one in inner.items() if one.has_progress}
     details = {name: one for name, one in saved.details.items() if name not in _UNTIL_RETRY}

@@ -1,4 +1,4 @@
-"""Find out how a ``for`` statement was left. Only the bytecode shows that to its iterator."""
+"""Inspect bytecode to tell an iterator how its ``for`` statement was left."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ class Exit(Enum):
     """How a ``for`` statement was left before its last item.
 
     Attributes:
-        BREAK: With ``break``, or a ``return`` that skips no code and gives no other value.
-        RETURN: With another ``return``, or a ``break`` past an ``else`` block that never ends.
+        BREAK: With ``break``, or a ``return`` that has the same effect.
+        RETURN: With another ``return``, or a ``break`` past an ``else`` block that always exits.
         UNKNOWN: With an exception, or by code that is not the statement's own.
     """
 
@@ -30,7 +30,7 @@ class Exit(Enum):
 
 
 class CodePosition(NamedTuple):
-    """An instruction in one call of a function. A reference to the frame would keep its locals."""
+    """An instruction in a running function. It omits the frame, which would keep locals alive."""
 
     frame_id: int
     code: CodeType
@@ -55,7 +55,7 @@ class CodePosition(NamedTuple):
 
 
 def caller_of(frame: FrameType) -> CodePosition:
-    """Return the instruction that has called a function."""
+    """Return the caller's instruction that started this frame."""
     caller = frame.f_back or frame
     return CodePosition(id(caller), caller.f_code, caller.f_lasti)
 

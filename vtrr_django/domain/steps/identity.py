@@ -26,12 +26,12 @@ def digest(text: str) -> int:
 
 
 def identity(item: object) -> str:
-    """Describe an item by its key, because a loop often changes the rest, or else by its value."""
+    """Describe an item by its id if it has one, because loops change other fields, or by value."""
     return _temporary_folder().sub("", _describe(item, 0, None))
 
 
 def contents(item: object) -> str | None:
-    """Describe all of an item, or return None if a part of it has no known value."""
+    """Describe an item's whole value, or return None if a part cannot be described."""
     unknown: list[object] = []
     text = _describe(item, 0, unknown)
     return None if unknown else text
@@ -39,12 +39,12 @@ def contents(item: object) -> str | None:
 
 @cache
 def _temporary_folder() -> re.Pattern[str]:
-    """Each run that unpacks an archive gets another folder from ``tempfile``."""
+    """Match ``tempfile`` folders in paths, because their names differ in each run."""
     return re.compile(re.escape(tempfile.gettempdir()) + r"/[\w.-]*\w{8}/")
 
 
 def _describe(item: Any, depth: int, unknown: list[object] | None) -> str:
-    """With a list for the ``unknown`` parts, also describe the fields beside a key."""
+    """Describe an item by its id. If ``unknown`` is a list, use all fields and collect failures."""
     if type(item) in _PLAIN or (type(item) is list and _PLAIN.issuperset(map(type, item))):
         return repr(item)
     if isinstance(item, tuple) and hasattr(item, "_asdict"):

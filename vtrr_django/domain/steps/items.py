@@ -15,12 +15,12 @@ from vtrr_django.domain.steps.state import Saved, refuse
 T = TypeVar("T")
 
 Awaiting = Generator[Awaitable[Any], Any, T]
-"""Code that ``iterate()`` and ``aiterate()`` share. It yields whatever must be awaited."""
+"""A generator that yields awaitables, so that ``iterate()`` and ``aiterate()`` can share it."""
 
 
 @dataclass
 class LoopCall:
-    """The name and ``chunk`` of a call of ``iterate()``, its saved position, and its job."""
+    """The arguments of an ``iterate()`` call, its saved position, and its job."""
 
     name: str
     chunk: int | None
@@ -30,11 +30,7 @@ class LoopCall:
 
 
 class ItemReader(ABC):
-    """The items that a loop has not finished.
-
-    Attributes:
-        position: The position after the finished items, in which a chunk counts as its length.
-    """
+    """Reads a loop's unfinished items. ``position`` is the record after the last finished one."""
 
     def __init__(self, call: LoopCall, items: Any) -> None:
         self._call, self._items, self.position = call, items, replace(call.saved, is_legacy=False)
@@ -50,27 +46,27 @@ class ItemReader(ABC):
         """Return whether there is another item or chunk. Call this once before each."""
 
     def read(self) -> Awaiting[list[Any]]:
-        """Return that chunk, or a list with the one item."""
+        """Return the next chunk, or a list with the next item."""
         yield from ()
         return self._current[:]
 
     def watch(self, item: Scope) -> None:  # noqa: B027 - it is optional
-        """Remember what was read, before the job can change it. A direct call omits this."""
+        """Remember the current item before the job can change it. Only called in a worker."""
 
     @abstractmethod
     def finish(self) -> None:
-        """Move :attr:`position` past what was read."""
+        """Move :attr:`position` past the current item or chunk."""
 
     def unfinished(self) -> Saved:
-        """Return the position, with the details by which a later run finds what was read."""
+        """Return the position, with the details that identify the current item in a later run."""
         return self._with_details(length=len(self._current))
 
     def can_resume(self) -> bool:
-        """Return whether a later run could read the same again. This precedes a yield."""
+        """Return whether a later run could read the current item again. Called before a yield."""
         return True
 
     def pass_over(self) -> None:
-        """Skip an ended loop. The job may read on where ``break`` or ``islice()`` stopped."""
+        """Skip a finished loop. Advance its iterator, which the job may use after the loop."""
         if isinstance(items := self._items, Iterator):
             length = self.position.details.get("length", type(items).__module__ == "itertools")
             for _ in islice(items, self._done() + length if length else 0):
@@ -96,7 +92,7 @@ class ItemReader(ABC):
         return replace(self.position, details={**self.position.details, **details})
 
     def _check_kind(self, kind: str) -> None:
-        """Refuse a position in another kind of items, which a deployment can cause."""
+        """Fail if the position was saved for another kind of items, as after a deployment."""
         if self.position.details.get("kind", kind) != kind:
             self._refuse_kind()
         self.position = self._with_details(kind=kind)

@@ -1,7 +1,7 @@
 """The objects that ``iterate()`` and ``aiterate()`` return.
 
-Each ``for`` statement gets its own iterator from them. It drops that iterator when it is left, even
-if a variable or a traceback keeps the first object.
+Each ``for`` statement gets a second iterator from them, whose ``__del__()`` reveals that the loop
+was left, even if a variable or a traceback keeps the first.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from vtrr_django.domain.steps.state import refuse
 
 
 class LazyLoop:
-    """Creates a loop once. That may read the job's steps, so async code must do it in a thread."""
+    """Creates a ``Loop`` on first use. That may run a query, so async code does it in a thread."""
 
     def __init__(self, create: Callable[[], Loop]) -> None:
         self._create = create

@@ -10,10 +10,9 @@ from vtrr_django.exceptions import ValidationError
 
 
 class Keeper:
-    """Saves a job's state and interrupts the job. This base class is for direct calls.
+    """The hooks that save and interrupt a job. Outside a worker, these defaults do neither.
 
-    Attributes:
-        refusal: The error that fails this run, even if the job has caught it.
+    ``refusal`` is the error that fails this run, even if the job has caught it.
     """
 
     saves = False
@@ -24,13 +23,13 @@ class Keeper:
         return True
 
     def check(self) -> None:
-        """Raise the exception that ends this run again, in case the job has caught it."""
+        """Raise the job's stop or yield exception again, in case the job has caught it."""
 
     def refuse(self, error: ValidationError) -> None:
         """Start no more steps or items, because one could not be saved or resumed."""
 
     def reach(self, scope: Scope, name: str) -> None:
-        """Tell the open block of a batch that it contains a step or a loop."""
+        """Notify the open ``with batch()`` block, if any, of a step or a loop inside it."""
 
     def before_work(self, scope: Scope) -> None:
         """Raise an exception if the job should end before its next step or item."""
@@ -39,20 +38,20 @@ class Keeper:
         """Raise an exception if a test interrupts the job after a step or a loop."""
 
     def extend_turn(self, seconds: float) -> None:
-        """Make up for the time that a loop took to find its position."""
+        """Extend the job's time slice by the seconds that a loop took to find its position."""
 
     def after_commit(self, callback: Callable[[], None]) -> None:
         """Call a function once the job's open transactions and batch have committed, if they do."""
         callback()
 
     def save(self) -> None:
-        """Wait until the state is saved."""
+        """Save the job's steps, and wait until that is done."""
 
     def save_keys(self, pages: Mapping[str, Saved]) -> None:
         """Save rows with a queryset's keys, which are not kept in memory."""
 
     def load_keys(self, name: str) -> Saved | None:
-        """Return one of those rows."""
+        """Return a row that :meth:`save_keys` has saved."""
         return None
 
     def report(self, done: int, total: int | None, name: str) -> None:
@@ -62,4 +61,4 @@ class Keeper:
         """Log that the job may have taken another path than an earlier run."""
 
     def close(self, *, has_returned: bool) -> None:
-        """Save what is left at the end of the run."""
+        """Save any unsaved steps at the end of the run."""

@@ -39,7 +39,6 @@ def _reader_of(call: LoopCall, items: Any) -> ItemReader:
 
 
 def _item_of(saved: Saved) -> object:
-    """Return what identifies a position's unfinished item."""
     return saved.item, saved.details.get("next_checksum")
 
 
@@ -47,7 +46,7 @@ class LoopConsumer:
     """A ``for`` statement, or other code that requests a loop's items.
 
     Attributes:
-        is_direct: Whether only the statement has the iterator, so that the loop sees it end.
+        is_direct: Whether only a ``for`` statement holds the iterator, so that leaving drops it.
         fetched_at: The instruction that requested the last item.
     """
 
@@ -109,7 +108,7 @@ class Loop:
         return []
 
     def _check_path(self, *, is_first: bool) -> None:
-        """Refuse to go to another item than the one from which an earlier run has returned."""
+        """If an earlier run used ``return`` at an item, fail if this run gets any other item."""
         if (loaded := self._loaded) is None or not loaded.details.get("returned"):
             return
         if not is_first or _item_of(self.reader.unfinished()) != _item_of(loaded):
@@ -120,7 +119,7 @@ class Loop:
             )
 
     def _change_consumer(self, consumer: LoopConsumer) -> None:
-        """A later run would give the rest of the items to the first consumer."""
+        """Set the consumer. With two, a resumed run would give the first one all the items."""
         if self._consumer is not None:
             problem = "The items are read in two places. Give them to one for statement."
             loaded = self._loaded
@@ -144,7 +143,7 @@ class Loop:
             problem = "Two loops cannot advance together, as in zip(). Pass zip() to iterate()."
             refuse(self.name, problem)
         self._steps.settle()
-        self._parent.restore_states(saved.states)  # The items may be a part of a state,
+        self._parent.restore_states(saved.states)  # The items may be part of a state() value,
         yield from self.reader.start()
         self._parent.restore_states(saved.states)  # or come from a generator that changes one.
         if saved.done:
@@ -175,7 +174,6 @@ class Loop:
         self._record(self.reader.position)
 
     def _last_states(self, *, is_finished: bool) -> Snapshots:
-        """Return the states at the end of the loop."""
         if (scope := self._item) is None:
             scope = Scope(self._parent, {})
             scope.is_concurrent = self._is_adopted or bool(self._steps.scopes_in(self._parent))
@@ -191,7 +189,7 @@ class Loop:
         self._update(self._unfinished(inner))
 
     def can_resume(self) -> bool:
-        """Return False if the current item's row is gone, or the job may have left the loop."""
+        """Return False if the current item cannot be reread, or the job may have left the loop."""
         consumer = self._consumer
         if consumer is None or not consumer.is_direct or consumer.fetched_at.is_in_generator:
             return False
@@ -210,7 +208,7 @@ class Loop:
             self._record(saved if saved.item != self._saved.item else self._saved)
 
     def fail(self, error: BaseException) -> None:
-        """End the loop, because requesting an item has raised an exception."""
+        """End the loop after requesting an item has raised ``error``."""
         self.close()
         self.reader.release()
         was_running, self._has_ended = not self._has_ended, True
@@ -234,7 +232,7 @@ class Loop:
             self._steps.left_loops.append(self)
 
     def settle(self, errors: Sequence[BaseException]) -> None:
-        """Decide what later runs do with a loop that was left, now that the job has gone on."""
+        """Record whether the loop was left by ``break``, an exception or ``return``."""
         if self._exit is None or self._item is None:
             return
         place, kind, states = self._exit
@@ -270,7 +268,7 @@ class Loop:
             self._steps.after_commit(self._parent, self._publish)
 
     def _update(self, saved: Saved) -> None:
-        """Change the position, whichever transactions the job has opened since the last item."""
+        """Change the position without waiting for transactions opened since the last item."""
         self._saved = saved
         if not self._awaits_commit:
             self._publish()

@@ -14,22 +14,21 @@ Changes = dict[str, dict[str, tuple[int | None, str]]]
 class Arguments:
     """The model instances among a step's arguments, as they were before the call.
 
-    Attributes:
-        keys: The model and the primary key of each one that has a row.
+    ``keys`` has the model and primary key of each saved instance.
     """
 
     keys: Sequence[str] = ()
 
     def changes(self) -> Changes:
-        """Return how the instances have changed since."""
+        """Return how the instances have changed since the call began."""
         return {}
 
     def apply(self, changes: Changes) -> None:
-        """Repeat the changes of an earlier run."""
+        """Repeat on the instances the changes that an earlier run saved."""
 
 
 class Orm:
-    """The behavior in a program without models. The app sets ``installed`` when it is ready."""
+    """Model support for steps. This default has none, and the app replaces ``installed``."""
 
     installed: ClassVar[Orm]
 
@@ -38,11 +37,11 @@ class Orm:
         return None
 
     def arguments_in(self, inputs: Sequence[object]) -> Arguments:
-        """Find the model instances among the objects that a step's function gets."""
+        """Find the model instances among a step's inputs."""
         return Arguments()
 
     def dump_instances(self, name: str, result: object) -> tuple[object, str]:
-        """Replace the model instances in a result with their keys, and describe them in a text."""
+        """Return the result with keys in place of model instances, and a text to restore them."""
         return result, ""
 
     def load_instances(self, result: Any, text: str) -> Any:

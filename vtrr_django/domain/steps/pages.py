@@ -15,18 +15,18 @@ from vtrr_django.domain.steps.state import Saved, load_value
 from vtrr_django.domain.values import describe_kind
 
 MAX_STALLS: Final = 100
-"""The pages that can have the same cursor, if they are empty or it has advanced before."""
+"""How often a cursor may repeat, if its pages are empty or it has advanced before."""
 MAX_SCROLLS: Final = 100_000
-"""The pages of a cursor that never changes, because a server keeps the position."""
+"""How often a cursor that never changes may repeat, as when the server keeps the position."""
 MAX_LENGTH: Final = 100_000
-"""A page with a longer text is not saved."""
+"""The maximum length of a saved page's JSON."""
 
 
 class Pages(ItemReader):
     """A function that takes a cursor, and returns an item and the next cursor.
 
-    The same cursor may not give the same page again. An unfinished page is therefore saved with
-    the steps that have processed it, or else its records' checksum is.
+    A cursor may not give the same page twice, so an unfinished page that has steps is saved. If
+    that is impossible, a checksum of its records is.
     """
 
     def start(self) -> Awaiting[None]:
@@ -106,13 +106,13 @@ class Pages(ItemReader):
         return page, self._call.job.dump_value(self._call.name, cursor, replaces=self._cursor)
 
     def _is_repeat(self, page: object, cursor: str) -> bool:
-        """Return whether the last page has come again. Refuse cursors that would never end."""
+        """Return whether this page repeats the previous one. Fail if the cursors never end."""
         details, done = self._details, self._done()
         hint = "Return None as the cursor after the last item."
         if cursor != self._cursor or cursor == "null":
             if details.get("landmark") == digest(cursor):
                 self._refuse(f"The function's cursors go in a circle. {hint}")
-            if done.bit_count() <= 1:  # A circle of any length eventually contains one of these.
+            if done.bit_count() <= 1:  # Brent's cycle detection: remember each 2**n-th cursor.
                 details["landmark"] = digest(cursor)
             details.update(stalls=0, repeats=0, page=None)
             return False
@@ -134,7 +134,7 @@ class Pages(ItemReader):
 
 
 def _checksum(pages: list[Any]) -> int:
-    """Describe the records of pages, without other fields such as the id of their request."""
+    """Hash the pages' lists of records, ignoring other fields such as a request id."""
     return digest(identity([_lists_in(page) or page for page in pages]))
 
 

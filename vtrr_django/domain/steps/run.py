@@ -1,4 +1,4 @@
-"""One run of a resumable job: which scopes are open, and whether a later run could get here."""
+"""Track the open scopes of one run of a resumable job, and whether it can safely yield."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ UNREACHED: Final = (
 
 
 class BegunLoop(Protocol):
-    """A loop that has begun. ``loops.Loop`` describes the methods."""
+    """The methods of ``loops.Loop`` that ``Steps`` calls."""
 
     def can_resume(self) -> bool: ...
     def close(self) -> None: ...
@@ -32,10 +32,10 @@ class Steps:
     """The steps and loops of one run of a job.
 
     Attributes:
-        state: The job's own scope.
+        state: The job's outermost scope.
         open_scopes: The running steps, and the running items with their loops.
         left_loops: The loops that were left early since the last step or item.
-        raised: The exceptions of steps and loops since then.
+        raised: The exceptions that steps and loops have raised since then.
     """
 
     def __init__(self, keeper: Keeper, state: JobScope) -> None:
@@ -54,7 +54,7 @@ class Steps:
             raise
 
     def current_scope(self, name: str) -> tuple[Scope, bool]:
-        """Return the caller's scope, and whether the caller is a thread that had to adopt it."""
+        """Return the caller's scope, and whether it is a guess for a thread without context."""
         scope = entered_scope()
         if scope is not None and scope.outer[-1] is self.state:
             return scope, False
@@ -75,17 +75,16 @@ class Steps:
         return any(loop and scope in one.outer for one, loop in self.open_scopes.copy().items())
 
     def scopes_in(self, parent: Scope) -> list[Scope]:
-        """Return the open scopes directly inside another."""
         return [one for one in self.open_scopes.copy() if one.outer[0] is parent]
 
     def claim(self, name: str, *, is_loop: bool) -> tuple[Scope, bool, Saved | None]:
-        """Use a name. Return :meth:`current_scope`, and what was saved under the name."""
+        """Reserve a step's or loop's name. Return :meth:`current_scope` and its saved record."""
         scope, is_adopted = self.current_scope(name)
         saved = scope.claim(name, is_loop=is_loop, is_adopted=is_adopted)
         return scope, is_adopted, saved
 
     def enter(self, scope: Scope, loop: BegunLoop | None, *, is_adopted: bool) -> None:
-        """Begin an item, or a step's function."""
+        """Open the scope of a loop's item, or of a step if ``loop`` is None."""
         scope.is_adopted = scope.is_concurrent = is_adopted
         for other in self.scopes_in(scope.outer[0]) if self.open_scopes else ():
             scope.is_concurrent = other.is_concurrent = True
@@ -94,7 +93,7 @@ class Steps:
             ENTERED.set(scope)
 
     def exit(self, scope: Scope) -> None:
-        """End an item or a step's function, and any loop that a variable keeps open inside it."""
+        """Close the scope of an item or a step, and any loop that is still open inside it."""
         self.open_scopes.pop(scope, None)
         ENTERED.set(scope.entered_from)
         for other, loop in self.open_scopes.copy().items():
@@ -105,7 +104,7 @@ class Steps:
                 scope.outer[0].obstacle = f"{problem} Wait for it there."
 
     def after_commit(self, scope: Scope, publish: Callable[[], None]) -> None:
-        """Call a function that records work, once that work can no longer be rolled back."""
+        """Call ``publish``, which records work, once that work can no longer be rolled back."""
 
         def on_commit() -> None:
             scope.uncommitted -= 1
@@ -115,7 +114,7 @@ class Steps:
         self.keeper.after_commit(on_commit)
 
     def settle(self) -> None:
-        """Record that the job has gone on after leaving loops or catching exceptions."""
+        """Record the loops that the job has left and the exceptions that it has caught."""
         self.keeper.check()
         if not (self.left_loops or self.raised):
             return
@@ -132,7 +131,7 @@ class Steps:
             self.keeper.after_commit(self.keeper.save)  # A crash must not change the path either.
 
     def is_idle(self, scope: Scope) -> bool:
-        """Return whether a yield in a scope would interrupt no step, and only items that resume."""
+        """Return whether a yield in ``scope`` would interrupt no step, and only resumable items."""
         if not (scope.saved or scope is self.state):
             return False  # The item has saved nothing, so all of its code would run again.
         return all(
@@ -150,7 +149,7 @@ class Steps:
         return ""
 
     def check_reached(self, scope: Scope) -> None:
-        """Warn if an item or the job has ended on another path than an earlier run took."""
+        """Warn if an ended item or job has skipped a step or loop that an earlier run saved."""
         if names := scope.unreached():
             self.keeper.warn(UNREACHED.format(repr(names[0])))
 

@@ -1,4 +1,4 @@
-"""The scopes in which steps have their names: a job, an item of a loop, or a step's function."""
+"""Scopes are the namespaces of steps: a job, an item of a loop, or a step's function."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def entered_scope() -> Scope | None:
 
 
 class Scope:
-    """The steps, loops and states of a job, of an item, or of one call of a step's function.
+    """The steps, loops and ``state()`` values of a job, an item, or one call of a step.
 
     Attributes:
         outer: The scopes around it, innermost first.
@@ -36,11 +36,11 @@ class Scope:
         failures: The calls of each step that have raised an exception.
         step_name: The step whose function this is, if any.
         older_threads: The threads that existed before that function was called.
-        is_adopted: A thread without the job's context has opened it.
+        is_adopted: It was opened by a thread without the job's context variables.
         is_concurrent: It is adopted, or another scope was open beside it.
         is_finished: Its item or step has finished, so its own steps are no longer saved.
         was_left: Its loop was left in the middle of the item.
-        obstacle: Why a later run could not take the same path through it.
+        obstacle: Why a later run might take another path, so that the job must not yield.
         uncommitted: The number of its steps and loops that await a commit, or were rolled back.
     """
 
@@ -65,7 +65,6 @@ class Scope:
 
     @property
     def chain(self) -> tuple[Scope, ...]:
-        """This scope and the outer ones."""
         return (self, *self.outer)
 
     @property
@@ -74,7 +73,7 @@ class Scope:
         return self.outer[0].item if self.step_name else self
 
     def claim(self, name: str, *, is_loop: bool, is_adopted: bool) -> Saved | None:
-        """Use a name for the first time, and return what was saved under it."""
+        """Reserve a step's or loop's name, and return the record that an earlier run saved."""
         if name in self.names:
             refuse(
                 name,
@@ -90,7 +89,7 @@ class Scope:
         return saved
 
     def _take_legacy(self, name: str, is_adopted: bool) -> Saved | None:
-        """Version 0.2.0 saved a step's own steps beside it, and a thread's in the job's scope."""
+        """Find a record where 0.2.0 saved it: beside the outer step, or in the job's scope."""
         for scope in (self.item, self.chain[-1]) if is_adopted else (self.item,):
             saved = scope.saved.get(name)
             if saved is not None and saved.is_legacy and name not in scope.names:
@@ -107,14 +106,13 @@ class Scope:
         )
 
     def put(self, name: str, saved: Saved) -> None:
-        """Record progress."""
         self.saved[name], reported = saved, None
         # This repeats if another thread has put a step meanwhile.
         while self._on_change and not self.is_finished and reported != self.saved:
             self._on_change(reported := self.saved.copy())
 
     def _visible_variables(self) -> Iterator[tuple[StateVariable, bool]]:
-        """Yield each state, and whether other work can change it at the same time."""
+        """Yield each ``state()`` variable in reach, and whether concurrent work can change it."""
         is_shared = False
         for scope in self.chain:
             for variable in list(scope.variables.values()):
@@ -122,20 +120,20 @@ class Scope:
             is_shared = is_shared or scope.is_concurrent
 
     def restore_states(self, states: Snapshots) -> None:
-        """Pass a step or a position that an earlier run has saved."""
+        """Restore the ``state()`` values that an earlier run saved with a step or a loop."""
         for variable, _ in self._visible_variables():
             if variable.key in states:
                 variable.restore(states[variable.key])
 
     def begin_states(self, *, is_new_work: bool = True) -> Snapshots:
-        """Return the states before a step or a loop."""
+        """Return snapshots of the ``state()`` values before a step or a loop."""
         return {
             variable.key: variable.begin_work() if is_new_work else variable.snapshot()
             for variable, _ in self._visible_variables()
         }
 
     def state_versions(self, earlier: Mapping[str, int]) -> dict[str, int]:
-        """Return the states' versions, which must not be lower than an earlier run had here."""
+        """Return each ``state()`` value's version. Fail if one is lower than in ``earlier``."""
         versions = {}
         for variable, _ in self._visible_variables():
             if variable.version < earlier.get(variable.key, 0):
@@ -147,7 +145,7 @@ class Scope:
         return versions
 
     def passed_states(self, states: Snapshots) -> Snapshots:
-        """Return the snapshots that are right for this point of the task, and so can be saved."""
+        """Omit the snapshots that include work from later in the task, or from concurrent work."""
         return {
             one.key: states[one.key]
             for one, is_shared in self._visible_variables()
@@ -155,7 +153,7 @@ class Scope:
         }
 
     def end_states(self, before: Snapshots, *, is_finished: bool, is_last: bool) -> Snapshots:
-        """Return the states to save with this step or item, given those from its beginning.
+        """Return the ``state()`` snapshots to save after a step or item that began with ``before``.
 
         ``is_last`` is false for an item after which its loop continues.
         """
@@ -214,7 +212,7 @@ class JobScope(Scope):
             raise ValidationError(path, f"It exceeds {limit}. Keep the data in your database.")
 
     def forget_errors(self) -> None:
-        """Let the next attempt call the steps that have failed. A failure alone is not saved."""
+        """Drop the saved exceptions, so that a retry calls the failed steps again."""
         for name, saved in self.saved.copy().items():
             if (cleared := without_errors(saved)) is not saved:
                 self.put(name, cleared)
@@ -227,7 +225,7 @@ class JobScope(Scope):
             self._changed[list(self.saved)[-1]] = None
 
     def take_changes(self) -> dict[str, Saved]:
-        """Return what has not been saved. Call :meth:`restore_changes` if saving it fails."""
+        """Return the unsaved records. Call :meth:`restore_changes` if saving them fails."""
         names = list(self._changed)
         self._has_rows = self._has_rows or bool(names)
         for name in names:

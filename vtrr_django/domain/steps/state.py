@@ -1,4 +1,4 @@
-"""What a resumable job has finished, and the format in which that is stored."""
+"""The saved records of a resumable job's steps and loops, and their JSON format."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from vtrr_django.domain.values import MAX_TASK_NAME_LENGTH
 from vtrr_django.exceptions import ValidationError
 
 STEPS_OPTION: Final = "steps"
-"""The payload option of a job that has saved state. It has the job's first ``enqueued_at``.
+"""The payload option of a job that has saved steps. Its value is the first ``enqueued_at``.
 
-The state has the same time, so it follows a requeued job, but not another job with the same id.
+The steps' rows have that time too, so they follow a requeued job, but not a new job with its id.
 """
 
 INTERNAL: Final = "\x1f"
-"""Begins an internal name. No step's name has a control character, so 0.2.0 ignores these."""
+"""The prefix of internal names. Steps cannot use control characters, so 0.2.0 ignores them."""
 
 CALL_PREFIX: Final = f"{INTERNAL}call "
 BATCH_PREFIX: Final = f"{INTERNAL}batch "
@@ -29,23 +29,22 @@ KEYS_PREFIX: Final = f"{INTERNAL}keys "
 
 
 def internal_name(prefix: str, name: str) -> str:
-    """Join a prefix and a step's name, so that the result fits the column."""
+    """Join a prefix and a step's name, shortened with a hash if needed to fit the column."""
     if len(joined := prefix + name) <= MAX_TASK_NAME_LENGTH:
         return joined
     return joined[: MAX_TASK_NAME_LENGTH - 16] + blake2b(name.encode(), digest_size=8).hexdigest()
 
 
 def refuse(name: str, problem: str) -> NoReturn:
-    """Fail the job without a retry, because of a step or a loop."""
+    """Raise the ValidationError that fails the job without a retry, for this step or loop."""
     raise ValidationError(f"step {name!r}", problem)
 
 
 @dataclass(slots=True, eq=False)
 class Snapshot:
-    """A value of ``state()`` at one point of a job. It is converted to or from text on first use.
+    """A copy of a ``state()`` value, converted to or from text on first use.
 
-    Attributes:
-        version: The number of finished steps and items that have changed the value.
+    ``version`` is the number of finished steps and items that have changed the value.
     """
 
     version: int
@@ -69,18 +68,18 @@ Snapshots = Mapping[str, Snapshot]
 
 @dataclass(slots=True, eq=False)
 class Saved:
-    """A step, or the position of a loop. An instance is never changed once a scope has it.
+    """The record of a step, or of a loop's position. It never changes once a scope has it.
 
     Attributes:
         value: The step's result or the loop's cursor, in the format of a task's result.
         done: The number of finished items, or None for a step.
         end: The key of a queryset's last row when the loop began.
-        item: The key of its row that has begun, but is not finished.
+        item: The key of the queryset's unfinished row.
         inner: The steps and loops inside the unfinished item or call.
         details: JSON values that depend on the kind of step or loop.
         states: The values of ``state()`` after the step or the last finished item.
         error: The exception that ended the call or loop, as its ``value`` and ``states``.
-        is_legacy: Whether 0.2.0 saved this, which has none of the last three.
+        is_legacy: Whether 0.2.0 saved it, without ``details``, ``states`` and ``error``.
         size: The bytes of the values, and of the names in ``inner``.
     """
 
@@ -111,7 +110,7 @@ _FIELDS: Final = ("value", "finished", "done", "total", "end", "item", "inner")
 
 
 def dump_saved(saved: Saved) -> str:
-    """Return the JSON text of a row."""
+    """Return a record as JSON text."""
 
     def dump(one: Saved | Snapshot) -> object:
         if isinstance(one, Snapshot):
@@ -140,5 +139,5 @@ def load_saved(text: str) -> Saved:
 
 
 def load_value(text: str) -> Any:
-    """Return the step's result or the cursor that a :attr:`Saved.value` has."""
+    """Decode :attr:`Saved.value` into a step's result or a cursor."""
     return unpack(load_result(text), "step")

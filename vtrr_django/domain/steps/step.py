@@ -29,9 +29,9 @@ from vtrr_django.exceptions import JobStopped, ValidationError, is_yield
 
 
 class Step:
-    """A step's result is saved under its name. Each call that has not returned has its own record.
+    """Runs or replays a step, whose result is saved under its name.
 
-    That record has the call's exception, and the steps inside its function.
+    Each failed or unfinished call has a separate record, with its exception and inner steps.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class Step:
         return internal_name(CALL_PREFIX, f"{number} {self._name}")
 
     def begin(self) -> bool:
-        """Return whether the function must be called, or raise its exception of an earlier run."""
+        """Return whether to call the function. If an earlier run saved an exception, raise it."""
         steps, scope = self._steps, self._scope
         record, self._owner = self._record(), self._possible_owner()
         with steps.refusing():
@@ -90,7 +90,7 @@ class Step:
             steps.exit(inner)
 
     def _pass(self) -> None:
-        """Repeat what the function did to the job's states and to its arguments."""
+        """Skip a finished step, but repeat its changes to ``state()`` values and arguments."""
         assert self._saved is not None  # noqa: S101
         details, keys = self._saved.details, self._arguments.keys
         if self._owner and details.get("owner", self._owner) != self._owner:
@@ -112,7 +112,7 @@ class Step:
         return error
 
     def _possible_owner(self) -> str:
-        """Describe a step or an item that may have passed this call to an older thread or task."""
+        """Identify an open step or item that may have passed this call to a thread or task."""
         for other in self._steps.scopes_in(self._scope):
             if not other.step_name:
                 return str(digest(identity(self._inputs)))
@@ -147,11 +147,10 @@ class Step:
         with steps.refusing():
             states = inner.end_states(self._states, is_finished=False, is_last=True)
         steps.raised.append((scope, raised := Raised(self._name, error, states)))
-        if isinstance(error, Exception):  # It counts even if it rolls back a transaction.
+        if isinstance(error, Exception):  # Save it even if a transaction is rolled back.
             self._update(error=raised.saved)
 
     def finish(self, value: object) -> None:
-        """Save the function's result."""
         steps, inner = self._steps, self._inner
         assert inner is not None  # noqa: S101
         with steps.refusing():
@@ -189,9 +188,9 @@ class Step:
         return self._steps.state.dump_value(self._name, value), details
 
     def _close_records(self) -> None:
-        """Keep the exceptions that led to this call, unless the job only tried the same again.
+        """Finish the calls' records. Keep their exceptions, unless they were retries of this call.
 
-        Raising those would make each later run wait between the attempts.
+        Replaying those would make each later run wait between the attempts.
         """
         is_retry = all(_is_same_call(self._call, other) for other in self._failures)
         for name in map(self._call_name, range(len(self._failures) + 1)):
@@ -200,7 +199,6 @@ class Step:
                 self._scope.put(name, Saved(finished=True, error=None if is_retry else error))
 
     def result(self) -> Any:
-        """Return a new copy of the saved result."""
         assert self._saved is not None  # noqa: S101
         value, places = load_value(self._saved.value), self._saved.details.get("instances")
         return Orm.installed.load_instances(value, places) if places else value

@@ -1,7 +1,7 @@
 """The values that ``state()`` returns.
 
-Each step and loop saves a snapshot, and a later run restores it when it passes them. Code between
-steps therefore sees what it saw the first time, and its changes count once although it runs again.
+Each step and loop saves a snapshot, which a later run restores when it skips them. Code between
+steps therefore sees the same values again, and its changes count only once.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _FEW: Final = 16
 """Containers up to this size are copied. Larger ones are compared with their last copy."""
 
 _CHECK_RATIO: Final = 20
-"""Between items, a job works this many times as long as it takes to measure the value's size."""
+"""Between items, the next size check waits this many times as long as the last one took."""
 
 
 class StateVariable:
@@ -35,7 +35,7 @@ class StateVariable:
     Attributes:
         key: Its name in :attr:`Saved.states`.
         value: The object that the job changes.
-        passed: The highest version whose step or item this run has passed.
+        passed: The highest snapshot version that this run has restored or created.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class StateVariable:
         raise ValidationError(self._path, problem) from None
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Go to the value that a step or a loop has saved, unless that would undo later work."""
+        """Restore a saved snapshot, unless this run has already passed a later version."""
         if snapshot.version >= self.passed:
             self._set(snapshot)
             self.passed = snapshot.version
@@ -78,9 +78,9 @@ class StateVariable:
         return self._last.version
 
     def begin_work(self) -> Snapshot:
-        """Return the value for new work, which must build on all finished work.
+        """Return the snapshot for new work, switching to the newest to include all finished work.
 
-        After a retry or a deployment, some of that can come later in the task.
+        After a retry or a deployment, some finished work can come later in the task.
         """
         snapshot = self.snapshot(measures=False)
         if snapshot.version >= self._newest.version:
@@ -90,7 +90,7 @@ class StateVariable:
         return self._detour[0]
 
     def end_work(self, begun_with: Snapshot) -> None:
-        """Go back to the value before :meth:`begin_work`, unless the work has changed it."""
+        """Undo the switch of :meth:`begin_work`, unless the work has changed the value."""
         if self._detour and self._detour[0] is begun_with and self.passed < self.version:
             self._set(self._detour[1])
 
@@ -164,7 +164,7 @@ def _copy_dict(value: dict[Any, Any], before: dict[Any, Any], depth: int) -> dic
 
 
 def _changed(items: Any, before: Any) -> Iterator[int]:
-    """Yield the indexes that need a new copy. The others are found without a loop in Python."""
+    """Yield the indexes of ``items`` that need a new copy, avoiding a slow Python loop."""
     if len(items) <= _FEW:
         before = ()
     elif items[: len(before)] != before:
