@@ -30,7 +30,7 @@ class Attempt:
 
 
 def encode_error(error_class: str, traceback: str) -> str:
-    """Return the error part of an entry."""
+    """Return the error field of a log entry, as JSON."""
     return json.dumps([error_class, traceback])
 
 

@@ -1,6 +1,6 @@
 """Let code that was written for Celery raise and catch its exceptions under every runner.
 
-Celery is never imported here. Code that uses one of its exceptions has already done that.
+Celery is never imported here, because code that uses its exceptions has already imported it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def catchable(ours: type[_Exception], name: str) -> type[_Exception]:
 
 @cache
 def _combine(ours: type[BaseException], theirs: type[BaseException]) -> type:
-    """Return a class that has the name and text of ours, and is pickled as ours."""
+    """Return a subclass of both exceptions that is named, printed and pickled like ``ours``."""
     body = {
         "__module__": ours.__module__,
         "__str__": ours.__str__,

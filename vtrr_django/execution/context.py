@@ -29,10 +29,10 @@ class Runnable(Protocol):
     atomic: bool
 
     def started(self, lease: Any, context: TaskContext) -> None:
-        """Prepare an attempt. An exception counts as the job's."""
+        """Prepare an attempt. An exception here is treated as if the job had raised it."""
 
     def ended(self, lease: Any, outcome: Outcome) -> None:
-        """React to an outcome. If the job raised an exception, that is still being handled."""
+        """React to an attempt's outcome. If the job raised, this runs in the ``except`` block."""
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         """Decode the payload, run the job in this thread and return its return value."""
@@ -94,7 +94,7 @@ def report_state(job: LeasedJob, task_id: object, meta: object) -> None:
 
 
 class TaskContext(StepMethods):
-    """A task's first argument, ``self``. Each job has its own, whose ``request`` is lazy."""
+    """A task's first argument, ``self``. Each job gets its own instance."""
 
     __slots__ = (
         "_called_directly",
@@ -121,7 +121,7 @@ class TaskContext(StepMethods):
 
     @property
     def stopping(self) -> bool:
-        """Whether the job has been asked to stop. If it then returns, it has stopped."""
+        """Whether the job has been asked to stop. If it then returns, it counts as stopped."""
         return self.job.stopping
 
     def progress(self, done: float, total: float | None = None, text: str = "") -> None:

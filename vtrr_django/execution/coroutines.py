@@ -42,7 +42,7 @@ class _Stopped(JobStopped, asyncio.CancelledError):
 
 
 class _Stoppable:
-    """Awaits a coroutine, and lets its owner replace the exceptions that asyncio throws into it."""
+    """Wraps a coroutine, and passes each exception that asyncio throws in through ``convert``."""
 
     def __init__(self, awaitable: Any, convert: Callable[[Any], Any]) -> None:
         steps = awaitable.__await__()
@@ -168,7 +168,8 @@ def depth() -> int:
 def interrupt(ident: int, exception: type[BaseException], outer: int = 0) -> bool:
     """Raise an exception in another thread, or in the coroutine that it is waiting for.
 
-    ``outer`` is the thread's :func:`depth` when the job started. Return False if it isn't safe now.
+    ``ident`` is the thread, and ``outer`` its :func:`depth` when the job started. Return False if
+    raising isn't safe now.
     """
     thread = _threads.setdefault(ident, _CoroutineState())
     with _interrupting:

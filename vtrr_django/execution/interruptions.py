@@ -1,7 +1,7 @@
-"""Keep a soft time limit out of logging and finalizers, which would swallow it or deadlock.
+"""Avoid raising a soft time limit in logging or finalizers, which could swallow it or deadlock.
 
-An exception that the job catches is never repeated, so the job can clean up. One that Python
-discards is passed to ``sys.unraisablehook``, and only that makes it pending again.
+If the job catches the exception, it is not raised again, so the job can clean up. If Python
+discards it and calls ``sys.unraisablehook``, it is raised again.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ at_fork(after_in_child=_active.clear)
 
 
 class Interruption:
-    """A soft limit that has passed. Acquire ``delivered``, without blocking, before raising it."""
+    """A thread's pending soft time limit. Raise it only after acquiring the ``delivered`` lock."""
 
     def __init__(self, thread: int, exception: type[BaseException]) -> None:
         self.thread, self.exception, self.delivered = thread, exception, threading.Lock()
@@ -40,7 +40,7 @@ class Interruption:
 
 
 def can_raise(frame: FrameType | None) -> bool:
-    """Return whether a thread at this frame is outside log handlers and finalizers."""
+    """Return whether a thread at ``frame`` can be interrupted: not in logging or a finalizer."""
     while frame is not None:
         module, function = frame.f_globals.get("__name__"), frame.f_code.co_name
         if function in ("__del__", "_on_unraisable") or (
@@ -56,7 +56,7 @@ def _own() -> list[Interruption]:
 
 
 def _create_record(factory: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Interrupt a job that logs so much that polling always finds it in a handler."""
+    """Create a log record, or raise a pending soft limit in a job that is always logging."""
     for one in _own() if _active else ():
         if can_raise(sys._getframe()) and one.delivered.acquire(blocking=False):
             raise one.exception

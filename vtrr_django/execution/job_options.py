@@ -20,8 +20,8 @@ from vtrr_django.execution.logs import label, logger
 def check_expiry(lease: Lease) -> None:
     """Raise JobExpired if the job's deadline has passed.
 
-    A duration starts at one of the store's timestamps, so it needs the store's clock. A datetime
-    comes from the project's clock, which its tests may have changed.
+    An expiry given as a duration counts from a store timestamp, so it uses the store's clock. One
+    given as a datetime uses this process's clock, which the project's tests may have changed.
     """
     job = lease.job
     if job.options is None or (deadline := expiry_time(job.options, job.enqueued_at)) is None:
@@ -35,7 +35,7 @@ def check_expiry(lease: Lease) -> None:
 
 
 class RestoredContext:
-    """The context that surrounds one attempt, including the logging of its outcome.
+    """Restores a job's ``CONTEXT`` values for one attempt, including the logging of its outcome.
 
     Attributes:
         raised: The exception that ended the attempt, if any.
@@ -47,14 +47,13 @@ class RestoredContext:
         self.raised: BaseException | None = None
 
     def enter(self) -> None:
-        """Restore each propagator's value."""
         options = self._lease.job.options or {}
         values = unpack(options.get("context", {}), "context") or {}
         for propagator in self._lease.tracker.propagators:
             propagation.enter(self._stack, propagator.restore(values.get(propagator.name)))
 
     def leave(self) -> None:
-        """Pass the job's error to the propagators. The outcome has been decided by now."""
+        """Exit the propagators' context managers with the job's error. Only log their errors."""
         error, self.raised = _error_of(self.raised), None
         try:
             if error is None:
@@ -71,7 +70,7 @@ class RestoredContext:
 
 
 def _error_of(exc: BaseException | None) -> BaseException | None:
-    """Return the error behind an exception, or None if it only controls the job."""
+    """Return the job's real error, such as a retry's cause, or None for a snooze or yield."""
     while isinstance(exc, Retry) or is_celery(exc, "Retry"):  # Ours can replace Celery's.
         exc = getattr(exc, "exc", None) or getattr(exc, "__context__", None)
     if exc is None or isinstance(exc, Snooze) or is_yield(exc) or is_celery(exc, "Ignore"):

@@ -35,14 +35,14 @@ T = TypeVar("T")
 MAX_PENDING_PER_CALL = 100
 
 MAX_UNANSWERED = 10
-"""In a long outage, only the first calls have reached the store."""
+"""How many unanswered lease calls to remember. In an outage, only the first reach the store."""
 
 PROBLEM_PAUSE = 1.0
 MAX_SAVE_ATTEMPTS = 5
 """How often saving one outcome may fail while the store accepts other calls."""
 
 LARGE_RESULT = 256 * 1024
-"""A longer result may be the cause of what looks like an outage, such as a closed connection."""
+"""A result longer than this may itself cause an apparent outage, such as a closed connection."""
 
 _DISCARDED = "Job %s finished after losing its lease. Its result was discarded."
 _IN_DOUBT = (
@@ -72,7 +72,7 @@ class Lease:
         saved: The store already has the outcome.
         unanswered: A call with the outcome got no reply, so the store may have it.
         dropped_as: The reason given to :meth:`LeaseTracker.drop`.
-        prefetch: Is the same object for jobs that must run one after another, in one slot.
+        prefetch: A marker object shared by the jobs that one slot runs one after another.
         in_transaction: ``TENANT_SCOPE`` has opened a transaction around the job.
         steps: Set once the job has called ``step()``, ``iterate()`` or ``state()``.
     """
@@ -100,11 +100,10 @@ class Lease:
 
     @property
     def log_extra(self) -> dict[str, str]:
-        """The ``extra`` of log records about the job."""
         return job_extra(self.job, self.tracker.worker_id)
 
     def ended_by_own_call(self) -> bool:
-        """Return whether only an unanswered call explains a refusal: the lease has not expired."""
+        """Return whether the lease has not expired, so our unanswered call must have ended it."""
         age = time.monotonic() - self.renewed_at
         return self.unanswered and not self.lost and age < self.tracker.config.lease_seconds
 
@@ -117,22 +116,22 @@ class Lease:
 class LeaseTracker:
     """One worker's leases on one queue.
 
-    If a call to the store fails, its outcomes stay pending and are sent with a later call. After
-    an error other than ``StoreUnavailable``, or if it has a large result, one of them may be the
-    cause. Those *problem outcomes* are sent separately, so that they don't block the rest.
+    If a call to the store fails, its outcomes stay pending and are sent with a later call. An
+    outcome may itself be the cause if its result is large or the error isn't ``StoreUnavailable``.
+    Such *problem outcomes* are sent separately, so that they don't block the rest.
 
     If the store rejects an outcome, or it keeps failing while its lease can be renewed, its
     :func:`fallback_outcome` is saved instead. If that fails too, the lease is left to expire.
 
     Attributes:
         store_connections: Lends a job's thread the connections for :meth:`save_now`.
-        on_wait: Called by a lease if a rate limit or throttle is holding jobs back.
-        before_mark: Called before leases are marked because the worker is shutting down.
+        on_wait: Called when the store reports that a rate limit or throttle is holding jobs back.
+        before_mark: Called with leases before the worker's shutdown is recorded on them.
         renew_if_late: Renews the leases in the calling thread, if the renewer has not.
         grants_grace: Whether other workers get time to reconnect after a possible outage.
         slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
         is_stopping: Returns whether resumable jobs should yield, so that the worker can exit.
-        interrupts: Whether they yield whenever they can, for a test.
+        interrupts: Whether resumable jobs yield at every opportunity, for tests.
     """
 
     def __init__(
@@ -169,7 +168,7 @@ class LeaseTracker:
     ) -> list[Lease]:
         """Save the outcomes of ``finished`` and lease jobs in one call.
 
-        ``prefetches`` has the number of jobs for each free slot. ``assign_slots()`` divides them.
+        ``prefetches`` has the number of jobs to lease for each free slot (see ``assign_slots()``).
         Pass ``stale`` if this thread's connections have been idle and need a check.
         """
         if self._pending:
@@ -193,7 +192,7 @@ class LeaseTracker:
             raise
 
     def recover(self) -> None:
-        """Renew the leases that are late, and release those whose reply was lost.
+        """Renew leases whose renewal is late, and release jobs whose lease reply never arrived.
 
         Call this before reclaiming. This worker would otherwise reclaim its own running jobs, or
         grant a grace period to leases that no worker holds.
@@ -266,11 +265,11 @@ class LeaseTracker:
         return leases
 
     def report_slots(self) -> None:
-        """Tell other workers how many slots this one has. A stopping one has no free slots."""
+        """Report this worker's slots for ``RESERVE``. A stopping worker only counts busy slots."""
         self.source.report_slots(self.worker_id, self.slots or len(self.held()))
 
     def save_now(self, lease: Lease, outcome: Outcome) -> None:
-        """Save an outcome ahead of its prefetch. If that fails, it is saved with the prefetch."""
+        """Save one job's outcome now. If that fails, it is saved with the rest of its prefetch."""
         if lease.saved:
             return
         lease.outcome = outcome
@@ -290,7 +289,7 @@ class LeaseTracker:
         results: Sequence[bool],
         new: Sequence[Lease] = (),
     ) -> None:
-        """Record the store's response to outcomes, and track new leases."""
+        """Record whether the store accepted each outcome, and track the ``new`` leases."""
         rejected = []
         with self._lock:
             self._held.difference_update(finished)
@@ -326,7 +325,6 @@ class LeaseTracker:
                     self._problems.append(lease)
 
     def _save_problem(self, lease: Lease) -> bool:
-        """Try to save an outcome. Return False if it should be tried again."""
         try:
             self._save([lease])
         except BaseException as error:  # noqa: BLE001 - the renewal shows whether the store works
@@ -356,16 +354,14 @@ class LeaseTracker:
             )
 
     def defer(self, finished: Iterable[Lease]) -> None:
-        """Save these outcomes with the next call."""
+        """Keep these leases' outcomes pending until the next call to the store."""
         self._pending.extend(finished)
 
     @property
     def has_pending(self) -> bool:
-        """Whether any outcomes are waiting to be saved."""
         return bool(self._pending or self._problems)
 
     def flush(self) -> None:
-        """Try to save the pending outcomes. Log an error instead of raising it."""
         if not self.has_pending:
             return
         try:
@@ -426,7 +422,7 @@ def count_released(leases: Iterable[Lease]) -> int:
 
 
 def drain(leases: deque[T]) -> Iterator[T]:
-    """Remove and yield leases. Several threads can drain the same deque without a lock."""
+    """Pop and yield a deque's items. Several threads can do this at once without a lock."""
     while leases:
         try:
             yield leases.popleft()

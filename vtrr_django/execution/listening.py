@@ -23,7 +23,7 @@ QUIET_SECONDS = 120.0
 
 
 class ListenerThread(threading.Thread):
-    """Calls ``on_jobs`` with the names of queues that may have new jobs. They share one store.
+    """Calls ``on_jobs`` with the names of one store's queues that may have new jobs.
 
     The thread reconnects after errors. It exits if the store cannot report jobs.
     """
@@ -42,7 +42,6 @@ class ListenerThread(threading.Thread):
         self._interrupt: socket.socket | None = None
 
     def stop(self) -> None:
-        """Ask the thread to exit, without waiting for it."""
         self._stopping.set()
         if self._interrupt is not None:
             with contextlib.suppress(OSError):  # The thread has closed it.

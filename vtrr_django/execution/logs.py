@@ -14,7 +14,7 @@ from vtrr_django.execution.error_text import shortened
 
 
 def _shorten_exceptions(record: logging.LogRecord) -> bool:
-    """Replace huge exceptions. Any record can have a job's exception as the context of its own."""
+    """Shorten huge exceptions in a log record. Any exception can have a job's as its context."""
     if record.exc_info and (exc := record.exc_info[1]) is not None:
         short = shortened(exc)
         record.exc_info = (type(short), short, record.exc_info[2])
@@ -107,7 +107,6 @@ class Outage:
         return pause
 
     def recovered(self) -> None:
-        """Record a success."""
         if not self.failures:
             return
         with self._lock:

@@ -58,7 +58,7 @@ STOP_SECONDS: Final = 3.0
 """How long a process that is stopping waits for a schedule to enqueue its jobs."""
 
 MAX_FIRING_SECONDS: Final = 600.0
-"""How long a burst or ``vtrr_reclaim`` waits for that."""
+"""How long a burst worker or ``vtrr_reclaim`` waits for a schedule to enqueue its jobs."""
 
 BEAT_INTERVAL: Final = 60.0
 """How often Celery beat maintains the queues that ``vtrr_worker`` runs."""
@@ -66,7 +66,7 @@ BEAT_INTERVAL: Final = 60.0
 
 @dataclass
 class MaintenanceStep:
-    """One step for one queue. ``due`` is a ``time.monotonic()`` timestamp."""
+    """One maintenance step for one queue. ``due`` is a ``time.monotonic()`` timestamp."""
 
     action: Callable[[], object]
     interval: float
@@ -79,7 +79,6 @@ class MaintenanceStep:
         return self.due <= time.monotonic()
 
     def run(self) -> object:
-        """Run the step now and schedule the next run."""
         self.due = time.monotonic() + self.interval
         with untraced(), repeatable():
             if self.hooks is not None:
@@ -97,7 +96,7 @@ class MaintenanceStep:
 
 
 RunStep = Callable[[JobSource, Callable[[], int]], object]
-"""Calls a step that returns how many jobs it has made ready."""
+"""A wrapper that calls a maintenance step, which returns how many jobs it made ready."""
 
 
 def create_steps(
@@ -115,7 +114,7 @@ def create_steps(
         source: The queue.
         worker_id: The worker to record as alive.
         beat: Whether Celery beat runs the steps.
-        run: Lets a worker start the jobs itself, instead of sending triggers for them.
+        run: Wraps steps that make jobs ready, so the worker can run them without Celery triggers.
         tracker: The worker's leases on the queue.
         hooks: Prepare the connections for each step.
     """
@@ -170,7 +169,7 @@ def create_steps(
 
 
 class MaintenanceThread(BackgroundThread):
-    """Runs the steps of one store's queues when they are due.
+    """Runs the maintenance steps of one store's queues when they are due.
 
     Attributes:
         final_steps: The steps to run once more when the thread stops.
@@ -192,20 +191,18 @@ class MaintenanceThread(BackgroundThread):
         self.ready, self.ready_after = threading.Event(), "fire"
 
     def needs_its_connections(self) -> bool:
-        return any(tracker.held() for tracker in self._trackers)  # It may have to renew them.
+        return any(tracker.held() for tracker in self._trackers)  # It may have to renew leases.
 
     def run_now(self, *names: str) -> None:
-        """Run these steps in the calling thread, and log any errors."""
         for step in self.steps(names):
             step.try_run()
 
     @property
     def is_firing(self) -> bool:
-        """Whether a schedule is enqueuing jobs in this process."""
         return any(scheduler.is_busy for scheduler, _ in self._schedulers)
 
     def stop_firing(self, timeout: float = STOP_SECONDS) -> None:
-        """Wait briefly for those schedules, and then leave them to other workers."""
+        """Wait briefly for schedules that are enqueuing jobs, then leave them to other workers."""
         deadline = time.monotonic() + timeout
         for scheduler, outage in self._schedulers:
             try:
@@ -220,7 +217,7 @@ class MaintenanceThread(BackgroundThread):
         self.run_now("slots")
 
     def steps(self, names: Iterable[str] = STEPS) -> list[MaintenanceStep]:
-        """Order by step, then by queue, so that slow history writes delay no queue's reclaim."""
+        """Return the named steps by name, then by queue, so slow archiving delays no reclaim."""
         return [steps[name] for name in names for steps in self._queues if name in steps]
 
     def tick(self) -> float:

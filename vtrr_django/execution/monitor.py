@@ -27,13 +27,13 @@ T = TypeVar("T")
 
 INTERVAL: Final = 0.5
 MAX_AGE: Final = 0.6
-"""A job's first check waits for a new poll if the last one is older than this."""
+"""A job's first stop check waits for a new poll if the last poll is older than this."""
 MAX_WAIT: Final = 0.5
 
 
 @dataclass(slots=True)
 class JobWatch:
-    """One attempt's latest and saved progress, and whether it knows that it should stop."""
+    """A running job's latest and last saved progress, and whether it has noticed a stop request."""
 
     job: LeasedJob
     values: Values | None = None
@@ -47,13 +47,13 @@ class JobWatch:
 
 
 class Monitor(BackgroundThread):
-    """Watches one queue's jobs that report progress, check ``stopping`` or belong to a batch.
+    """The thread that saves progress and polls for stop requests for one queue's running jobs.
 
-    The first such job starts the thread, unless ``enabled`` is false, as in tests. Jobs only change
-    memory, so their transactions and time limits don't affect it.
+    It starts when a job reports progress, checks ``stopping`` or is in a batch, if ``enabled``.
+    Jobs only write to memory, so their transactions and time limits don't affect the saving.
 
     Attributes:
-        watches: By lease token.
+        watches: The watched jobs, by lease token.
         requests: The ``enqueued_at`` of each job of the queue that should stop, by id.
         has_run_members: Whether a member of a batch has started.
         slices: The resumable jobs, or None if the queue cannot have any.
@@ -75,7 +75,7 @@ class Monitor(BackgroundThread):
         self._calls: SimpleQueue[tuple[Callable[[], Any], SimpleQueue[Any]]] = SimpleQueue()
 
     def begin(self, job: LeasedJob) -> None:
-        """Raise JobStopped if a job must not start."""
+        """Raise JobStopped if the job has a stop request, or else watch a batch member."""
         if self.should_stop(job) or has_stop_option(job.options or {}, job.enqueued_at):
             raise JobStopped
         if job.batch_id is not None:
@@ -98,12 +98,11 @@ class Monitor(BackgroundThread):
         self._watch(job).values = values
 
     def values(self, job: LeasedJob) -> Values | None:
-        """Return a job's latest progress."""
         watch = self.watches.get(job.token)
         return None if watch is None else watch.values
 
     def call(self, function: Callable[[], T]) -> T:
-        """Call a function in this thread, and wait for its result."""
+        """Run a function in the monitor's thread, and wait for its result."""
         reply: SimpleQueue[tuple[T, Exception | None]] = SimpleQueue()
         self._calls.put((function, reply))
         self._start_once()
@@ -119,13 +118,13 @@ class Monitor(BackgroundThread):
         return result
 
     def on_pause(self) -> None:
-        """Let resumable jobs notice a pause without delay, as a test would expect."""
+        """Check for paused tenants now, so that resumable jobs yield without delay."""
         if self.slices is not None:
             self.slices.due = 0.0
             self.wake()
 
     def _wait_for_poll(self) -> None:
-        """Let a job's first check see earlier requests. In an outage, only a few jobs wait."""
+        """Wait briefly for fresh stop requests. In an outage, only a few jobs wait."""
         now = time.monotonic()
         if self.enabled and now > max(self._polled_at, self._wait_until) + MAX_AGE:
             self._wait_until = now + MAX_WAIT
@@ -147,12 +146,12 @@ class Monitor(BackgroundThread):
         return enqueued_at is not None and enqueued_at >= job.enqueued_at
 
     def has_noticed(self, job: LeasedJob) -> bool:
-        """Return whether that request has reached the job's own code."""
+        """Return whether the job's own code has seen a stop request."""
         watch = self.watches.get(job.token)
         return watch is not None and watch.noticed
 
     def end(self, job: LeasedJob, token: str | None, connections: Callable[[], Any]) -> None:
-        """Stop watching a job, and save its last progress. See :class:`ProgressReport` for ``token``."""
+        """Stop watching a job and save its last progress. Pass no token if it ended its lease."""
         watch = self.watches.pop(job.token, None)
         if watch is None or (values := watch.values) is None:
             return
@@ -166,7 +165,7 @@ class Monitor(BackgroundThread):
             self.outage.failed(error)
 
     def poll(self) -> None:
-        """Read the stop requests, and interrupt the async jobs among them."""
+        """Read the stop requests, and interrupt the async jobs that should stop."""
         with self._polling:
             jobs = [watch.job for watch in self.watches.copy().values()]
             self.requests = self._source.stop_requests(jobs)
@@ -201,7 +200,7 @@ class Monitor(BackgroundThread):
             reply.put((None, error))
 
     def _try(self, *actions: Callable[[], None]) -> float:
-        """Call the store, and return the seconds to back off."""
+        """Run actions that use the store. Return the seconds to back off, or 0 on success."""
         try:
             self.hooks.before_store()
             for action in actions:

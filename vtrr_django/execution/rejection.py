@@ -28,5 +28,5 @@ def fallback_outcome(outcome: Outcome, error: BaseException) -> Outcome:
 
 
 def _ascii(text: str, limit: int) -> str:
-    """Escape other characters, in case the store rejected one of them."""
+    """Escape non-ASCII characters, in case the store rejected one of them."""
     return error_text.storable(text.encode("ascii", "backslashreplace").decode(), limit)

@@ -24,12 +24,12 @@ RENEWALS_PER_CALL = 500
 
 
 class LeaseRenewer(BackgroundThread):
-    """Manages a process's leases on one store.
+    """The thread that renews a process's leases on one store, and records its shutdown on them.
 
     Attributes:
-        is_shutting_down: Is polled if the process itself gets no signal.
-        also: The runner's other work on these leases, which returns when it is due again. By
-            default, it saves the outcomes that are pending after an outage.
+        is_shutting_down: A function to poll for a shutdown, if the process gets no signal.
+        also: Extra work for each tick, which returns when it is next due. By default, it saves the
+            outcomes that are pending after an outage.
     """
 
     def __init__(self, trackers: Sequence[LeaseTracker]) -> None:
@@ -50,7 +50,7 @@ class LeaseRenewer(BackgroundThread):
         super().run()
 
     def _renew_if_late(self, schedule: RenewalSchedule) -> None:
-        """Renew in another thread, whose connection still works if the server accepts no more."""
+        """Renew from the calling thread if the renewer is late, as when it cannot reconnect."""
         if schedule.late_at <= time.monotonic() and not self._substitute_lock.locked():
             with self._substitute_lock:
                 schedule.renew()
@@ -62,7 +62,7 @@ class LeaseRenewer(BackgroundThread):
             yield
 
     def record_shutdown(self) -> None:
-        """Mark the leases from the next tick on, because the worker may be killed soon."""
+        """Start recording the shutdown on the leases, because the worker may be killed soon."""
         for tracker in self._trackers:
             tracker.slots = 0
         self._marks = self._marks or [ShutdownMarks(tracker) for tracker in self._trackers]
@@ -116,7 +116,7 @@ class RenewalSchedule:
     def renew_if_due(self) -> float:
         """Renew leases if it is time, and return when to call this again."""
         if self._due <= time.monotonic():
-            # After a failure, try the connections of the worker's executors in turn with our own.
+            # After a failure, alternate between the executors' connections and our own.
             with self._tracker.store_connections() if self._borrows else nullcontext():
                 self._borrows = not self.renew() and not self._borrows
         return self._due

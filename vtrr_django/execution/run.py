@@ -1,4 +1,4 @@
-"""Run a leased job and decide its outcome. Every runner uses this."""
+"""Run a leased job and decide its outcome, for every kind of worker."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ UNKNOWN_TASK_DELAY = 5.0
 MAX_LOGGED_TASK_NAMES = 1000
 
 FATAL_EXCEPTIONS = (SystemExit, KeyboardInterrupt, GeneratorExit)
-"""These are treated as a worker crash: the job has no outcome, and its lease expires."""
+"""A job that raises one of these counts as a crash: it has no outcome, and its lease expires."""
 
 
 class Runner:
@@ -140,7 +140,7 @@ class Runner:
         return None
 
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
-        """Return the state of one attempt."""
+        """Return the task's ``self`` for one attempt."""
         return TaskContext(runnable, lease.job, lease.tracker.worker_id)
 
     def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> Outcome | None:
@@ -182,7 +182,7 @@ class Runner:
         return outcome
 
     def _return_value(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
-        """Call the task. An error in its use of steps replaces whatever it returns or raises."""
+        """Return the task's return value, but raise instead if the task has misused its steps."""
         try:
             return self.call_with_limits(lease, runnable, context)
         except Exception as exc:
@@ -195,7 +195,6 @@ class Runner:
                 raise lease.steps.keeper.refusal
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
-        """Call the task under its time limits, and return its return value."""
         if self._watchdog is not None and (runnable.soft_time_limit or runnable.time_limit):
             return self._watchdog.call(lease, runnable, context)
         return runnable.run(context, lease.job)
@@ -269,7 +268,6 @@ class Runner:
         return runnable
 
     def _should_log(self, queue: str, task_name: str) -> bool:
-        """Return True the first time an unknown task is seen."""
         with self._lock:
             logged = self._unknown_tasks
             if (queue, task_name) in logged or len(logged) >= MAX_LOGGED_TASK_NAMES:
@@ -304,14 +302,12 @@ def _start_unique(lease: Lease) -> bool:
 
 
 def _check_start(lease: Lease) -> None:
-    """Raise an exception if the job has expired or been stopped."""
     if lease.job.options is not None or lease.tracker.monitor.requests:
         lease.tracker.monitor.begin(lease.job)
         check_expiry(lease)
 
 
 def _start(lease: Lease, runnable: Runnable, context: TaskContext) -> None:
-    """Report that the job is starting."""
     try:
         lease.tracker.source.job_started(lease.job, lease.tracker.worker_id)
     except Exception:  # noqa: BLE001 - a receiver must not fail the job
@@ -320,7 +316,7 @@ def _start(lease: Lease, runnable: Runnable, context: TaskContext) -> None:
 
 
 def _ended(lease: Lease, runnable: Runnable, outcome: Outcome | None) -> Outcome | None:
-    """Report an outcome to its task. An exception from the task doesn't change it."""
+    """Pass an outcome to the task's ``ended()`` hook, whose exceptions are only logged."""
     if outcome is None:
         return None
     try:
@@ -340,12 +336,11 @@ def is_fatal(exc: BaseException) -> bool:
 
 
 def _is_interruption(exc: BaseException | None) -> bool:
-    """Return whether a run has ended through a yield, a stop request or a crash."""
     return exc is not None and (is_yield(exc) or isinstance(exc, JobStopped) or is_fatal(exc))
 
 
 def _requested_outcome(lease: Lease, exc: Any, runnable: Runnable) -> Outcome | None:
-    """Return the outcome that one of our or Celery's control exceptions stands for."""
+    """Return the outcome that an exception such as ``Retry`` or ``Snooze`` requests, or None."""
     match exc:
         case Snooze():
             delay = check_delay(exc.delay, "Snooze.delay")

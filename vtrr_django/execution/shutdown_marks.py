@@ -1,4 +1,4 @@
-"""Record that a worker is shutting down, so that killing it counts no timeout for its jobs."""
+"""Mark a stopping worker's leases, so that their expiry doesn't count towards MAX_TIMEOUTS."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CHECK_SECONDS = 0.25
 
 
 class ShutdownMarks:
-    """Marks a tracker's leases, except those of jobs that have exceeded their hard time limit."""
+    """Records a shutdown on a tracker's leases, except for jobs past their hard time limit."""
 
     def __init__(self, tracker: LeaseTracker) -> None:
         self._tracker = tracker
@@ -27,7 +27,7 @@ class ShutdownMarks:
         self._outage = Outage(activity, tracker.log_extra, logging.WARNING)
 
     def update(self, *dropped: Lease) -> float:
-        """Save any changes. Return when to call this again, because a lease may still arrive."""
+        """Mark new and ``dropped`` leases, unmark overdue ones, and return when to repeat this."""
         wanted = {
             one for one in (*self._marked, *self._tracker.held(), *dropped) if not one.overdue
         }
@@ -54,7 +54,7 @@ class ShutdownMarks:
 
 @contextmanager
 def uncounted_wait(lease: Lease) -> Iterator[None]:
-    """Use the same mark while a suspect waits for other jobs, if their crash would fail it."""
+    """Mark a last attempt's lease while it waits to run alone, so another crash can't fail it."""
     tracker, job = lease.tracker, lease.job
 
     def mark(stopping: bool) -> None:

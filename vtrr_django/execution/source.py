@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class Scheduler(Protocol):
-    """What fires a queue's schedules."""
+    """Enqueues the jobs of a queue's schedules when they are due."""
 
     @property
     def schedules(self) -> Mapping[str, object]: ...
@@ -57,13 +57,13 @@ class Maintained(Protocol):
 
 
 class JobSource(ABC):
-    """What a worker needs from a queue. The defaults suit a queue whose server does the rest.
+    """A worker's interface to a queue. The defaults suit a remote queue, which a server maintains.
 
     The methods are called from several threads. The worker treats any exception as an outage, and
     repeats the call later.
 
     Attributes:
-        maintained: The queue, if this process has its store and must therefore maintain it.
+        maintained: The queue to maintain, or None if this process has no direct access to it.
         contact: When this process last reached that store.
     """
 
@@ -73,7 +73,7 @@ class JobSource(ABC):
 
     @property
     def source(self) -> JobSource:
-        """This object, so that a worker accepts it like a queue."""
+        """This object, so that a worker accepts a source in place of a queue."""
         return self
 
     @property
@@ -83,7 +83,7 @@ class JobSource(ABC):
 
     @property
     def propagators(self) -> Sequence[Propagator]:
-        """What restores a job's context."""
+        """The ``CONTEXT`` propagators that restore a job's context."""
         return ()
 
     @property
@@ -100,7 +100,7 @@ class JobSource(ABC):
     def finish_and_lease(
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
     ) -> tuple[list[bool], list[LeasedJob]]:
-        """Save outcomes and lease up to ``n`` more jobs. False means that a lease was lost."""
+        """Save outcomes and lease up to ``n`` jobs. Return whether each was saved, and the jobs."""
 
     @abstractmethod
     def renew_many(self, renewals: Sequence[Renewal]) -> list[bool]:
@@ -108,11 +108,11 @@ class JobSource(ABC):
 
     @abstractmethod
     def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
-        """Record whether the worker of these leases, given as job ids by token, is stopping."""
+        """Record whether a worker is stopping on its ``leases``, which map tokens to job ids."""
 
     @abstractmethod
     def resolve_job(self, job: LeasedJob) -> Runnable | None:
-        """Return what runs a job, or None."""
+        """Return the job's task or handler, or None if it is unknown."""
 
     @abstractmethod
     def save_progress(self, reports: Sequence[ProgressReport]) -> None:
@@ -120,10 +120,10 @@ class JobSource(ABC):
 
     @abstractmethod
     def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]:
-        """Return the ``enqueued_at`` of at least those of these jobs that should stop, by id."""
+        """Map ids to ``enqueued_at`` for the jobs that should stop. Other jobs may be included."""
 
     def with_grace(self, operation: Callable[[float], T]) -> T:
-        """Call an operation that leases or reclaims, as :meth:`Contact.call` does."""
+        """Call an operation that may reclaim leases, first granting grace after an outage."""
         contact = self.contact
         return operation(math.inf) if contact is None else contact.call(self.config, operation)
 
@@ -134,7 +134,7 @@ class JobSource(ABC):
         return queue.reclaim_and_dispatch() if dispatch else queue.reclaim()
 
     def release_unreceived(self, prefix: str) -> None:  # noqa: B027 - it is optional
-        """Release the leases with this token prefix, which a call took before it lost its reply."""
+        """Release the leases with this token prefix, whose reply never reached the worker."""
 
     def step_store(self) -> StepStore | None:
         """Return where resumable jobs save their steps, or None if they cannot."""
@@ -144,11 +144,11 @@ class JobSource(ABC):
         """Record how many jobs a worker can run at once, for ``RESERVE``."""
 
     def open_listener(self, sources: Sequence[Any]) -> Listener | None:
-        """Watch sources in this one's store for new jobs, if possible."""
+        """Return a listener for new jobs in ``sources``, which share this store, or else None."""
         return None
 
     def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
-        """Return a job that may start, or else the outcome that postpones it."""
+        """Return a unique job if it may start now, or else the outcome that postpones it."""
         return job
 
     def call_in_scope(
@@ -161,4 +161,4 @@ class JobSource(ABC):
         """Send the ``job_started`` signal."""
 
     def members_ended(self, batch_ids: Iterable[str]) -> None:  # noqa: B027 - it is optional
-        """Have the next maintenance check these batches."""
+        """Note that members of these batches have ended, so that maintenance checks them."""

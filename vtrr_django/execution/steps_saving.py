@@ -1,4 +1,4 @@
-"""Save the state of one queue's resumable jobs, and poll for what makes them yield."""
+"""Save the state of one queue's resumable jobs, and poll for reasons to yield."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MAX_INTERVAL: Final = 0.5
 
 
 class StepStore(Protocol):
-    """Where a queue keeps steps. ``core.steps.StepRows`` describes the methods."""
+    """Stores resumable jobs' state. ``core.steps.StepRows`` describes the methods."""
 
     def load(self, job: LeasedJob) -> dict[str, Saved]: ...
     def load_one(self, job: LeasedJob, name: str) -> Saved | None: ...
@@ -42,11 +42,11 @@ class ResumableRun:
 
 
 class Slices:
-    """The resumable jobs that one worker is running. Only its monitor calls the store.
+    """One queue's resumable jobs in this worker. Only the monitor's thread saves and polls.
 
     Attributes:
-        running: By lease token.
-        latest, previous: The results of the last two polls.
+        running: The running jobs, by lease token.
+        latest, previous: The paused and waiting tenants that the last two polls found.
         due: The ``time.monotonic()`` of the next :meth:`tick`, or 0 after a pause.
     """
 
@@ -59,14 +59,14 @@ class Slices:
         self.due = math.inf
 
     def add(self, run: ResumableRun) -> ResumableRun:
-        """Watch a job. Return the run that counts, because its threads may each create one."""
+        """Register and return a run. If another of the job's threads was first, return its run."""
         self.latest = self.latest._replace(paused={*self.latest.paused} - {run.job.partition_key})
         if self.due and not self.running:
             self.due = time.monotonic() + self.interval  # A short job causes no query.
         return self.running.setdefault(run.job.token, run)
 
     def tick(self) -> None:
-        """Poll, and save the cursors."""
+        """Save the running jobs' state, and poll for paused and waiting tenants."""
         self.due = time.monotonic() + self.interval
         if runs := list(self.running.values()):
             self.save(runs)
@@ -74,7 +74,7 @@ class Slices:
             self.previous, self.latest = self.latest, standings
 
     def save(self, runs: Sequence[ResumableRun]) -> None:
-        """Save what has changed, and note which jobs have lost their lease."""
+        """Save the changed state of ``runs``, and note which have lost their lease."""
         changes = {run: new for run in runs if (new := run.steps.state.take_changes())}
         try:
             held = self.store.save([(run.job, new) for run, new in changes.items()])

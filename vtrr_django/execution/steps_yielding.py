@@ -1,4 +1,4 @@
-"""One run of a resumable job, which is called a slice: when it saves, and when it yields."""
+"""Decide when a *slice* (one run of a resumable job) saves its state, and when it yields."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def _open_blocks() -> list[Callable[[Callable[[], None]], None]]:
 
 
 class Slice(Keeper):
-    """Runs in the job's threads. It takes no lock, because a time limit can interrupt it."""
+    """One run of a resumable job. It takes no lock, because a time limit can interrupt it."""
 
     saves = True
 
@@ -76,7 +76,7 @@ class Slice(Keeper):
         self._reported: Values | None = None
 
     def open(self) -> Steps:
-        """Read the job's state, and begin to save it."""
+        """Load the job's state, start saving it periodically, and return its steps."""
         job, store = self._job, self._slices.store
         has_state = STEPS_OPTION in (job.options or {})
         saved = self._call_patiently(partial(store.load, job)) if has_state else {}
@@ -86,14 +86,14 @@ class Slice(Keeper):
         return self._slices.add(self._run).steps
 
     def _call(self, function: Callable[[], T]) -> T:
-        """Use the monitor's connections, which the job's transactions and scope don't affect."""
+        """Call a function outside the job's transactions and scope, in the monitor's thread."""
         if self._monitor.enabled:
             return self._monitor.call(function)
         with self._slices.store.outside_scope():
             return function()
 
     def _call_patiently(self, function: Callable[[], T]) -> T:
-        """Wait for an outage to end, because failing would repeat a step."""
+        """Retry a call during an outage, for up to one lease, as failing would repeat a step."""
         deadline = time.monotonic() + self._tracker.config.lease_seconds
         while True:
             try:
@@ -203,7 +203,7 @@ class Slice(Keeper):
         return _TURN if self._has_rivals(now) else ""
 
     def _has_rivals(self, now: float) -> bool:
-        """Return whether the slice is over, and two polls in a row found waiting tenants."""
+        """Return whether ``TIME_SLICE`` is used up, and the last polls found waiting tenants."""
         if self._length is None or now < self._turn_began + self._length:
             return False
         slices = self._slices
@@ -211,7 +211,7 @@ class Slice(Keeper):
         return all(one.rivals(self._job.partition_key) for one in polls)
 
     def _loses_turn(self, now: float) -> bool:
-        """Return whether one of those tenants gets this slot."""
+        """Return whether the job must give its slot to a waiting tenant."""
         slices = self._slices
         self._not_before = now + slices.interval
         ends = self._call(partial(slices.store.take_turn, self._job, now - self._started_at))
@@ -227,7 +227,7 @@ class Slice(Keeper):
         logger.warning("Job %s %s", label(self._job), problem, extra=self._lease.log_extra)
 
     def close(self, *, has_returned: bool) -> None:
-        """Save the last cursors. A short job that has completed needs none."""
+        """Save the final state, unless the job completed before any state was saved."""
         run = self._run
         self._slices.running.pop(self._job.token, None)
         self.refusal = None  # Its traceback has the job's local variables.

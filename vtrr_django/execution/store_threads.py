@@ -25,10 +25,10 @@ def group_by_store(trackers: Iterable[LeaseTracker]) -> list[list[LeaseTracker]]
 
 
 class StoreThreads:
-    """Creates, starts and stops the threads for one result of :func:`group_by_store`.
+    """Creates, starts and stops the background threads for the queues of one store.
 
     Args:
-        trackers: The queues.
+        trackers: One group from :func:`group_by_store`.
         maintenance: Replaces the default maintenance thread.
         on_jobs: Called with the names of queues that may have new jobs, if the store reports them.
         is_shutting_down: See :class:`LeaseRenewer`.
@@ -60,7 +60,7 @@ class StoreThreads:
             start(thread)
 
     def stop(self) -> list[BackgroundThread]:
-        """Ask the threads to exit, and return those that may still save something."""
+        """Ask all threads to exit. Return the ones to join, because they may still save data."""
         threads = [*self.background, *(tracker.monitor for tracker in self.trackers)]
         for thread in threads:
             thread.stop()

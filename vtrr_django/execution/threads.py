@@ -22,7 +22,7 @@ class StoreThread(threading.Thread):
     """A thread that uses the store and runs no jobs. It must never wait for a job's connection."""
 
     def needs_its_connections(self) -> bool:
-        """Return whether to ignore ``CONN_MAX_AGE`` now. The server may refuse a new connection."""
+        """Return whether to keep connections past ``CONN_MAX_AGE``, as new ones may be refused."""
         return False
 
 
@@ -31,7 +31,7 @@ class BackgroundThread(StoreThread, ABC):
 
     Attributes:
         busy_since: When the current tick began, or infinity. The heartbeat file checks this.
-        guard: Surrounds each tick.
+        guard: A context manager that surrounds each tick.
     """
 
     def __init__(self, name: str, hooks: WorkerHooks, worker_id: str) -> None:
@@ -51,7 +51,6 @@ class BackgroundThread(StoreThread, ABC):
         """Run after the last tick."""
 
     def wake(self) -> None:
-        """Run the next tick now."""
         self._wakeup.set()
 
     def stop(self) -> None:

@@ -28,7 +28,7 @@ RECHECK_SECONDS = 0.01
 
 
 class Guard:
-    """The time limits of one job. It keeps a late exception from reaching the worker's own code.
+    """Runs one job under its time limits, and keeps a late exception out of the worker's code.
 
     The watchdog raises only between ``_open`` and ``_closed``, and checks them under the lock.
     ``_close()`` waits for an undelivered exception, which arrives once, at the next jump or call.
@@ -75,7 +75,6 @@ class Guard:
 
     @property
     def due(self) -> float:
-        """The time of the next limit."""
         return min(self.soft_at, self.hard_at)
 
     def call(self, runnable: Runnable, context: TaskContext) -> object:
@@ -111,7 +110,7 @@ class Guard:
             self._interruption.end()
 
     def fire_soft(self, now: float) -> None:
-        """Raise ``SoftTimeLimitExceeded`` in the job, unless it has ended or received it."""
+        """Raise ``SoftTimeLimitExceeded`` in the job, unless it has ended or already got it."""
         with self._lock:
             self.soft_at = now - now % RECHECK_SECONDS + RECHECK_SECONDS  # One wakeup for all jobs.
             if self._closed or not self._open:
@@ -129,7 +128,7 @@ class Guard:
                 self._interruption.delivered.release()
 
     def mark_overdue(self) -> bool:
-        """Mark the job as overdue. Return False if it has already finished."""
+        """Mark the job as past its hard time limit. Return False if it has already finished."""
         with self._lock:
             self.hard_at = self.soft_at = math.inf
             self.lease.overdue = not self._closed
@@ -169,7 +168,7 @@ class Watchdog(threading.Thread):
     ) -> object:
         """Run a job in the calling thread, under its time limits.
 
-        After the soft limit, ``send_signal`` is called repeatedly instead of raising the exception.
+        After the soft limit, ``send_signal``, if given, is called repeatedly instead of raising.
 
         The lock is only taken while the guard cannot raise, because an interrupted
         ``Condition.__exit__`` would leave it locked.
@@ -189,7 +188,6 @@ class Watchdog(threading.Thread):
                 self._guards.discard(guard)
 
     def stop(self) -> None:
-        """Ask the thread to exit."""
         with self._changed:
             self._stopping = True
             self._changed.notify()

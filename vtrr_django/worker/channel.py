@@ -11,13 +11,13 @@ from typing import Any, NamedTuple
 
 
 class Death(NamedTuple):
-    """A process that ended with leases, which another process must now end.
+    """A report of a dead worker process, whose leases another process must now end.
 
     Attributes:
         prefix: The start of its lease tokens.
         traceback: The stack of the thread that crashed, if it is known.
-        interrupted: Maps the tokens of running jobs to a reason, or "" if they may be innocent.
-        ended: The result of ``Ledger.ended()``.
+        interrupted: Maps each running job's token to a failure reason, or "" if it may be innocent.
+        ended: The run times of its last finished jobs by token, from ``Ledger.ended()``.
     """
 
     prefix: str
@@ -29,18 +29,18 @@ class Death(NamedTuple):
 
 @dataclass(kw_only=True)
 class Assignment:
-    """The first message to a process. If an older parent sent it, new fields have their defaults.
+    """The parent's first message to a new process. An older parent leaves new fields at defaults.
 
     Attributes:
-        number: The suffix of its worker id and heartbeat file, or 0.
+        number: The suffix of the process's worker id and heartbeat file, or 0 for none.
         is_only: Whether ``--processes`` is 1. Killing the command then kills its jobs at once.
-        first: Whether it should report on the project's configuration.
-        job: The only job that it runs, pickled by the process that leased it.
-        stopped: It only ends the leases of dead processes.
-        on_hold: It leases no jobs until it receives "begin".
+        first: Whether the process should log warnings about the project's configuration.
+        job: A pickled job to run alone, instead of leasing jobs.
+        stopped: The process runs no jobs, and only ends the leases of dead processes.
+        on_hold: The process leases no jobs until it receives "begin".
         may_drain: The parent understands the message "draining".
         may_pause: The parent understands the message "suspect".
-        exclusive: Its job waits for the worker's other jobs.
+        exclusive: ``job`` waits until the worker's other jobs have ended.
     """
 
     prefix: str
@@ -73,7 +73,7 @@ class Channel:
         self.flush()
 
     def flush(self) -> None:
-        # If the other process has died, this one notices it through its pid.
+        # A dead peer is detected through its pid instead.
         with contextlib.suppress(BlockingIOError, ConnectionError):
             while self.unsent:
                 del self.unsent[: self.socket.send(self.unsent)]

@@ -72,7 +72,7 @@ class Recovery(Protocol):
 
 
 class ParentLink:
-    """Runs a worker for the parent. The arguments are inherited file descriptors."""
+    """Runs a child process's worker. ``channel`` and ``ledger`` are inherited file descriptors."""
 
     def __init__(self, channel: int, ledger: int, threads: int) -> None:
         os.set_inheritable(channel, False)
@@ -194,7 +194,7 @@ class ParentLink:
         while os.getppid() == self._parent and not self._channel.closed:
             self.ledger.beat()
             self._handle(self._receive())
-            if (counts := self._counts()) != sent:  # A crash would lose them.
+            if (counts := self._counts()) != sent:  # A crash would lose unsent counts.
                 self._send("counts", sent := counts)
             if self.assignment.may_drain and not self._draining and self._leaves_threads_idle():
                 self._draining = True
@@ -206,7 +206,7 @@ class ParentLink:
         logger.error("The parent process has died. Worker process %s is stopping.", os.getpid())
 
     def _leaves_threads_idle(self) -> bool:
-        """Return whether this process is due to be replaced, but waits for some of its threads."""
+        """Return whether this process is due to be replaced, and only some threads are busy."""
         worker = self._worker
         max_jobs = worker.max_jobs if self.assignment.number and not worker.burst else None
         is_spent = max_jobs is not None and sum(self.ledger.started) + self._handed_over >= max_jobs
@@ -241,7 +241,7 @@ class ParentLink:
         self._worker.wake()
 
     def _in_thread(self, function: Callable[..., None], *arguments: Any) -> None:
-        """Use a store, which may be blocked, in a thread with its own connections."""
+        """Call a function in a new thread with its own connections, because the store may block."""
         hooks = self._worker.hooks
 
         def call() -> None:
@@ -259,7 +259,7 @@ def _wait_for_recoveries() -> None:
 
 
 class _RecordingRunner(Runner):
-    """Keeps the ledger up to date."""
+    """A runner that records each job's start, deadline and end in the ledger for the parent."""
 
     def __init__(self, link: ParentLink, watchdog: Watchdog) -> None:
         super().__init__(watchdog)

@@ -32,7 +32,7 @@ A long job that is prefetched and released keeps its turn, so a new tenant would
 
 
 class ParentLink(Protocol):
-    """The link to a process that watches this one. ``prefix`` starts this one's lease tokens."""
+    """A worker process's link to its parent. ``prefix`` starts the process's lease tokens."""
 
     prefix: str
     is_paused: bool
@@ -44,17 +44,17 @@ class ParentLink(Protocol):
 
 
 class Executor(threading.Thread):
-    """Runs jobs one at a time. One call to the store finishes a prefetch and leases the next.
+    """A thread that runs jobs one at a time. Each store call saves outcomes and leases more jobs.
 
-    A prefetch starts as one job and doubles, up to ``PREFETCH``, while prefetches take less than half of
-    ``PREFETCH_SECONDS``. If a prefetch exceeds that limit, its outcomes are saved, its unstarted jobs
-    are released, and the size returns to one. The lease renewer does this if a job is still
-    running, so a slow job delays the rest of its prefetch only briefly. The engine limits its bytes.
+    The jobs leased together are a *prefetch*. Its size doubles from 1 up to ``PREFETCH`` while it
+    takes under half of ``PREFETCH_SECONDS``. A prefetch that exceeds ``PREFETCH_SECONDS`` is
+    *broken up*: its outcomes are saved, its unstarted jobs are released, and the size returns to 1.
+    The lease renewer does this if a job is still running, so a slow job barely delays the others.
 
     A job that may have crashed a worker gets its own process, or else the other executors wait.
 
     Attributes:
-        tracker: The source of the current prefetch.
+        tracker: The tracker of the current prefetch's queue.
         deadline: When the lease renewer should break up the prefetch.
         breaking_up: The lock that the renewer holds while it saves the prefetch. On a queue that
             counts slots, the next lease waits for it, or the store would count this slot twice.
@@ -133,7 +133,7 @@ class Executor(threading.Thread):
             self._run_prefetch(leases, turn)
 
     def _finish_batches(self, tracker: LeaseTracker) -> None:
-        """Enqueue the callbacks that are due, so that a burst runs them before it ends."""
+        """Enqueue the batch callbacks that are due, so that a burst runs them before it ends."""
         if (queue := tracker.source.maintained) is not None:
             with tracker.store_connections():
                 queue.archive()
@@ -210,14 +210,13 @@ class Executor(threading.Thread):
 
     @property
     def is_stuck(self) -> bool:
-        """Whether the running job has exceeded its hard time limit."""
         running = self.running
         return running is not None and running.overdue
 
     def take_prefetch(self) -> list[Lease]:
-        """Remove the finished and unstarted jobs, so that another thread can save them.
+        """Remove and return the prefetch's finished and unstarted jobs, for the caller to save.
 
-        They all have the same tracker, because an executor saves a prefetch before it changes queues.
+        They all belong to one queue, because an executor saves its outcomes before changing queues.
         """
         self._release_waiting()
         return list(drain(self.finished))

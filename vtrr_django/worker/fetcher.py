@@ -5,9 +5,9 @@ result it is idle, and only one executor polls it. An executor that saves outcom
 the same call. When all queues are idle, one executor waits on a timer for the next poll and the
 others sleep, so adding executors doesn't add polls.
 
-If the store reports new jobs, the next poll is due immediately. Every idle worker gets that report,
-so a worker that keeps finding nothing responds to fewer of them. The same applies to the time at
-which a rate limit lets the next job start, which leases report.
+If the store reports new jobs, or a rate limit lets the next job start, a *wake-up* makes the next
+poll due immediately. Every idle worker wakes up, so a worker that keeps finding nothing responds to
+fewer wake-ups.
 
 A burst ends after two rounds in which every queue was empty. A call sends its signals after it has
 leased, so the second round finds the jobs that receivers enqueued during the first.
@@ -68,17 +68,16 @@ class PollState:
 
     @property
     def due_at(self) -> float:
-        """When the next poll is due."""
         return min(self.poll_at, self.wake_at)
 
     def wake_after(self, at: float) -> None:
-        """Poll at this time, or later if recent wake-ups found no jobs."""
+        """Schedule a wake-up for ``at``, or later if recent wake-ups found no jobs."""
         self.wake_at = min(self.wake_at, max(at, self.woken_at + self.wake_gap))
 
 
 @dataclass(slots=True, eq=False)
 class ExecutorState:
-    """The fetcher's view of an executor, which sets the last three fields itself."""
+    """An executor's state for the fetcher. The executor itself sets the last three fields."""
 
     queue: PollState | None = None
     since: float = 0.0
@@ -97,7 +96,7 @@ class Turn:
         stale: The executor has been idle, so its connections need a check.
         conclusive: An empty result means that the queue is idle.
         is_poll: This is the only poll of an idle queue.
-        version: The queue's version at the start. A result for an older version is ignored.
+        version: The queue's change counter at the start. If it is outdated, no backoff follows.
         epoch: The fetcher's epoch at the start. It increases whenever jobs may have been enqueued.
     """
 
@@ -111,7 +110,7 @@ class Turn:
 
 
 class Fetcher:
-    """Assigns turns to executors. ``Worker`` describes the arguments."""
+    """Tells each executor thread when to lease from which queue. ``Worker`` has the arguments."""
 
     def __init__(
         self,
@@ -144,7 +143,7 @@ class Fetcher:
             queue.tracker.on_wait = partial(self._on_wait, queue)
 
     def next_turn(self, executor: ExecutorState) -> Turn | None:
-        """Wait for a turn. Return None when the executor should exit.
+        """Wait until the executor may call a queue. Return None when it should exit.
 
         An executor with unsaved outcomes gets a turn on their queue immediately.
         """
@@ -195,7 +194,6 @@ class Fetcher:
                     self._mark_idle(queue, self._backoff_interval if quiet else self._poll_interval)
 
     def failed(self, turn: Turn, exc: BaseException) -> None:
-        """Record that a turn raised an exception, and back off."""
         queue = turn.queue
         with self._changed:
             if turn.is_poll:
@@ -208,7 +206,7 @@ class Fetcher:
                 self._mark_idle(queue, queue.outage.failed(exc))
 
     def wake(self, tracker: LeaseTracker | None = None, *, released: int = 0) -> None:
-        """Poll one queue, or all available queues, now. ``released`` jobs were just put back."""
+        """Poll the tracker's queue, or all, now. ``released`` jobs don't count for ``max_jobs``."""
         with self._changed:
             self._budget += released
             self._epoch += 1
@@ -235,7 +233,7 @@ class Fetcher:
 
     @contextmanager
     def background_call(self) -> Iterator[None]:
-        """Keep a burst from ending while another thread makes a call that sends signals."""
+        """Keep a burst from ending during a block in which another thread may make jobs ready."""
         with self._changed:
             self._background_calls += 1
         try:
@@ -248,7 +246,7 @@ class Fetcher:
 
     @contextmanager
     def alone(self, *, released: int) -> Iterator[bool]:
-        """Stop leasing during the block, and first wait for the other executors' jobs.
+        """Let one job run alone: stop leasing during the block, and first wait for other jobs.
 
         Yield False if another executor is doing this, or if the worker is stopping.
         """

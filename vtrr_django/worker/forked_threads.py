@@ -1,4 +1,4 @@
-"""The project's threads when the parent forks. Only a ``QueueListener``'s can be restarted."""
+"""Handle the project's threads at a fork. Only a ``QueueListener``'s can be restarted."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def lost_threads() -> list[str]:
 
 
 def stop_log_listeners() -> list[QueueListener]:
-    """Write the queued log records, and return the listeners that were running."""
+    """Flush and stop the running ``QueueListener`` threads, and return their listeners."""
     stopped = []
     for listener in filter(None, map(_listener, threading.enumerate())):
         # Forks share any other kind of queue with the parent's listener.
@@ -33,7 +33,7 @@ def stop_log_listeners() -> list[QueueListener]:
 
 
 def fork_with_log_listeners() -> int:
-    """Call ``os.fork()``, and keep the listeners running in both processes."""
+    """Call ``os.fork()``, and keep each ``QueueListener`` running in both processes."""
     listeners = stop_log_listeners()
     try:
         return os.fork()

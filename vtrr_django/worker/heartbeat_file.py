@@ -41,7 +41,6 @@ class HeartbeatFile:
         self.paused = False  # True while this process's replacement writes the file.
 
     def create(self) -> None:
-        """Write the file for the first time, or raise ConfigurationError."""
         try:
             if self.path.exists() and not self.path.is_file():
                 raise ConfigurationError(
@@ -57,15 +56,13 @@ class HeartbeatFile:
 
     @property
     def due_in(self) -> float:
-        """Seconds until the next update."""
         return max(0.0, self._due - time.monotonic())
 
     def beat(self, threads: Iterable[MonitoredThread]) -> None:
-        """Update the file if all threads are responding."""
         self.update(find_problem(threads, time.monotonic()))
 
     def update(self, problem: str) -> None:
-        """Update the file if ``problem`` is empty. Log it when it changes."""
+        """Write the file unless there is a ``problem``. Log when a problem appears or ends."""
         self._due = time.monotonic() + WRITE_INTERVAL
         if problem != self._problem:
             self._problem = problem
@@ -95,7 +92,6 @@ class HeartbeatFile:
         self._due = time.monotonic() + WRITE_INTERVAL
 
     def remove(self) -> None:
-        """Delete the file."""
         with contextlib.suppress(OSError):
             self.path.unlink()
 

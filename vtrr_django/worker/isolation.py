@@ -1,9 +1,9 @@
-"""Keep suspects apart if one of them may kill the whole worker.
+"""Keep suspects (jobs that may have caused a crash) apart if they may kill the whole worker.
 
-Kubernetes kills every process of a container that runs out of memory, so a process of its own
-doesn't isolate such a job. A suspect is *unexplained* unless this parent has seen it interrupted,
-and survived. Those run one at a time. On its last attempt, one also has the worker to itself,
-because any new job could kill it.
+Kubernetes kills every process of a container that runs out of memory, so a separate process doesn't
+isolate such a job. A suspect is *unexplained* unless this parent saw its process die and survived.
+Unexplained suspects run one at a time, and have the worker to themselves on their last attempt,
+because any new job could kill them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ PAUSE_SECONDS: Final = 0.5
 
 
 class Isolation:
-    """The process that runs an unexplained suspect, if there is one."""
+    """Tracks the process that runs an unexplained suspect, and pauses the others if needed."""
 
     def __init__(self) -> None:
         self._interrupted: deque[str] = deque(maxlen=MAX_JOBS)
@@ -37,12 +37,11 @@ class Isolation:
         return job_id not in self._interrupted
 
     def on_start(self, process: WatchedProcess) -> None:
-        """Follow the process of an unexplained suspect."""
         self._process, self._started_at = process, time.monotonic()
         self._is_waiting = process.assignment.exclusive
 
     def on_exit(self, process: WatchedProcess) -> None:
-        """Remember the jobs that any process has left unfinished."""
+        """Record the jobs that an exited process left unfinished, which are now explained."""
         self._interrupted.extend(job.job_id for job in process.ledger.running())
         if process is self._process:
             self._process, self._is_waiting = None, False

@@ -1,4 +1,4 @@
-"""Turn a ``vtrr_worker`` command line into a small parent whose children repeat that command.
+"""Turn ``vtrr_worker`` into a small parent process whose children rerun the command line.
 
 A fork would lose the threads that the project started, such as a ``QueueListener``'s, and is unsafe
 with many libraries. The parent doesn't load the project, so it adds little memory.
@@ -42,7 +42,7 @@ def become_parent(options: ParentOptions, *, verbose: bool) -> NoReturn:
 
 
 def inherited_files() -> list[int]:
-    """Return the channel and the ledger if the parent started this process."""
+    """Return the file descriptors of the channel and ledger, or [] if there is no parent."""
     return [int(file) for file in os.environ.pop(_CHILD, "").split()]
 
 

@@ -1,4 +1,4 @@
-"""Shared memory in which a process records its jobs. The parent reads it, even after a crash."""
+"""The *ledger*: shared memory where a process records its jobs, for the parent after a crash."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Running(NamedTuple):
 
 
 class Ledger:
-    """One record for each thread, and a ring of the jobs that ended last.
+    """Holds each thread's running job, and a ring buffer of the most recently ended jobs.
 
     Records are never removed from the ring, because the store ignores tokens that are outdated.
 
@@ -81,7 +81,7 @@ class Ledger:
         ]
 
     def ended(self) -> dict[str, float]:
-        """Map tokens to run times. A time is negative unless the job succeeded without a result."""
+        """Map ended jobs' tokens to run times, or to -1 unless they succeeded without a result."""
         records = _ENDED.iter_unpack(self._memory[self._ended_at :])
         return {_text(token): runtime for token, runtime in records if token[0]}
 

@@ -1,4 +1,4 @@
-"""The process that runs no jobs. It starts worker processes, watches them and replaces them.
+"""The parent process, which runs no jobs but starts, watches and replaces worker processes.
 
 It never uses a store. When a process dies, another one ends its leases, so that the project's
 logging and signal receivers apply and an outage cannot block the parent.
@@ -34,10 +34,10 @@ from vtrr_django.worker.watched import Launch, WatchedProcess, describe_exit
 CHECK_INTERVAL = 0.1
 
 OVERLAP_RETRY_SECONDS = 30.0
-"""How often the only place tries to start a process that failed to start beside others."""
+"""With one process, how often to retry a replacement that can't start while old ones run."""
 
 IN_PLACE_SECONDS = 600.0
-"""After a process has failed to start, suspects run without one of their own for this long."""
+"""After a process fails to start, suspect jobs get no process of their own for this long."""
 
 
 @dataclass(kw_only=True)
@@ -55,11 +55,11 @@ class ParentOptions:
 
 
 class LoadsOnlyOnceError(WorkerError):
-    """With ``may_fork``, a process failed to start beside the first one. No job has started."""
+    """A second process could not load the project, so the worker must fork. No job has started."""
 
 
 class Parent:
-    """Keeps a process in each place. Others run one job alone, or finish their last jobs.
+    """Keeps ``--processes`` worker processes running, and starts extra ones to run a job alone.
 
     With ``reaps_orphans``, it also collects the exit status of children that it didn't start.
     """
@@ -107,7 +107,7 @@ class Parent:
         return WorkerSummary(aborted=False, **self._counts)
 
     def _forward(self, number: int) -> None:
-        """Pass on a signal that the project may handle. If it doesn't, the worker exits."""
+        """Forward a signal to the worker processes. If the project doesn't handle it, they exit."""
         for process in list(self._processes.values()):
             has_handlers = process.ready and not process.assignment.stopped
             if has_handlers or not self._loaded:
@@ -120,7 +120,7 @@ class Parent:
                 process.signal(signal.SIGTERM)
 
     def _step(self) -> bool:
-        """Do what is due. Return False when no process is running or will be."""
+        """Run one round of supervision. Return False when no process is running or due to start."""
         for process in list(self._processes.values()):
             self._read(process)
             process.enforce_deadlines()
@@ -169,7 +169,6 @@ class Parent:
         return process
 
     def _fill(self, place: Place) -> None:
-        """Start the place's next process if it is due."""
         if self._stopping:
             place.start_at = math.inf
             return
@@ -184,7 +183,7 @@ class Parent:
                 place.count_crash(burst=self._options.burst)
 
     def _has_room_to_drain(self) -> bool:
-        """Limit the replaced processes that are finishing their jobs to ``--processes`` + 1."""
+        """Return whether at most ``--processes`` replaced processes are still finishing jobs."""
         others = set(self._processes.values()) - {place.process for place in self._places}
         return sum(process.draining for process in others) <= len(self._places)
 
@@ -213,7 +212,7 @@ class Parent:
                 process.channel.send("stop" if level == 1 else "abort")
 
     def _assign_leases(self, *, will_start: bool) -> None:
-        """Have a working process renew the leases of frozen ones, and end those of dead ones."""
+        """Ask a responsive process to renew frozen processes' leases, and to end dead ones'."""
         responding = [process for process in self._processes.values() if not process.is_frozen]
         able = [p.process for p in self._places if p.process and p.process in responding]
         able = able or [p for p in responding if p.ready and not (p.done or p.assignment.stopped)]
@@ -296,7 +295,7 @@ class Parent:
         unexplained: bool = False,
         exclusive: bool = False,
     ) -> None:
-        """Start a process for one job, or reply with a delay. Each group gets one at a time."""
+        """Start a process for one job, or reply with a delay. ``alone`` is its id and group."""
         now, delay, started = time.monotonic(), 0.0, None
         groups = [other.alone[1] for other in self._processes.values() if other.alone]
         has_room = alone[1] not in groups and len(groups) <= len(self._places)

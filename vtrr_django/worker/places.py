@@ -1,4 +1,4 @@
-"""The places that the parent keeps filled with a worker process, and their health."""
+"""A *place* is one of the ``--processes`` positions that the parent keeps a process in."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ MIN_RESTART_INTERVAL = 1.0
 MAX_HEARTBEAT_AGE = 30.0
 
 MAX_CRASHES = 5
-"""After this many such crashes in a row, each before ``MAX_HEARTBEAT_AGE``, it is unhealthy."""
+"""A place is unhealthy after this many crashes in a row, each soon after a process's start."""
 
 CRASHING = f"A worker process has crashed {MAX_CRASHES} times in a row. See the log for the cause."
 
 
 @dataclass
 class Place:
-    """One of the ``--processes``. It has no ``process`` while it waits for ``start_at``.
+    """A position for one worker process. While it is empty, the next starts at ``start_at``.
 
     Attributes:
-        overlaps: It is the only place, and its process started beside older ones. They may have
-            held something that it needs, such as a port.
+        overlaps: This is the only place, and its process started while older ones were running.
+            They may have held something that it needs, such as a port.
     """
 
     number: int
@@ -52,7 +52,7 @@ class Place:
             self.start_at = self.started_at + MIN_RESTART_INTERVAL
 
     def problem(self, heartbeat_file: str | None) -> str:
-        """Return why the command's heartbeat must stop, or ""."""
+        """Return why this place is unhealthy, which stops the heartbeat file, or else ""."""
         if self.is_young:
             return CRASHING if self.crashes >= MAX_CRASHES else ""
         with contextlib.suppress(FileNotFoundError):  # It is still starting.

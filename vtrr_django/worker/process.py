@@ -107,7 +107,7 @@ def kill_descendants(pid: int) -> None:
 
 
 def is_computing(pid: int, thread: int) -> bool:
-    """Return whether a thread is using a processor. One that waits for the GIL wakes briefly."""
+    """Return whether a thread stays on a CPU, unlike one that wakes briefly to await the GIL."""
     for _ in range(5):
         if _status(Path(f"/proc/{pid}/task/{thread}"))[:1] != [b"R"]:
             return False

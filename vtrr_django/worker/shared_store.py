@@ -38,7 +38,7 @@ class _ExecutorCall:
 
 
 class SharedStore:
-    """The executors' connections to one store. Jobs never use them."""
+    """A small pool of connections through which executors call one store. Jobs never use it."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -124,7 +124,7 @@ class SharedStore:
 
 
 def share_stores(stores: Iterable[Sequence[LeaseTracker]]) -> dict[LeaseTracker, SharedStore]:
-    """Return the shared store of each local queue. A remote queue's long polls would block it."""
+    """Map each local queue's tracker to a pool. A remote queue's long polls would block a pool."""
     found = {}
     for trackers in stores:
         if isinstance(trackers[0].hooks, DjangoHooks) and trackers[0].source.maintained is not None:

@@ -1,4 +1,4 @@
-"""``--shutdown-timeout`` for a worker that has no parent."""
+"""``--shutdown-timeout`` for a worker that has no parent process."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The signals that the parent receives.
 
-They can reach the parent and its children at once, so only the parent counts them.
+A signal can reach the parent and its children at once, so only the parent counts signals.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ at_fork(after_in_child=_restore_project_handlers)
 
 
 class Signals:
-    """Calls ``stop`` for SIGTERM and SIGINT, and ``forward`` for those a project may handle."""
+    """Calls ``stop`` on SIGTERM or SIGINT, and ``forward`` on signals a project may handle."""
 
     def __init__(
         self, stop: Callable[[], None], forward: Callable[[int], None], timeout: float | None

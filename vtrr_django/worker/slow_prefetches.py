@@ -1,4 +1,4 @@
-"""Break up the prefetched jobs of an executor whose current job is slow."""
+"""Keep a slow job from delaying the other jobs that its executor has prefetched."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from vtrr_django.worker.fetcher import Fetcher
 
 
 class SlowPrefetches:
-    """Saves and releases such jobs from the renewer's thread, for the queues of one store."""
+    """Saves the finished jobs of slow prefetches and releases the rest, in the renewer's thread."""
 
     def __init__(
         self, threads: StoreThreads, fetcher: Fetcher, executors: Sequence[Executor]
@@ -26,7 +26,7 @@ class SlowPrefetches:
         threads.renewer.also = self._tick
 
     def watch_prefetch(self, tracker: LeaseTracker) -> None:
-        """Make sure that the thread wakes for the deadline of a new prefetch from its store."""
+        """Wake the renewer, if necessary, so that it sees the deadline of a new prefetch."""
         if not self._watching and tracker in self._trackers:
             self._renewer.wake()
 

@@ -110,7 +110,6 @@ class Supervisor:
         self.needs_restart = False
 
     def run(self) -> None:
-        """Run until the worker is stopped or has no more work."""
         interrupted = False
         try:
             while True:
@@ -210,7 +209,7 @@ class Supervisor:
                 threads.maintenance.ready.wait(max(0.0, deadline - time.monotonic()))
 
     def _wait_for_schedules(self, seconds: float) -> None:
-        """Let a burst run the jobs that schedules are enqueuing, or at least store them."""
+        """In a burst, wait up to ``seconds`` for schedules that are still enqueuing jobs."""
         deadline = time.monotonic() + seconds
         while self._burst and any(one.maintenance.is_firing for one in self._threads):
             if self._stop_requested or self.aborted or time.monotonic() > deadline:

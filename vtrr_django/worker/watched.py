@@ -19,7 +19,7 @@ from vtrr_django.worker.ledger import Ledger, Running
 from vtrr_django.worker.process import SIGNALS, is_computing, kill_descendants
 
 FROZEN_SECONDS = 1.0
-"""A process that runs no Python code for this long cannot enforce a time limit itself."""
+"""A process that runs no Python code for this long is *frozen*, and can't enforce time limits."""
 
 MIN_FREEZE = 5.0
 """A job may block other threads for half a lease, or for this long if leases are short."""
@@ -28,14 +28,14 @@ EXIT_SECONDS = 2.0
 """How long a process that has abandoned jobs gets to flush its logs."""
 
 SLOT_FRAME = "vtrr_slot_"
-"""The name of a frame in each job's stack, followed by the thread's slot in the ledger."""
+"""The prefix of a frame name in each job's stack. The thread's ledger slot follows it."""
 
 Launch = Callable[[int, int], NoReturn]
 """Runs in a forked process, with the file descriptors of its channel and its ledger."""
 
 
 class WatchedProcess:
-    """A process in its own session, so that its process group includes the programs it starts.
+    """A worker process. It has its own session, so its group includes the programs that it starts.
 
     Attributes:
         ready: It has loaded the project, and may hold leases.
@@ -47,7 +47,7 @@ class WatchedProcess:
         stop_level: 1 if it was told to stop, and 2 if it was told to abort.
         lease_seconds: The shortest lease of its queues.
         stuck: The tokens of jobs that it has reported as past their hard time limit.
-        deaths: Those that it was sent and has not confirmed.
+        deaths: The dead processes whose leases it was asked to end, until it confirms that.
         alone: The id and group of the job that it runs alone.
     """
 
@@ -70,7 +70,7 @@ class WatchedProcess:
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
         self.channel = Channel(ours)
-        # The process unblocks them when it has replaced the parent's handlers.
+        # The child unblocks these signals after replacing the parent's handlers.
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
         try:
             self.pid = fork_with_log_listeners()
@@ -96,7 +96,6 @@ class WatchedProcess:
             os.kill(self.pid, number)
 
     def kill(self) -> None:
-        """Kill the process and its descendants."""
         self.signal(signal.SIGSTOP)  # It must not notice their deaths and fail its jobs.
         kill_descendants(self.pid)
         self.signal(signal.SIGKILL)
@@ -136,7 +135,7 @@ class WatchedProcess:
                 self.kill()
 
     def renewals(self) -> list[Renewal]:
-        """Return the renewals that are due for a job that has frozen a process of its own."""
+        """Return the renewals that are due if the process is frozen and runs one job at a time."""
         now = time.monotonic()
         if self._is_shared or not self.is_frozen or now < self._renewed_at + self.lease_seconds / 3:
             return []
@@ -144,7 +143,7 @@ class WatchedProcess:
         return [Renewal(job_id=job.job_id, token=job.token) for job in self.ledger.running()]
 
     def post_mortem(self, status: int, *, stopped: bool) -> tuple[Death, list[Running]]:
-        """Return what to do with the leases, and the jobs that may have ended the process.
+        """Return a report for ending this dead process's leases, and the jobs that may be to blame.
 
         A job can only fail if it ran alone, or if the process itself found it stuck. If the
         process was ``stopped`` from outside, its jobs are released.

@@ -126,7 +126,7 @@ class Worker:
         self._send(SupervisorMessage.STOP)
 
     def drain(self) -> None:
-        """End this run after its running jobs. Unlike after :meth:`stop`, a kill is a crash."""
+        """End this run after its running jobs. Unlike :meth:`stop`, this records no shutdown."""
         self._send(SupervisorMessage.DRAIN)
 
     def abort(self) -> None:

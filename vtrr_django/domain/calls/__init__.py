@@ -1,1 +1,1 @@
-"""What a task can be called with: arguments, messages and job options."""
+"""Validation of a task's arguments, messages and job options."""

@@ -19,14 +19,14 @@ ALL_TENANTS: Any = _AllTenants()
 
 
 def or_all(key: str | None) -> Key:
-    """Return the argument for a key that an operator has deliberately left out."""
+    """Return ``key``, or ``ALL_TENANTS`` for None, which avoids the warning about None."""
     return ALL_TENANTS if key is None else key
 
 
 def changed_tenant(partition_key: Key | None, queue: str, method: str) -> str | None:
     """Return the tenant that a method changes, or None for all of them.
 
-    An explicit None may be the key of a user who has no tenant, so it is logged.
+    Passing None explicitly logs a warning, because it may come from a user who has no tenant.
     """
     if partition_key is None:
         logger.warning(

@@ -13,7 +13,7 @@ from vtrr_django.exceptions import ValidationError
 
 
 class Trait(Flag):
-    """What decides where an option is accepted and stored."""
+    """A property of a job option that decides where the option is accepted and stored."""
 
     KEYWORD = auto()
     """``task.enqueue()`` takes it. Add no more, because tasks may have a parameter of that name."""
@@ -77,7 +77,7 @@ def options_with(traits: Trait) -> tuple[str, ...]:
 
 
 def options_without(traits: Trait) -> tuple[str, ...]:
-    """Return the names of the other options."""
+    """Return the names of the options that have none of these traits."""
     return tuple(name for name, (_, _, own) in _DECLARED.items() if not own & traits)
 
 

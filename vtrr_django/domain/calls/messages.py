@@ -74,8 +74,6 @@ _SUPPORTED_TYPES = (
 
 @dataclass(frozen=True, slots=True)
 class _Schema:
-    """A message class's name, its stored fields, and the dataclasses they refer to."""
-
     name: str
     fields: list[tuple[dataclasses.Field[Any], Codec]]
     nested: list[type]
@@ -84,8 +82,6 @@ class _Schema:
 
 @dataclass(frozen=True, slots=True)
 class _Context:
-    """The path of the field being inspected, and the nested dataclasses found so far."""
-
     path: str
     nested: list[type]
 
@@ -260,7 +256,7 @@ _TypeAlias: Any = getattr(typing, "TypeAliasType", ())
 
 
 def _unwrap(hint: Any) -> Any:
-    """Return what a NewType or a ``type X = ...`` (Python 3.12) stands for."""
+    """Return the underlying type of a NewType or a ``type X = ...`` alias."""
     while True:
         if isinstance(hint, typing.NewType):
             hint = hint.__supertype__

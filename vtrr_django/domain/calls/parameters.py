@@ -113,7 +113,6 @@ class Parameters:
             self._valid_shapes.add(shape)
 
     def celery_hint(self, names: Iterable[str]) -> str:
-        """Return :func:`celery_hint` for the names that are not parameters of the task."""
         return celery_hint([name for name in names if name not in self._signature.parameters])
 
     def warn_shadowed(self, items: Iterable[Mapping[str, Any]], **shared: object) -> None:

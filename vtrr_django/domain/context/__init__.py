@@ -1,1 +1,1 @@
-"""What surrounds the running code: its job, tenant, trace and environment."""
+"""The context of the running code: its job, tenant, batch, trace and environment."""

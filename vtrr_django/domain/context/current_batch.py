@@ -14,9 +14,9 @@ logger = logging.getLogger("vtrr_django.queue")
 
 
 class OpenBatch(Protocol):
-    """Collects the jobs that are enqueued in its block. ``left_out`` names the tasks it can't.
+    """Collects the jobs that are enqueued in a batch's ``with`` block.
 
-    ``others`` collects the Django tasks that other backends receive.
+    ``left_out`` names tasks that couldn't join. ``others`` has Django tasks of other backends.
     """
 
     is_open: bool
@@ -34,7 +34,7 @@ OPEN_BATCH: ContextVar[OpenBatch | None] = ContextVar("vtrr_batch", default=None
 
 
 def warn_if_in_batch(task_name: str, reason: str) -> None:
-    """Log once for each block that a task will not become a member."""
+    """Warn, once per task and block, that a task will not become a member of the open batch."""
     if (batch := OPEN_BATCH.get()) and batch.is_open and task_name not in batch.left_out:
         batch.left_out.add(task_name)
         logger.warning(

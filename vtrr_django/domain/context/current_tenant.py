@@ -11,13 +11,13 @@ from vtrr_django.domain.values import Key, check_partition_key
 
 
 class Switches(Protocol):
-    """Another library's way to switch tenants. The innermost switch or block applies."""
+    """Another library's tenant switching. The innermost switch or ``tenant()`` block applies."""
 
     def mark(self) -> Any:
         """Return the library's state at the start of a block."""
 
     def has_switched(self, mark: Any) -> bool:
-        """Return whether it has switched since the mark, which is None outside a block."""
+        """Return whether the library has switched since ``mark``, which is None outside a block."""
 
     def tenant(self, key: str | None) -> str | None:
         """Return the tenant after a switch in a block that has this key."""
@@ -83,7 +83,7 @@ def follow(switches: Switches) -> None:
 
 
 def restart_block() -> None:
-    """Follow only the switches that this thread makes from now on."""
+    """Ignore the tenant switches that another library has made so far in the current block."""
     _current.set(_current.get()._replace(mark=_mark()))
 
 
@@ -107,7 +107,7 @@ def task_tenant(partition_key: Key, hint: str = "") -> Key:
 def message_tenant(partition_key: Key) -> Key:
     """Resolve the ``partition_key`` of a message.
 
-    Programs rely on a job's messages having no tenant, so this needs a :func:`tenant` block.
+    Only a :func:`tenant` block supplies one. Programs rely on messages not inheriting a job's.
     """
     if partition_key is not CURRENT:
         return partition_key

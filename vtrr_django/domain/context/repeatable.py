@@ -1,8 +1,8 @@
 """Mark the calls to a store that can be abandoned without harm.
 
-A worker repeats its own calls until they succeed, and lease tokens make that safe. A health check
-only reads. Such a call may give up on a silent connection without proof that it is lost. A call for
-the project, such as an enqueue, may not, because it could still take effect.
+A worker repeats its own calls until they succeed, which lease tokens make safe, and a health check
+only reads. These calls may give up on a silent connection without proof that it is lost. The
+project's calls, such as an enqueue, may not, because they could still take effect.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ is_repeatable = _repeatable.get
 
 @contextmanager
 def repeatable(value: bool = True) -> Iterator[None]:
-    """Mark a block's calls. Pass False where such a block calls the project's code."""
+    """Mark a block's store calls as safe to abandon. Pass False around the project's code."""
     token = _repeatable.set(value)
     try:
         yield

@@ -1,7 +1,7 @@
-"""Let each attempt of a job exceed a backlog limit with one job, unless it is a fan-out.
+"""Let each attempt of a job enqueue one job, its *successor*, beyond a backlog limit.
 
-A job that has enqueued more, or has snoozed afterwards, loses that exemption. Otherwise each of its
-attempts would add a job, and a backlog could grow without limit.
+A job that enqueues more (a fan-out), or snoozes afterwards, loses that exemption. Otherwise each of
+its attempts would add a job, and a backlog could grow without limit.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def _key(job: LeasedJob) -> object:
 
 
 def is_successor(parent: LeasedJob | None, ids: list[str]) -> bool:
-    """Return whether the jobs of a call that exceeds a limit are exempt, and remember that."""
+    """Return whether ``parent`` may enqueue the jobs ``ids`` beyond a limit, and record it."""
     if parent is None or FAN_OUT_OPTION in (parent.options or {}):
         return False
     used = _granted.get(_key(parent))
@@ -50,6 +50,6 @@ def is_successor(parent: LeasedJob | None, ids: list[str]) -> bool:
 
 
 def is_fan_out(job: LeasedJob, *, has_snoozed: bool) -> bool:
-    """Return whether the attempt that has just ended must be the job's last with an exemption."""
+    """Return whether a job's later attempts lose their exemption from the backlog limit."""
     used = _granted.get(_key(job))
     return used is not None and used.token == job.token and (used.is_fan_out or has_snoozed)

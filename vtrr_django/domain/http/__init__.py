@@ -1,1 +1,1 @@
-"""What the HTTP API and its client share."""
+"""Code that the HTTP API and its client share."""

@@ -81,7 +81,7 @@ def job_from_json(body: Mapping[str, Any]) -> LeasedJob:
 
 
 def inferred_fields(item: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of ``Outcome`` that the released format only implies, by fixed values.
+    """Infer the ``Outcome`` fields that the JSON format lacks from its error class and reason.
 
     A run time of 0 alone doesn't show that a job never started, because a client may round it.
     """

@@ -5,13 +5,13 @@ SIGCOMM 1996) with D concurrent workers, SFQ(D) (W. Jin, J. S. Chase, J. Kaur, "
 Proportional Sharing for a Storage Service Utility", SIGMETRICS 2004). Despite the name, it is not
 the "Virtual-Time Round-Robin" of Nieh, Vaill and Zhong (2001).
 
-Each partition has a virtual time, which is the start tag of its next job. The smallest tag is
-leased first. When a partition becomes eligible, its virtual time is raised to the queue's, which is
-the largest of those smallest tags so far. Only the next job has a tag, so changing a share or limit
-also affects waiting jobs.
+Each partition (tenant) has a virtual time, which is the *tag* of its next job. The smallest tag is
+leased first. The queue's virtual time is the largest such minimum so far, and a partition that
+becomes eligible is raised to it. Only the next job has a tag, so changing a share or limit also
+affects waiting jobs.
 
-``COST="runtime"`` charges seconds instead of weights. They are only known afterwards, so the slots
-that partitions hold decide first, in :func:`choose`.
+``COST="runtime"`` charges seconds instead of weights. Run times are only known afterwards, so
+:func:`choose` first compares how many worker slots the partitions hold.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 FIRST_TAG = 1.0
-"""The start tag of the first job of a busy period, and virtual time when it begins."""
+"""The queue's virtual time, and so the first job's tag, when a busy period begins."""
 
 UNCONTESTED = -1.0
 """Replaces a lease's charged seconds if it is using a slot that no other partition wanted."""
 
 QUICK_SECONDS = 0.2
-"""A job that takes less is short."""
+"""A job that runs for less than this counts as short (``quick``)."""
 
 OVERHEAD, OVERHEAD_BYTES = 0.001, 16 * 1024
-"""The seconds to lease a job and save its outcome, and the payload that takes as long again."""
+"""The seconds charged to lease and finish a job, and the payload bytes that cost as much."""
 
 MAX_LEAD_RUNS, MAX_LEAD_SECONDS = 4, 60.0
-"""The seconds allow for other partitions' running jobs, which are only charged at renewals."""
+"""The most that a tenant can be ahead. The seconds cover others' jobs that aren't charged yet."""
 
 
 class Contender(NamedTuple):
@@ -47,12 +47,12 @@ class Contender(NamedTuple):
 def choose(waiting: Iterable[Contender], *, reserved: bool) -> int | None:
     """Return the index of the partition that gets a free slot, or None to keep it free.
 
-    ``waiting`` is in the order of tags. A partition is passed over if another would hold no more
-    for its share even with this slot. The first that holds nothing is never passed over, so those
-    behind it are not read.
+    ``waiting`` is sorted by tag. A partition is skipped if another, even with this slot, would hold
+    no more slots per share. The first partition without a slot is never skipped, so later ones are
+    not read. A ``reserved`` slot (see ``RESERVE``) only goes to a partition without a slot.
 
-    Short jobs spend much of a slot's time on being leased, and soon give it back. Their partition
-    may therefore hold one more, but not at the expense of one that holds nothing.
+    Short jobs spend much of a slot's time on being leased, and soon free it. Their partition may
+    therefore hold one extra slot, but not at the expense of a partition that has none.
     """
     front = []
     for one in waiting:
@@ -72,11 +72,11 @@ def choose(waiting: Iterable[Contender], *, reserved: bool) -> int | None:
 
 
 def prefetch_kind(key: str, *, quick: bool, crowded: bool) -> object:
-    """Return what is equal for partitions that can share a prefetch.
+    """Return a value that is equal for partitions whose jobs may share one slot's prefetch.
 
-    A job that waits behind a long one counts as holding its slot, so a partition whose jobs may be
-    long has a prefetch to itself. If more are waiting than a lease has jobs, that changes little, and
-    thousands of new tenants would be leased one at a time.
+    A job that waits behind a long one counts as holding the slot, so a partition that isn't
+    ``quick`` gets its own prefetch. The exception is a ``crowded`` queue, with more waiting
+    partitions than a lease has jobs: thousands of new tenants would be leased one at a time.
     """
     return quick if quick or crowded else key
 
@@ -105,8 +105,8 @@ def after_charge(
 ) -> float:
     """Return a partition's virtual time after a charge for a job that has run for ``runtime``.
 
-    Its lead over the queue's ``current`` time is limited to a few such jobs. A partition that keeps
-    getting slots because it holds few would otherwise build up a debt without end.
+    A charge stops a few such jobs ahead of ``current``, the queue's virtual time. Otherwise a
+    partition that keeps getting slots because it holds few would build up an endless debt.
     """
     start = max(virtual_time, current)
     most = current + (MAX_LEAD_RUNS * runtime + MAX_LEAD_SECONDS) / share

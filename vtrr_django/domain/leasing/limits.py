@@ -1,5 +1,6 @@
-"""What an engine stores about one tenant's limits, and when they let its next job start.
+"""A tenant's stored limits, and when they let its next job start.
 
+A tenant's *plan* is its own ``PARTITION_RATE`` and ``PARTITION_LIMIT``, if those vary by tenant.
 ``lua/lib/rates.lua`` repeats these rules. Times are microseconds since the epoch.
 """
 
@@ -14,12 +15,12 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate, stored_rate
 
 SLACK = SECOND // 4
-"""The time that workers get to use a token. Until then, its jobs still count as rate limited."""
+"""How long jobs still count as rate limited after a token is available, so workers can use it."""
 
 
 @dataclass(slots=True)
 class TenantLimits:
-    """An operator's limits, the tenant's plan, and its token bucket.
+    """A tenant's limits from an operator and from its plan (``declared_*``), and its token bucket.
 
     Attributes:
         declared_rate: The plan's rate. It is "" if there is none, and None if the plan is unknown.
@@ -46,11 +47,10 @@ class TenantLimits:
         return bool(self.in_flight_limit or self.rate) or (self.throttled_until or 0) > now
 
     def is_timed(self, config: QueueConfig) -> bool:
-        """Return whether the time can decide if a job may start. Otherwise, skip the rest."""
+        """Return whether a rate or throttle may apply, so that the time matters for leasing."""
         return bool(self.rate or self.throttled_until or config.partition_rate or config.has_plans)
 
     def is_limited(self, config: QueueConfig, now: int) -> bool:
-        """Return whether any limit applies to the tenant."""
         has_limit = self.effective_limit(config) or self.effective_rate(config)
         return bool(has_limit) or self.blocked_until(config, now) is not None
 
@@ -77,12 +77,10 @@ class TenantLimits:
         return math.inf if rate is None else rate.tokens(self.empty_at, now)
 
     def spend(self, config: QueueConfig, now: int, count: int) -> None:
-        """Record that ``count`` jobs were leased."""
         if count and (rate := self.effective_rate(config)):
             self.empty_at = rate.spend(self.empty_at, now, count)
 
     def describe(self, config: QueueConfig, now: int) -> dict[str, Any]:
-        """Return the fields of ``PartitionStats`` that are about limits."""
         fields: dict[str, Any] = {"limit": self.effective_limit(config)}
         if self.is_timed(config):
             rate = self.effective_rate(config)

@@ -6,13 +6,13 @@ from collections.abc import Collection
 from typing import Protocol
 
 NOTIFY_INTERVAL = 0.01
-"""The seconds after a notification in which a producer may leave out further ones."""
+"""For this many seconds after a notification, a producer may skip further notifications."""
 
 
 class Listener(Protocol):
     """A connection that watches some queues of one store. It is used by a single thread.
 
-    Its reports are hints. They may be wrong or missing, so workers also poll.
+    Its notifications may be wrong or missing, so workers also poll.
 
     Attributes:
         interval: The longest time between calls to :meth:`read`, in seconds.

@@ -22,12 +22,11 @@ STARTUP_GAP_SECONDS: Final = 300.0
 
 
 class Contact:
-    """When a process last reached a queue's store.
+    """Tracks when this process last reached a queue's store, to detect outages.
 
-    After an error or a gap, the workers may not have reached it either. The grace period that their
-    leases then get is stored, so it also restrains other processes, and outlasts this one.
-
-    Threads need no lock. Each that notices the gap grants the same grace period.
+    After an error or a long gap, other workers may have been cut off too, so their leases get a
+    grace period. It is saved in the store, so that other processes respect it as well. Threads need
+    no lock, because each one that notices the gap grants the same grace period.
     """
 
     def __init__(self, grant_grace: Callable[[float, float], object]) -> None:
@@ -36,16 +35,16 @@ class Contact:
         self._failed = False
 
     def assume(self) -> None:
-        """Assume that there has been no outage, because the caller cannot wait for workers."""
+        """Record a contact now, so that no grace period is granted for an earlier outage."""
         self._reached_at, self._failed = time.monotonic(), False
 
     def begin(self) -> None:
-        """Record the first contact, if a lease has made it without :meth:`call`."""
+        """Record a contact now if there is none yet, for a lease that bypassed :meth:`call`."""
         if self._reached_at is None:
             self.assume()
 
     def call(self, config: QueueConfig, operation: Callable[[float], T]) -> T:
-        """Call an operation that may reclaim, after granting a grace period if one is needed.
+        """Call an operation that may reclaim leases, after granting a grace period if necessary.
 
         The operation gets the ``time.monotonic()`` after which it must not reclaim any more.
         """
@@ -56,7 +55,7 @@ class Contact:
         gap, max_gap = now - self._reached_at, max(MIN_GAP_SECONDS, config.lease_seconds / 4)
         try:
             if self._failed or (gap > max_gap and config.heartbeat):
-                # After a real outage, reconnecting takes no less time because leases are short.
+                # Reconnecting after a real outage takes time, however short the leases are.
                 is_long = self._failed and gap > config.lease_seconds
                 seconds = gap if is_long else config.lease_seconds / 2
                 self._grant_grace(min(GRACE_SECONDS, seconds), gap)

@@ -1,7 +1,7 @@
 """The token bucket of a ``RATE``, which the workers of one or more queues share.
 
-A worker reserves tokens, leases that many jobs, and then settles. Tokens are only spent at that
-point, so a slow lease cannot bring jobs closer together than the rate allows.
+A worker reserves tokens, leases up to that many jobs, and then settles (spends the tokens it used).
+Spending them only then keeps a slow lease from starting jobs closer together than the rate allows.
 
 Queues that are waiting for tokens take turns by the same rule as tenants (see ``fairness``). A
 queue's share is the sum of its waiting tenants' shares. Times are microseconds since the epoch.
@@ -20,29 +20,29 @@ RESERVATION: Final = 5 * SECOND
 """After this time, a reservation's worker is assumed to have died, and its tokens are spent."""
 
 RETRY: Final = SECOND // 10
-"""The longest wait for another worker that has reserved the tokens, or whose turn it is."""
+"""How soon to retry if another worker has reserved the tokens, or it is another queue's turn."""
 
 MIN_HOLD, MAX_HOLD = SECOND // 4, SECOND
-"""How long a token is kept for the queue whose turn it is, which depends on the burst."""
+"""The bounds of how long a token is kept for the queue whose turn it is."""
 
 CREDIT: Final = 5
 """The number of missed turns that a queue can make up for, such as while its workers were busy."""
 
 WAKEUP_PRECISION: Final = SECOND // 100
-"""A trigger that is this much too late is still good enough."""
+"""A Celery trigger that arrives up to this much too late still counts as on time."""
 
 
 @dataclass
 class SharedBucket:
-    """The stored state. Its fields must remain JSON.
+    """A token bucket's stored state. Its fields must remain JSON-serializable.
 
     Attributes:
         reserved: The number of tokens and the expiry of each reservation.
         tags: The virtual time of each queue that shares the rate with others.
-        waiting: Until when each queue that was denied a token keeps its turn.
-        active: The same for those that got tokens and may have more jobs. They may also have no
-            free worker, so only half of the burst is kept for them.
-        wakeup_at: When a Celery trigger arrives for jobs that any of a queue's limits holds back.
+        waiting: For each queue that was denied a token, when its turn expires.
+        active: The same for queues that got tokens and may have more jobs. They may have no free
+            worker, so only half of the burst is kept for them.
+        wakeup_at: When the next Celery trigger arrives for jobs that a limit is holding back.
     """
 
     empty_at: int | None = None
@@ -80,7 +80,7 @@ class Reservation:
         return count, 0
 
     def settle(self, bucket: SharedBucket, now: int, used: int) -> int | None:
-        """Spend ``used`` tokens and return the rest. If none are left, return how long to wait."""
+        """Spend ``used`` tokens and free the rest. If that empties the bucket, return the wait."""
         reserved, _ = bucket.reserved.pop(self.id, (0, 0))
         if used < reserved:
             bucket.active.pop(self.queue, None)
@@ -123,26 +123,26 @@ class Reservation:
 
 
 class Refund(NamedTuple):
-    """Returns tokens. ``leases`` has how long ago each spent them, and how many to return."""
+    """Tokens to put back. ``leases`` has (time since spent, token count) pairs."""
 
     rate: Rate
     leases: list[tuple[int, int]]
 
     def apply(self, bucket: SharedBucket, waited: int) -> None:
-        """Change the bucket, after having ``waited`` this long for its lock."""
+        """Refund the tokens. ``waited`` is how long it took to get the bucket's lock."""
         for held, count in self.leases:
             if bucket.empty_at is not None:
                 bucket.empty_at = self.rate.refund(bucket.empty_at, held + waited, count)
 
 
 class Wakeup(NamedTuple):
-    """A request for a Celery trigger after ``delay``. ``own`` is the running trigger's header."""
+    """A request for a Celery trigger after ``delay``. ``own`` is the running trigger's due time."""
 
     delay: int
     own: int | None
 
     def apply(self, bucket: SharedBucket, now: int) -> tuple[int | None, int]:
-        """Return the header of a new trigger, or None if another arrives in time, and the delay.
+        """Return a new trigger's due time (None if a pending one arrives in time), and the delay.
 
         The running trigger doesn't count, although a host's clock can make it arrive early.
         """

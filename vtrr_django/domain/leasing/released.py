@@ -1,7 +1,7 @@
 """Adapt ``exchange()`` to the released methods ``lease()``, ``finish_and_lease()``, ``reclaim()``.
 
-Their signatures cannot change, so a custom engine or source gets the rest of a request in context
-variables, and attaches the wait to its list of jobs. No other module uses either technique.
+"Released" means published API. Those signatures cannot change, so a custom engine or source gets
+the rest of a request in context variables, and attaches the ``Wait`` to its list of jobs.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Result = tuple[list[bool], list[LeasedJob]]
 
 @dataclass(slots=True)
 class Demand:
-    """A request's ``prefetches`` and ``capacity``, and the ``busy_slots`` that the engine sets."""
+    """The released form of ``prefetches`` (``batches``), ``capacity`` and ``busy_slots``."""
 
     batches: tuple[int, ...] = ()
     capacity: int = 0
@@ -57,7 +57,7 @@ def in_context(request: LeaseRequest) -> Iterator[Demand]:
 
 
 def call_released(request: LeaseRequest, method: Callable[[], Result]) -> LeaseReply:
-    """Implement ``exchange()`` by calling a released method."""
+    """Implement ``exchange()`` by calling an older method, such as ``finish_and_lease()``."""
     with in_context(request) as demand:
         accepted, jobs = method()
     wait = jobs.wait if isinstance(jobs, _JobsWithWait) else None

@@ -1,7 +1,7 @@
 """What a worker sends to lease jobs, and what it gets back.
 
-A *slot* is a thread or process that runs one job at a time. The jobs that it leases together, to
-run them one after another, are a *prefetch*.
+A *slot* is a thread or process that runs one job at a time. A *prefetch* is the jobs that are
+leased together for one slot, which runs them one after another.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class LeaseRequest:
 
 
 class Wait(NamedTuple):
-    """When to lease again. With ``whole_queue``, not even a new tenant's job can start earlier."""
+    """Seconds until a limit lets a job start. With ``whole_queue``, it applies to all tenants."""
 
     seconds: float
     whole_queue: bool = False

@@ -1,7 +1,7 @@
 """Decide whether a job that has used its ``TIME_SLICE`` should give its slot to another tenant.
 
-The decision predicts the next lease, as if the job were waiting again. With ``COST="weight"``,
-a slice costs one turn, and only the job's last slice costs its weight.
+The decision predicts the next lease, as if the job were waiting again. With ``COST="weight"``, each
+``TIME_SLICE`` costs one *turn* (a weight of 1), and only the last costs the job's weight.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ TIE: Final = 0.01
 
 
 class Standing(NamedTuple):
-    """A tenant's virtual time and slots, and the id of its next job if it is waiting."""
+    """A tenant's virtual time (``tag``), share, slots (``held``) and next job's id, if any."""
 
     key: str
     tag: float
@@ -32,13 +32,13 @@ class Standing(NamedTuple):
 
 
 class Standings(NamedTuple):
-    """What running jobs need to know about their queue.
+    """A snapshot of a queue, from which running jobs decide whether to yield.
 
     Attributes:
-        paused: Their tenants that are paused, or all of them if the queue is.
+        paused: The running jobs' tenants that are paused, or all of them if the queue is.
         waiting: The first tenants that could start a job now.
-        own, charged: One job's tenant, and the seconds that the job has been charged for.
-        virtual_time: The queue's. Like ``held``, it is only read for one job.
+        own, charged: If read for one job, its tenant and the seconds already charged for it.
+        virtual_time: The queue's virtual time. Like ``Standing.held``, it is only read for one job.
     """
 
     paused: Collection[str] = ()
@@ -48,12 +48,12 @@ class Standings(NamedTuple):
     virtual_time: float = 0.0
 
     def rivals(self, key: str) -> list[Standing]:
-        """Return the waiting tenants other than this one."""
+        """Return the waiting tenants, except the tenant ``key``."""
         return [one for one in self.waiting if one.key != key]
 
 
 class YieldDecision(NamedTuple):
-    """The tenant that gets the slot, if any, and what to add to the job's tenant's virtual time."""
+    """The tenant to yield to, if any, and what to add to the virtual time of the job's tenant."""
 
     rival: Standing | None
     advance: float
@@ -62,7 +62,7 @@ class YieldDecision(NamedTuple):
 def next_turn(
     standings: Standings, config: QueueConfig, weight: int, runtime: float
 ) -> YieldDecision | None:
-    """Decide for a job that has run for ``runtime``. Return None if no other tenant is waiting."""
+    """Decide whether a running job should yield. Return None if no other tenant is waiting."""
     own, current = standings.own, standings.virtual_time
     if own is None or not (rivals := standings.rivals(own.key)):
         return None

@@ -1,4 +1,4 @@
-"""Decide which jobs may have crashed a worker."""
+"""Identify *suspects*: jobs that may have crashed a worker, and so must run alone."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ CLEAN_RUNS = 3
 """A quarantine ends after this many jobs in a row have run without a crash."""
 
 DRAIN_SECONDS = 45.0
-"""How long a suspect that needs the whole worker waits for the jobs in its other processes."""
+"""How long a suspect that needs the whole worker waits for other processes' jobs to end."""
 
 LONG_JOB_SECONDS = 300.0
 """A job that has run this long may never end, so it no longer makes other jobs wait."""
@@ -42,7 +42,7 @@ def is_last_attempt(job: LeasedJob, config: QueueConfig) -> bool:
 
 
 def group_of(job: LeasedJob) -> int:
-    """Return a number for the job's queue, tenant and task."""
+    """Return the job's *group*, which is a hash of its queue, tenant and task."""
     return zlib.crc32(f"{job.queue}\0{job.partition_key}\0{job.task_name}".encode())
 
 
@@ -55,10 +55,10 @@ class _Group:
 
 
 class Suspects:
-    """A parent process's memory of jobs that may have caused a crash, and of their groups.
+    """The parent process's record of jobs that may have crashed a worker process.
 
-    Each job's first crash interrupts other jobs. After two jobs of a group have crashed, it is
-    therefore in quarantine: its other jobs run alone too.
+    A job's first crash also interrupts other jobs. So once two jobs of a group (the same queue,
+    tenant and task) have crashed, the group is quarantined: all of its jobs run alone.
     """
 
     def __init__(self) -> None:
@@ -76,7 +76,7 @@ class Suspects:
         return frozenset([*self._jobs, *quarantined])
 
     def crashed(self, jobs: Sequence[tuple[str, int]], now: float) -> None:
-        """Record that one of these jobs, given as ids and groups, has ended its process."""
+        """Record that one of ``jobs``, given as (id, group) pairs, has crashed its process."""
         self._jobs = dict([*self._jobs.items(), *jobs][-MAX_JOBS:])
         if len(jobs) == 1:
             [(job_id, key)] = jobs
@@ -87,7 +87,6 @@ class Suspects:
             group.crashed_at, group.clean_runs = now, 0
 
     def survived(self, job_id: str, key: int) -> None:
-        """Record that a job ran alone without a crash."""
         self._jobs.pop(job_id, None)
         if group := self._groups.get(key):
             group.crashed.discard(job_id)
@@ -96,7 +95,7 @@ class Suspects:
                 group.crashed.clear()
 
     def postpone(self, key: int, now: float) -> float:
-        """Return the seconds until a job that got no process should be leased again."""
+        """Return the delay in seconds for a job of group ``key`` that got no process of its own."""
         group = self._groups.setdefault(key, _Group())
         group.postponed_until = min(max(now, group.postponed_until) + SPACING, now + MAX_DELAY)
         return group.postponed_until - now

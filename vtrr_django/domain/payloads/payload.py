@@ -143,7 +143,7 @@ def add_metadata(payload: str, metadata: dict[str, Any]) -> str:
 
 
 def read_metadata(payload: str) -> dict[str, Any] | None:
-    """Return what :func:`add_metadata` has added. Most other payloads are not even parsed."""
+    """Return a payload's ``metadata``, or None. Most payloads without it are not even parsed."""
     return json.loads(payload).get("metadata") if '"metadata":' in payload else None
 
 
@@ -240,7 +240,6 @@ def load_payload(text: str | bytes) -> tuple[list[Any], dict[str, Any]]:
 
 
 def _measure(args: object, kwargs: object, max_bytes: int, path: str) -> tuple[int, bool]:
-    """Return the :func:`payload_size`, and whether the payload has only plain types."""
     meter = Meter()
     if (type(args) is list or type(args) is tuple) and type(kwargs) is dict:
         left = meter.subtract(args, max_bytes, 0)

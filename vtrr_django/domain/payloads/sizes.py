@@ -26,7 +26,7 @@ Contents = Callable[[Any], str | bytes | int | Iterable[Any] | None]
 
 
 def json_contents(value: object) -> str | int | Iterable[Any] | None:
-    """The :data:`Contents` of a task's arguments."""
+    """Return the text, number or items that a task's argument is stored as, or else None."""
     if isinstance(value, (str, int, list, tuple)):
         return value
     if isinstance(value, dict):
@@ -52,7 +52,7 @@ class Meter:
         self.too_deep = False
 
     def subtract(self, container: Any, budget: int, depth: int) -> int:  # noqa: C901 - hot path
-        """Return ``budget`` minus the size of a list, tuple or dict. It is negative at a limit."""
+        """Return ``budget`` minus a container's size, or a negative number if too big or deep."""
         budget -= _MIN_ITEM_BYTES * len(container)
         if budget < 0:
             return budget

@@ -68,7 +68,7 @@ def to_text(value: object) -> TypedText | None:
 
 
 def _zone_of(value: datetime | time) -> str:
-    """Return what the text omits. With only an offset, date arithmetic would ignore DST."""
+    """Return a value's fold and zone name. With only an offset, arithmetic would ignore DST."""
     key = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
     return (" fold" if value.fold else "") + (f" {key}" if key else "")
 
@@ -102,7 +102,7 @@ def with_types(value: Any, types: Any, path: str, depth: int = 0) -> Any:
 
 
 def unpack(packed: Mapping[str, Any], path: str) -> Any:
-    """Return the original of ``{"value": ..., "types": ...}``, where both keys are optional."""
+    """Restore a value from ``{"value": ..., "types": ...}``, where both keys are optional."""
     return with_types(packed.get("value"), packed.get("types"), path)
 
 

@@ -70,7 +70,7 @@ class Timetable:
         return cls(cron=" ".join(fields))
 
     def oversized_steps(self) -> list[tuple[str, str]]:
-        """Return the field's name and the term for each step that exceeds its field's range."""
+        """Return (field name, term) for each cron step that exceeds its range, such as ``*/90``."""
         return [
             (name, term)
             for (name, size), field in zip(_FIELD_SIZES.items(), self.cron.split(), strict=False)

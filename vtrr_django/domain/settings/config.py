@@ -80,7 +80,7 @@ class QueueConfig:
         return (self.engine, *(where if any(where) else [self.database]))
 
     def effective_limit(self, own: int | None, declared: int | None = None) -> int | None:
-        """Return the limit in force for a partition, given its own limit and that of its plan."""
+        """Return a tenant's concurrency limit, from an operator's (``own``) or its plan's limit."""
         default = self.partition_limit
         if default is not None and not isinstance(default, int):
             default = declared

@@ -59,7 +59,6 @@ class Rate:
 
     @property
     def refill(self) -> int:
-        """The time that an empty bucket needs to fill."""
         return self.burst * self.interval
 
     def tokens(self, empty_at: int | None, now: int) -> int:
@@ -67,13 +66,13 @@ class Rate:
         return max(0, (now - self.spend(empty_at, now, 0)) // self.interval)
 
     def spend(self, empty_at: int | None, now: int, count: int) -> int:
-        """Return the bucket after ``count`` jobs have started."""
+        """Return the bucket's new ``empty_at`` after ``count`` jobs have started."""
         return max(empty_at or 0, now - self.refill) + count * self.interval
 
     def refund(self, empty_at: int, held: int, count: int) -> int:
-        """Return the bucket after ``count`` jobs of one lease ended unstarted, ``held`` later.
+        """Return the new ``empty_at`` after refunding ``count`` tokens spent ``held`` ago.
 
-        That time is not refunded. Without the jobs, the bucket could have been full meanwhile.
+        The time ``held`` is not refunded, because the bucket could have been full meanwhile.
         """
         return empty_at - max(0, count * self.interval - held)
 

@@ -13,10 +13,10 @@ from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.batch_status import BatchStatus
 
 SLOT: Final = timedelta(seconds=10)
-"""Finished jobs are counted per slot. Each worker saves its counts about once in this time."""
+"""Finished jobs are counted per time slot of this length. Workers save about once per slot."""
 
 MAX_COMPARED: Final = 100
-"""The number of largest backlogs whose end an estimate allows for."""
+"""How many of the largest backlogs an estimate considers, as they free workers when they end."""
 
 _SLOT_SECONDS = SLOT.seconds
 _MIN_SLOTS = 3
@@ -39,7 +39,7 @@ class Estimate:
 
 
 def add_finishes(text: str, slot: int, jobs: int) -> str:
-    """Add to one slot of a sample's comma-separated counts."""
+    """Return the comma-separated counts in ``text``, with ``jobs`` added at index ``slot``."""
     if not jobs:
         return text
     counts = text.split(",")
@@ -60,7 +60,7 @@ class Finishes:
 
 
 class _Pace(NamedTuple):
-    """A tenant's jobs per second, the workers that this occupies, and the time since its last."""
+    """A tenant's jobs per second, the workers it occupies, and the seconds since a job finished."""
 
     per_second: float
     workers: float
@@ -68,7 +68,7 @@ class _Pace(NamedTuple):
 
 
 class Forecast:
-    """The estimates for one queue. ``tenants`` come with the largest backlog first."""
+    """Estimates finish times for one queue. ``tenants`` is sorted by backlog, largest first."""
 
     def __init__(
         self,
@@ -115,7 +115,7 @@ class Forecast:
         return pace.silent_seconds > seconds or (is_ignored and is_late)
 
     def _as_others_finish(self, tenant: PartitionStats, pace: _Pace, seconds: float) -> float:
-        """Shorten a time, because the tenant gets its part of the workers that others free."""
+        """Reduce an estimate of ``seconds``, as the tenant gains workers when others finish."""
         workers = max(self._depth.leased, sum(busy for busy, _ in self._backlogs.values()))
         saved = sum(
             busy * max(0.0, seconds - left)
@@ -129,7 +129,7 @@ class Forecast:
 
     @cached_property
     def _backlogs(self) -> dict[str, tuple[float, float]]:
-        """The workers and remaining seconds of the tenants with the largest lasting backlogs."""
+        """Map the tenants with large, lasting backlogs to their workers and remaining seconds."""
         backlogs = {}
         for key, tenant in islice(self._tenants.items(), MAX_COMPARED):
             # Jobs that hardly wait are a steady flow, which won't end when they have run.
@@ -139,7 +139,7 @@ class Forecast:
         return backlogs
 
     def _pace(self, tenant: PartitionStats) -> _Pace | None:
-        """Measure the last 30 seconds, or longer if few jobs finished in them."""
+        """Measure a tenant's pace over the last 30 seconds, or longer if few jobs finished."""
         finishes = self._finishes.get(tenant.partition_key) or Finishes()
         current = _slot(self._now.timestamp())  # Some workers have not reported for it yet.
         busy_since = _slot((tenant.oldest_ready_at or self._now).timestamp())

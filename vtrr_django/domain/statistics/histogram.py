@@ -77,7 +77,6 @@ class Histogram:
         return f"{round(self.total, 6)!r} {','.join(map(str, self.counts[:used]))}"
 
     def merge_dump(self, text: str) -> None:
-        """Add the counts of a serialized histogram."""
         total, _, counts = text.partition(" ")
         if counts:
             self.total += float(total)
@@ -88,7 +87,6 @@ class Histogram:
 
     @classmethod
     def load(cls, text: str) -> Histogram:
-        """Reverse :meth:`dump`."""
         histogram = cls()
         histogram.merge_dump(text)
         return histogram
