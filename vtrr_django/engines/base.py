@@ -68,40 +68,40 @@ class Engine(ABC):
     """The database whose open transaction an enqueue joins, if any."""
 
     counts_together: bool = False
-    """Whether :meth:`depths`, :meth:`dues` and :meth:`each_job` combine their queries."""
+    """Whether :meth:`depths`, :meth:`dues` and :meth:`each_job` query many queues at once."""
 
     limits_rates: bool = False
     """Whether :meth:`set_rate`, :meth:`declare` and :meth:`throttle` are implemented."""
 
     has_unique_jobs: bool = False
-    """Whether it has :meth:`take_msg_id`, and keys from ``unique_keys`` match only live jobs."""
+    """Whether :meth:`take_msg_id` works, and a unique job's ``msg_id`` matches only live jobs."""
 
     merges_jobs: bool = False
     """Whether :meth:`read_jobs` and :meth:`change_jobs` are implemented."""
 
     has_batches: bool = False
-    """Whether it keeps its history in SQL, and updates the members of batches there."""
+    """Whether the engine keeps its history in SQL, and updates the members of batches there."""
 
     resumes_jobs: bool = False
     """Whether :meth:`standings`, :meth:`advance` and :meth:`reset_timeouts` are implemented."""
 
     changed_batches: set[str]
-    """The ids of batches whose members have ended in this process. The queue removes them."""
+    """The ids of batches whose members ended in this process. The queue checks and clears them."""
 
     on_reclaimed: Callable[[Sequence[Reclaimed]], None]
     """Called after the commit whenever expired leases are reclaimed."""
 
     on_requeued: Callable[[Sequence[NewJob]], None]
-    """Called with requeued jobs once they are stored, so that drafts can be merged."""
+    """Called with stored requeued jobs, to merge unique ones with their live duplicates."""
 
     on_left_undone: Callable[[Exception], None]
-    """Called with errors after a lease or finish was committed. Reclaim completes the work."""
+    """Called with an error that followed a committed lease or finish. Reclaim does the rest."""
 
     shares_of: Callable[[Collection[str]], Mapping[str, float]]
     """Looks up ``SHARES`` for new partitions. It omits failed lookups and never raises."""
 
     on_unknown_plans: Callable[[Collection[str]], None]
-    """Called after the commit with waiting partitions that need :meth:`declare`."""
+    """Called after the commit with waiting partitions whose limits need :meth:`declare`."""
 
     def __init__(self, name: str, config: QueueConfig) -> None:
         self.name = name
@@ -147,8 +147,8 @@ class Engine(ABC):
     def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
         """Replace a leased job's ``msg_id``. Return False if another leased job has the new one.
 
-        If a waiting job has it, that job gets ``spare`` followed by its own id instead. This also
-        returns False if the token is outdated.
+        If a waiting job has it, that job's ``msg_id`` becomes ``spare`` plus its own id. An
+        outdated lease ``token`` also returns False.
         """
         self._unsupported("unique jobs")
 
@@ -157,14 +157,14 @@ class Engine(ABC):
         return []
 
     def ids_with_prefix(self, prefix: str) -> list[str]:
-        """Return up to 1,000 live jobs whose ``msg_id`` starts like this, if an index has them."""
+        """Return the ids of up to 1,000 live jobs with this ``msg_id`` prefix, if it is indexed."""
         return []
 
     def change_jobs(self, changes: Sequence[Change]) -> list[bool]:
-        """Apply each change atomically, without waiting for locks. No job is in two of them.
+        """Apply each merge atomically, without waiting for locks. No job is in two ``changes``.
 
-        Return False for one if any of its jobs is locked or has changed since it was read, or
-        another job has its new ``msg_id``. Batches that had an absorbed job get the changed one.
+        Return False for a change if one of its jobs is locked or differs from what was read, or
+        another job has its new ``msg_id``. In batches, the changed job replaces those it absorbs.
         """
         self._unsupported("merging jobs")
 
@@ -172,7 +172,7 @@ class Engine(ABC):
         """Save the request's outcomes and then lease jobs, in one round trip if possible.
 
         Queues lease only through this method. The default calls :meth:`finish_and_lease`, or just
-        :meth:`lease` if there are no outcomes. See ``domain.leasing.released`` for their context.
+        :meth:`lease` if there are no outcomes. ``domain.leasing.released`` passes the other values.
         """
         outcomes, n, worker_id = request.outcomes, request.count, request.worker_id
 
@@ -216,7 +216,7 @@ class Engine(ABC):
         """
 
     def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:  # noqa: B027
-        """Record whether the worker of these leases, given as job ids by token, is shutting down.
+        """Record whether the worker of ``leases``, a map of tokens to job ids, is shutting down.
 
         If a marked lease expires, its job keeps its position and counts no timeout. A mark belongs
         to one token. It doesn't extend the lease, and :meth:`expire` ignores it.
@@ -225,7 +225,7 @@ class Engine(ABC):
     def grant_grace(self, seconds: float, gap: float) -> None:  # noqa: B027 - it is optional
         """Make leases last at least ``seconds`` from now, so that their workers can reconnect.
 
-        Skip those that expired more than ``gap`` seconds ago, or have not been renewed since their
+        Skip leases that expired more than ``gap`` seconds ago, or have not been renewed since their
         last grace period.
         """
 
@@ -234,7 +234,7 @@ class Engine(ABC):
         """Reclaim up to ``limit`` expired leases, promote due jobs and recover from crashes."""
 
     def reclaim_before(self, deadline: float) -> list[Reclaimed]:
-        """Like :meth:`reclaim`, but reclaim no lease after this ``time.monotonic()``."""
+        """Like :meth:`reclaim`, but leave leases alone after ``deadline``, a monotonic time."""
         with released.in_context(LeaseRequest(reclaim_deadline=deadline)):
             return self.reclaim()
 
@@ -246,7 +246,7 @@ class Engine(ABC):
         return {}
 
     def lease_tokens(self, ids: Sequence[str]) -> dict[str, str]:
-        """Map the ids of those jobs that are leased to their tokens."""
+        """Return the lease token of each of these jobs that is leased, by job id."""
         self._unsupported("progress")
 
     def replace_payload(self, job: JobInfo, payload: str) -> bool:
@@ -254,9 +254,9 @@ class Engine(ABC):
         self._unsupported("stopping running jobs")
 
     def standings(self, partition_keys: Collection[str], job: LeasedJob | None = None) -> Standings:
-        """Return which of these partitions are paused, and which partitions a lease would consider.
+        """Return which of these partitions are paused, and which partitions are next to be served.
 
-        With a ``job`` of one of them, also return what decides whether it should yield.
+        Given a running ``job`` of one of them, add the state that decides whether it should yield.
         """
         self._unsupported("resumable jobs")
 
@@ -331,7 +331,7 @@ class Engine(ABC):
         self._unsupported("limits for each tenant")
 
     def throttle(self, partition_key: str | None, seconds: float) -> None:
-        """Lease nothing from a partition, or the queue, for a while. A longer throttle remains."""
+        """Block a partition, or the queue if None, for ``seconds``. A longer throttle remains."""
         self._unsupported("throttle()")
 
     @abstractmethod
@@ -367,7 +367,7 @@ class Engine(ABC):
 
         Without ``ids``, this requeues up to ``limit`` jobs, oldest first. A job loses its
         ``msg_id`` if a live job or an older job in the same call has it. If a failed job is already
-        live, only its failed row is deleted. With ``merges_jobs``, unique jobs become drafts.
+        live, only its failed row is deleted. With ``merges_jobs``, unique jobs are merged later.
         """
 
     @abstractmethod
@@ -409,11 +409,11 @@ class Engine(ABC):
         return ""
 
     def memory_use(self) -> float:
-        """Return the used part of the store's memory limit. It is 1 only if enqueues fail."""
+        """Return the fraction of the store's memory limit in use. It is 1 only if enqueues fail."""
         return 0.0
 
     def stuck_partitions(self, partition_keys: Sequence[str]) -> list[str]:
-        """Return those of these partitions that a transaction keeps locked, so they get no turn."""
+        """Return the given partitions that get no turn because a transaction keeps them locked."""
         return []
 
     def partition_limit(self, partition_key: str) -> int | None:
@@ -426,7 +426,7 @@ class Engine(ABC):
         return self.partition_limit(partition_key) is not None
 
     def count_waiting(self, partition_keys: Sequence[str], most: int) -> dict[str, int]:
-        """Count each partition's ready and scheduled jobs without locks, at least to ``most``."""
+        """Count each partition's waiting jobs without locking. A count may stop at ``most``."""
         return {
             key: sum(one.ready + one.scheduled for one in self.partitions(partition_key=key))
             for key in partition_keys

@@ -1,4 +1,4 @@
-"""What the SQL and Redis engines share: all optional features, and one implementation of leases."""
+"""The base class of the SQL and Redis engines."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from vtrr_django.engines.base import Engine
 
 
 class BuiltinEngine(Engine):
-    """Handles requests directly, unless a project's subclass overrides a released method."""
+    """An engine with every optional feature. It honors a subclass's overrides of lease methods."""
 
     limits_rates = has_unique_jobs = merges_jobs = has_batches = resumes_jobs = True
 

@@ -1,4 +1,4 @@
-"""The tables of batches, which both engines use."""
+"""The tables of batches, for both engines."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PENDING, COMPLETED, FAILED, CANCELLED = range(4)
 
 
 class Batch(models.Model):
-    """A group of jobs. Its counts come from its members."""
+    """A group of jobs. Its counts are computed from its ``BatchMember`` rows."""
 
     id = KeyField(max_length=BATCH_ID_LENGTH, primary_key=True)
     queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)

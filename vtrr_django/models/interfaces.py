@@ -1,4 +1,4 @@
-"""What the admin, the HTTP API and the liteworks importer remember between calls."""
+"""State that the admin, the HTTP API and the liteworks importer keep between calls."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class BulkAction(models.Model):
     description = models.TextField()
     list_query = models.TextField()  # The query string of the list to return to.
     selected = models.JSONField()  # The number of confirmed jobs, by queue.
-    excluded = models.JSONField()  # The same for queues that were not configured at the time.
+    excluded = models.JSONField()  # Job counts of queues that were not configured.
     last_seq = models.BigIntegerField()  # Jobs that fail later are not included.
     log_entry = models.BigIntegerField(db_index=True)
     queue_log_entries = models.JSONField(default=dict)

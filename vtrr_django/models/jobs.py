@@ -39,8 +39,9 @@ class Job(JobFields):
 
     ``scheduled_at`` is when a scheduled job is due, or when a ready job joined the backlog.
     ``precedence`` is the negated priority, because MariaDB before 10.8 has no descending indexes.
-    A ready job's ``lease_expires_at`` is ``NOT_ACTIVATED`` until a worker has seen it, if it was
-    enqueued by itself.
+    The ``lease_expires_at`` of a job enqueued alone is ``NOT_ACTIVATED`` until a worker sees it. If
+    the queue counts slots, the slot's number is stored in the microseconds of ``claimed_at``, by
+    subtraction. Jobs with the same ``claimed_at`` therefore share a worker slot.
     """
 
     state = models.SmallIntegerField(

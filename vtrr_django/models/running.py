@@ -9,7 +9,7 @@ from vtrr_django.domain import values
 
 
 class RunningJobFields(models.Model):
-    """The fields that identify a job. See ``domain.progress``."""
+    """The fields that identify a job. See ``domain.job.progress``."""
 
     seq = models.BigAutoField(primary_key=True)
     queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
@@ -47,7 +47,7 @@ class StopRequest(RunningJobFields):
 
 
 class MergedJob(RunningJobFields):
-    """The id of a unique job that was merged into an identical one."""
+    """Maps the id of a unique job to the identical job that it was merged into."""
 
     merged_into = KeyField(max_length=values.MAX_ID_LENGTH)
 
@@ -69,7 +69,7 @@ class JobStep(RunningJobFields):
 
 
 class YieldClaim(RunningJobFields):
-    """A waiting job that a running one is yielding to, so that no other does the same."""
+    """A waiting job that a running job yields its slot to, so that no other job yields for it."""
 
     tag = models.FloatField(help_text="The virtual time of the waiting job's tenant.")
 

@@ -23,7 +23,7 @@ class ScheduleState(models.Model):
 
     # A run in progress handles the due times up to run_until.
     run_until = InstantField(null=True)
-    position = KeyField(max_length=32, default="")  # The hash of its last tenant so far.
+    position = KeyField(max_length=32, default="")  # The hash of the last tenant handled.
     claimed_until = InstantField(null=True)
 
     error_class = KeyField(max_length=255, default="")

@@ -155,7 +155,7 @@ class TaskFields(models.Model):
 
 
 class TaskSample(TaskFields):
-    """A task's activity during the five minutes that began ``at``."""
+    """A task's activity during the five minutes that start at the time in ``at``."""
 
     class Meta:
         default_permissions = ()
@@ -165,7 +165,7 @@ class TaskSample(TaskFields):
 
 
 class TaskTotals(TaskFields):
-    """A task's cumulative counters, which last changed ``at``."""
+    """A task's cumulative counters. ``at`` is when they last changed."""
 
     class Meta:
         default_permissions = ()

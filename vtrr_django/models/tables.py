@@ -16,7 +16,7 @@ BUCKET = RateBucket._meta.db_table
 SCHEDULED, READY, LEASED = State.SCHEDULED.value, State.READY.value, State.LEASED.value
 
 NOT_ACTIVATED = 0
-"""Marks a new job whose partition may be inactive. Each lease already reads this column's index."""
+"""The ``lease_expires_at`` that marks a new job whose partition may not be activated yet."""
 
 JOB_ORDER = "precedence, scheduled_at, seq"
 """The order within a partition: by priority, then first in, first out."""

@@ -1,4 +1,4 @@
-"""The Redis engine. The state transitions are the scripts in ``lua/``."""
+"""The Redis engine. Lua scripts in ``lua/`` make all state changes."""
 
 try:
     import redis as _redis  # noqa: F401 - only checks that it is installed

@@ -24,10 +24,10 @@ _POSITION_BYTES, _ENTRY_BYTES, _BLOCK_ENTRIES = 7, 23, 100
 _HIGHEST = b"\xff" * (_ENTRY_BYTES + 1)
 
 _SCAN_LIMIT: Final = 1000
-"""How many scheduled or leased jobs one call scans to find those of one partition."""
+"""How many scheduled or leased jobs one call scans when it filters by partition."""
 
 _MAX_ATTEMPTS: Final = 3
-"""How often a read is attempted when jobs move between two commands."""
+"""How many times a read is attempted if jobs move between two commands."""
 
 _OVERLAP: Final = 50
 """How many earlier jobs can be removed between finding a rank and reading from it."""
@@ -79,7 +79,7 @@ class Browser:
     def _read_ready(
         self, key: str | None, after: bytes, block: bytes, count: int
     ) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
-        """Merge ``line`` and ``backlog``. Return the next members and each block's first and last.
+        """Return the next ready jobs, and each block's first and last member.
 
         ``after`` and ``block`` come from the cursor, and are empty for the first page.
         """
@@ -235,7 +235,6 @@ def _entries(blocks: Iterable[bytes], spans: list[tuple[bytes, bytes]]) -> Itera
 
 
 def _unpack(block: bytes) -> list[bytes]:
-    """Convert a block to members in the format of the ``line`` key."""
     start = _prefix(block)
     return [
         start

@@ -18,7 +18,7 @@ from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 
 MAX_ATTEMPTS: Final = 8
-"""How often an enqueue is attempted while jobs with the same ids or msg_ids keep changing."""
+"""How many times an enqueue is attempted while jobs with its ids or msg_ids keep changing."""
 
 _ABANDONED_SECONDS: Final = 3600.0
 """Staged chunks are deleted if they are not committed within this time."""
@@ -33,7 +33,7 @@ class BulkEnqueuer:
         self._rerun = rerun
 
     def append(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
-        """Atomically store one chunk of packable jobs, and return their ids.
+        """Atomically store jobs that pass ``codec.is_packable()``, and return their ids.
 
         The script consumes a reservation, so it has no effect if the client repeats it.
         """
@@ -52,10 +52,9 @@ class BulkEnqueuer:
     def store(
         self, chunks: Sequence[Sequence[NewJob]], shares: Mapping[str, float], packable: bool
     ) -> list[list[codec.Match] | None]:
-        """Store all chunks or none.
+        """Store all chunks or none, and return each chunk's duplicates, which were skipped.
 
-        Return the conflicts of each chunk, whose jobs were skipped, or None for a chunk that
-        another process stored.
+        The entry is None for a chunk that another process stored.
         """
         name = uuid.uuid4().hex
         stage = self._stage_packed if packable else self._stage_jobs

@@ -74,7 +74,7 @@ def _timeout(pool: Any) -> Any:
 def _shared_cache(
     config: QueueConfig, client: Client, identify: Callable[[Any], object]
 ) -> str | None:
-    """Return the alias of a cache in the queue's database. ``identify`` names a pool's server."""
+    """Return the alias of a cache in the queue's Redis database. ``identify`` names a server."""
     if config.options.get("CACHE") == "default":
         return "default"
     for alias in sorted(settings.CACHES.keys() - {config.options.get("CACHE")}):

@@ -38,8 +38,8 @@ SOCKET_TIMEOUT: Final = 5.0
 CONNECT_TIMEOUT: Final = 3.0
 
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
-"""Keeps firewalls from dropping idle connections. Not every platform has all three options. redis-
-py's health check is not used, because it raises instead of reconnecting."""
+"""Keeps firewalls from dropping idle connections. Some platforms lack these options.
+redis-py's health check is not used, because it raises instead of reconnecting."""
 
 _clients: dict[tuple[str, str], Client] = {}
 
@@ -79,7 +79,7 @@ setting_changed.connect(_clear_clients, dispatch_uid="vtrr_django.engines.redis.
 
 
 def close_idle_connections(client: redis.Redis) -> None:
-    """Make the next command look up the server's address again."""
+    """Close unused connections, so that the next command looks up the server's address again."""
     if isinstance(client.connection_pool, redis.BlockingConnectionPool):
         # Older versions of this pool can only close all connections, including those in use.
         with redis.Redis(

@@ -66,7 +66,7 @@ def task_json(task_name: str, payload: str) -> str:
 
 
 def split_task(task: str) -> tuple[str, str]:
-    """Reverse :func:`task_json`. This also accepts vtrr-queue's formatting.
+    """Split :func:`task_json`'s or vtrr-queue's JSON into the task name and the payload.
 
     A corrupt value is returned unchanged with an empty name, so that it can't block the outbox.
     """
@@ -114,7 +114,7 @@ def encode_shares(shares: Mapping[str, float]) -> str:
 
 
 def encode_ids(ids: Iterable[str]) -> str:
-    """Encode a list of ids."""
+    """Encode ids as one script argument."""
     return "".join(f"{job_id}{_ITEM}" for job_id in ids)
 
 
@@ -144,7 +144,10 @@ def _has_no_details(job: NewJob) -> bool:
 
 
 def is_packable(jobs: Sequence[NewJob]) -> bool:
-    """Return whether these are many plain jobs of one task and partition, as in most bulk calls."""
+    """Return whether the jobs can be stored in compact blocks, like most bulk enqueues.
+
+    That takes many plain jobs of one task and partition, with priority 0 and generated UUIDs.
+    """
     if len(jobs) < _MIN_PACKED_JOBS:
         return False
     key, name = jobs[0].partition_key, jobs[0].task_name
@@ -199,7 +202,7 @@ def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) 
 
 
 def encode_slots(request: LeaseRequest, n: int, config: QueueConfig) -> str:
-    """Return the argument of ``lease.lua`` that describes the slots for ``n`` jobs."""
+    """Encode the unreserved slot count and the slot of each of ``n`` jobs for ``lease.lua``."""
     unreserved, sizes = request.unreserved(config), request.prefetches
     slots = assign_slots(sizes, n) if len(sizes) < min(n, sum(sizes)) else ()
     return " ".join(map(str, (-1 if unreserved is None else unreserved, *slots)))
@@ -300,7 +303,7 @@ def _fit_column(name: str, max_length: int) -> str:
 
 
 def read_meta(meta: str) -> tuple[str, int, int, int, int]:
-    """Return the partition key, weight, priority, and enqueue and ready times in microseconds."""
+    """Parse ``meta`` into partition key, weight, priority, and enqueue and ready microseconds."""
     head, _, key = meta.partition(":")
     weight, _, rest = head.partition(",")
     if not rest:  # Written by vtrr-queue 0.2.

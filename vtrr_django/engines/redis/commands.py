@@ -68,7 +68,6 @@ class Commands:
         return self._router.client
 
     def run(self, name: str, *args: Any) -> Any:
-        """Run a script with the queue's rules as its first argument."""
         by_digest, by_source = self._script(name)
         replicated = self._is_replicated(name)
 
@@ -90,26 +89,20 @@ class Commands:
         return self._execute(send, commands)[-1]
 
     def read(self, *commands: Command) -> list[Any]:
-        """Run read-only commands in one round trip."""
         return list(self._execute(lambda node: _send_many(node, commands)))
 
     def call(self, *command: Any) -> Any:
-        """Run one command."""
         return self._execute(lambda node: _send(node, *command))
 
     def subscribe(self, channels: Mapping[str, str]) -> RedisListener | None:
-        """Subscribe to channels, given with the names of their queues."""
         listener: RedisListener | None = self._execute(lambda node: subscribe(node, channels))
         return listener
 
     def replication_problem(self) -> str:
-        """Explain why missing replicas make enqueues fail. Return "" if they don't."""
         info = self._execute(lambda node: server_info(node, "replication"))
         return missing_replicas(info, self._min_replicas)
 
     def memory_use(self) -> float:
-        """See :meth:`Engine.memory_use`."""
-
         def measure(node: Any) -> float:
             try:
                 node.set(self._router.absent_key, "", xx=True)  # This never stores anything.

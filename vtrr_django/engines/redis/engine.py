@@ -58,7 +58,7 @@ from vtrr_django.engines.sql.history import History, requeue_in_chunks
 from vtrr_django.exceptions import StoreUnavailable, count_progress
 
 _RECLAIMS_PER_SCRIPT = 100
-"""The number of leases that one script reclaims. It promotes up to twice as many jobs."""
+"""The number of leases that one script reclaims. It promotes up to twice as many due jobs."""
 
 _LEASES_PER_SCRIPT = 200
 
@@ -104,7 +104,7 @@ class RedisEngine(BuiltinEngine):
         first = min(n, _LEASES_PER_SCRIPT)
         reply = self._run_lease_script(request, outcomes, first)
         done += reply.accepted
-        if not reply.jobs and reply.wait and not reply.wait.seconds:  # New plans may allow jobs.
+        if not reply.jobs and reply.wait and not reply.wait.seconds:  # New limits may allow jobs.
             with self._report_errors():
                 reply = self._run_lease_script(request, [], first)
         while 0 < len(jobs := reply.jobs) < n and len(jobs) % _LEASES_PER_SCRIPT == 0:
@@ -121,7 +121,6 @@ class RedisEngine(BuiltinEngine):
     def _run_lease_script(
         self, request: LeaseRequest, outcomes: Sequence[Outcome], n: int
     ) -> LeaseReply:
-        """Save some of a request's outcomes, and lease ``n`` of its jobs."""
         if not outcomes and not n:
             return LeaseReply()
         args = [value for outcome in outcomes for value in codec.encode_outcome(outcome)]
@@ -151,7 +150,7 @@ class RedisEngine(BuiltinEngine):
 
     @contextmanager
     def _report_errors(self) -> Iterator[None]:
-        """Report an outage instead of raising it, so that the caller gets the earlier results."""
+        """Pass an outage to ``on_left_undone``, so that the caller still gets earlier results."""
         try:
             yield
         except StoreUnavailable as error:
@@ -459,7 +458,7 @@ class RedisEngine(BuiltinEngine):
 
 
 def _setting(value: float | Unset | None) -> str:
-    """Encode a setting for ``set_partition.lua``."""
+    """Encode a setting for ``set_partition.lua``: "" leaves it unchanged, and "-" resets it."""
     if isinstance(value, Unset):
         return ""
     return "-" if value is None else f"{value:.17g}"

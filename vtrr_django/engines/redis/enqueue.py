@@ -43,7 +43,7 @@ class Enqueuer:
         return ids
 
     def known(self, jobs: Sequence[NewJob], *, rerun: bool = False) -> list[str | None]:
-        """See :meth:`Engine.known`. Redis is searched first, because jobs move to the history."""
+        """Return each job's existing id or None. Redis goes first, as jobs move to the history."""
         known: list[str | None] = [None] * len(jobs)
         lookups = []
         for i, job in enumerate(jobs):
@@ -108,7 +108,7 @@ class Enqueuer:
     def _insert(
         self, jobs: Sequence[NewJob], shares: str, ignored: set[str], *, rerun: bool = False
     ) -> list[codec.Match]:
-        """Store all jobs, or store none and return the conflicts. ``ignored`` are ended jobs."""
+        """Store all jobs, or none and return conflicts. Ended jobs in ``ignored`` don't count."""
         if not jobs:
             return []
         args = codec.encode_jobs(jobs), shares, codec.encode_ids(ignored), int(rerun)

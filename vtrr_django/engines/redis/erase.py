@@ -14,7 +14,7 @@ from vtrr_django.engines.sql.erase import erase_history
 def erase_tenant(
     commands: Commands, outbox: Outbox, store: Store, key: str
 ) -> Iterator[dict[str, int]]:
-    """See :meth:`Engine.erase`."""
+    """Delete a tenant's data, and yield each chunk's counts."""
 
     def release_ids(jobs: list[Row]) -> None:
         commands.run("erase_ids", *(value or "" for job in jobs for value in job))

@@ -44,7 +44,7 @@ def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
 
 
 def due(commands: Commands, depth: QueueStats) -> Due:
-    """See :meth:`Engine.due`."""
+    """Return why the queue's jobs are waiting, given a recent ``depth``."""
     keys = commands.keys
     now = 0 if depth.now is None else to_microseconds(depth.now)
     candidates, overdue, blocked, unblocked = commands.read(
@@ -58,7 +58,7 @@ def due(commands: Commands, depth: QueueStats) -> Due:
 
 
 def is_limited(commands: Commands, config: QueueConfig, partition_key: str) -> bool:
-    """See :meth:`Engine.is_limited`."""
+    """Return whether a tenant is paused or has a concurrency limit, a rate or a throttle."""
     record, _, now = map(text, commands.run("partition_stats", partition_key))
     row = _split(record)
     throttled_until = read_hash(commands, "state", "throttled_until").get("throttled_until", 0)
@@ -67,7 +67,7 @@ def is_limited(commands: Commands, config: QueueConfig, partition_key: str) -> b
 
 
 def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
-    """See :meth:`Engine.count_waiting`. A record starts with "leased ready scheduled"."""
+    """Count each partition's waiting jobs. A record starts with "leased ready scheduled"."""
     counts = {}
     for chunk in chunked(keys, _SCAN_COUNT):
         records = commands.call("HMGET", commands.keys["partition"], *chunk)
@@ -77,7 +77,7 @@ def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
 
 
 def standings(commands: Commands, keys: Collection[str], job: LeasedJob | None) -> Standings:
-    """See :meth:`Engine.standings`."""
+    """Return which tenants are paused and which are waiting."""
     lease = ("", "") if job is None else (job.id, job.token)
     paused, waiting, *details = commands.run("standings", MAX_WAITING, *lease, *keys)
     found = Standings(set(map(text, paused)), list(map(_standing, chunked(waiting, 6))))
@@ -109,7 +109,7 @@ def read_hash(commands: Commands, name: str, field: str | None = None) -> dict[s
 def partitions(
     commands: Commands, config: QueueConfig, partition_key: str | None, limit: int
 ) -> list[PartitionStats]:
-    """See :meth:`Engine.partitions`. ``lib/partitions.lua`` describes the records."""
+    """Return the statistics of one partition, or of the ``limit`` with the most ready jobs."""
     records = read_hash(commands, "partition", partition_key)
     settings = read_hash(commands, "settings", partition_key)
     limits = read_hash(commands, "limits", partition_key)

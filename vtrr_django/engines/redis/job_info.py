@@ -32,7 +32,7 @@ class JobRef(NamedTuple):
 
 
 def read_jobs(commands: Commands, state: State, found: Sequence[JobRef]) -> list[JobInfo]:
-    """Read the jobs, omitting those that have since been leased or removed."""
+    """Read the jobs in ``found``, omitting any that have since been leased or removed."""
     if not found:
         return []
     keys, ids = commands.keys, [ref.id for ref in found]

@@ -13,7 +13,7 @@ from vtrr_django.engines.redis.codec import text
 
 
 class RedisListener:
-    """A subscription to one channel for each queue. ``channels`` maps them to queue names."""
+    """A pub/sub subscription for new jobs. ``channels`` maps channel names to queue names."""
 
     interval = 60.0
     throttled = False

@@ -34,7 +34,7 @@ _EXPIRE_CHUNK = 1000
 """The maximum number of ids that ``trim_outbox.lua`` expires in one call."""
 
 _LOOKUP_CHUNK = 20
-"""The number of ranges read in one round trip, and of entries in each."""
+"""The number of stream ranges read in one round trip, and of entries in each range."""
 
 _TABLES = (COMPLETED, FAILED)
 
@@ -127,7 +127,7 @@ class Outbox:
         return [known.match(job) for job in jobs]
 
     def kept(self, ended: Mapping[str, str]) -> set[str]:
-        """Return the ids in ``ended`` that are in the outbox or the history."""
+        """Return the ids in ``ended`` whose jobs are still in the outbox or the history."""
         ids = {job.id for job in self.unarchived(ended)}
         for table in _TABLES:
             rows = self._store.call(partial(self._history.find, table=table, ids=sorted(ended)))
@@ -135,7 +135,7 @@ class Outbox:
         return ids
 
     def unarchived(self, ended: Mapping[str, str]) -> list[EndedJob]:
-        """Return the jobs that are still in the outbox, reading only entries at the given times.
+        """Return the jobs of ``ended``, a map of ids to entry times, that are still in the outbox.
 
         Call this before querying the history, or a job that is being archived could be missed.
         """
@@ -159,7 +159,7 @@ class Outbox:
         return [job for job in found if job.id in ended]
 
     def scan_completed(self, job_id: str) -> list[EndedJob]:
-        """Search all completed jobs without a result for an id."""
+        """Scan the outbox of completed jobs without results for the runs of one job."""
         jobs = (codec.decode_entry(fields) for _, fields in self._entries("completed"))
         return [job for job in jobs if job.id == job_id]
 
@@ -217,7 +217,6 @@ class Outbox:
         return self._store.transact(work)
 
     def live_ids(self, ids: Sequence[str]) -> set[str]:
-        """Return the ids that belong to ready, scheduled or running jobs."""
         return {
             codec.text(row[2])
             for chunk in chunked(ids, codec.CHUNK_JOBS)
@@ -226,7 +225,7 @@ class Outbox:
         }
 
     def _reconcile(self, cursor: Cursor, failed: dict[int, NewJob]) -> list[NewJob]:
-        """Delete the outbox entries of these rows. Return the jobs that have not failed again."""
+        """Delete the outbox entries of ``failed``. Return the jobs that have not failed again."""
         seqs = {job.id: seq for seq, job in failed.items()}
         archived = []
         for entry_id, fields in self._entries("failed") if failed else ():

@@ -16,7 +16,7 @@ _COMMAND_NAME = ("EVALSHA",) if redis.VERSION[:2] < (5, 3) else ()
 
 
 class PackedCommand:
-    """The constant start of a command."""
+    """A Redis command whose first arguments are encoded only once."""
 
     def __init__(self, start: Sequence[Any]) -> None:
         self.start = start

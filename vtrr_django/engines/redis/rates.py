@@ -17,7 +17,7 @@ def encode_rate(rate: Rate | None, missing: str = "") -> str:
 
 
 def decode_limits(record: str, limit: str = "-") -> TenantLimits:
-    """Decode a ``limits`` record and the limit from ``settings``. Corrupt values are missing."""
+    """Decode a ``limits`` record and the limit from ``settings``. Corrupt values become None."""
     own = None if limit == "-" else int(limit)
     if (match := _RECORD.fullmatch(record)) is None:
         return TenantLimits(in_flight_limit=own)

@@ -22,7 +22,7 @@ T = TypeVar("T")
 logger = logging.getLogger("vtrr_django")
 
 RETRY_SECONDS: Final = 5.0
-"""How long a command waits for a slot to finish moving, or for a free connection."""
+"""How long a command waits for a cluster slot to finish moving, or for a free connection."""
 
 _LOCATION_SECONDS: Final = 1.0
 """How long the location of a cluster slot is used before it is checked again."""
@@ -159,7 +159,7 @@ def _is_redirect(error: Exception) -> bool:
 
 
 def _may_be_old_master(error: Exception) -> bool:
-    """Return whether a new connection through Sentinel, DNS or a proxy could do better."""
+    """Return whether the error suggests a failover, so that reconnecting may find the master."""
     # Redis 6.2 wraps errors from scripts, so their class doesn't identify them.
     messages = ("read only replica", "NOREPLICAS", "Link with MASTER is down")
     return isinstance(error, NotReplicated) or any(text in str(error) for text in messages)

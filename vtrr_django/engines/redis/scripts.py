@@ -43,7 +43,7 @@ class Script:
 
 
 def read_source(name: str) -> str:
-    """Return the Lua file of that name."""
+    """Return the source of ``<name>.lua`` from ``lua/`` or ``lua/lib/``."""
     folder = resources.files("vtrr_django.engines.redis") / "lua"
     path = folder / f"{name}.lua"
     if not path.is_file():
@@ -57,7 +57,6 @@ def read_header(source: str) -> dict[str, list[str]]:
 
 
 def _needed(name: str, seen: list[str]) -> list[str]:
-    """Return a file and its includes, in dependency order."""
     for needed in read_header(read_source(name)).get("NEEDS", []):
         _needed(needed, seen)
     if name not in seen:
@@ -66,7 +65,7 @@ def _needed(name: str, seen: list[str]) -> list[str]:
 
 
 def _used(names: Iterable[str], seen: list[str]) -> list[str]:
-    """Return the modules that files use, and those that they use."""
+    """Return the modules that these files list in ``USES``, directly or indirectly."""
     for name in names:
         for module in read_header(read_source(name)).get("USES", []):
             if module not in seen:
@@ -86,7 +85,7 @@ def _module(name: str, outside: Sequence[str]) -> str:
 
 @functools.cache
 def load(name: str, *, replicated: bool = False) -> Script:
-    """Return the script of that name. With ``replicated``, it always ends with a write."""
+    """Assemble a script. With ``replicated``, it always ends with a write for WAIT to confirm."""
     *parts, body = _needed(name, [])
     modules = _used([*parts, body], [])
     lua = f"local KEYS, ARGV = KEYS, ARGV\nlocal {', '.join(modules) or '_'}\n"

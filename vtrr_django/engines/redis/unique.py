@@ -1,4 +1,4 @@
-"""Read and change the keys and payloads of live jobs. ``Engine`` describes each function."""
+"""Read and change the msg_ids and payloads of live jobs, for unique jobs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from vtrr_django.engines.sql.partition_rows import current_period
 
 
 def read_jobs(commands: Commands, ids: Sequence[str], msg_ids: Sequence[str]) -> list[StoredJob]:
-    """Return each job once."""
+    """Return the live jobs that have these ids or msg_ids, without duplicates."""
     names, jobs = [f"i{job_id}" for job_id in ids] + [f"m{key}" for key in msg_ids], {}
     for chunk in chunked(names, codec.CHUNK_JOBS):
         now, *rows = commands.run("read_jobs", *chunk)
@@ -32,7 +32,7 @@ def read_jobs(commands: Commands, ids: Sequence[str], msg_ids: Sequence[str]) ->
 
 
 def change_jobs(commands: Commands, members: Members, changes: Sequence[Change]) -> list[bool]:
-    """Return whether each change was applied. The database is only used for members of batches."""
+    """Merge jobs, and return whether each change was applied. Only batch members need SQL."""
     if not any(BATCH_MARK in job.payload for change in changes for job in change.absorbs):
         return _change(commands, changes)
     done: list[bool] = []

@@ -1,10 +1,9 @@
-"""Find the jobs that were enqueued without activating their partitions.
+"""Find arrivals, or marked jobs: new jobs whose partition is not activated yet.
 
-A single enqueue is one INSERT of a job that is marked as ``NOT_ACTIVATED``. The next lease makes
-the job's partition a candidate and clears the mark, in one transaction.
-
-If thousands of tenants have new jobs, activating them all would stop the queue for seconds. They
-are activated in chunks instead, each just before its turn.
+A single enqueue is one INSERT with ``lease_expires_at = NOT_ACTIVATED``, in an index that each
+lease reads anyway. The next lease activates the partition and clears the mark, in one transaction.
+Activating thousands of tenants at once would stop the queue for seconds, so they are activated in
+chunks, each just before its turn.
 """
 
 from __future__ import annotations
@@ -25,13 +24,13 @@ from vtrr_django.engines.sql.lookups import Lookup, list_seqs, select_jobs, upda
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
 
 MAX_ARRIVALS = MAX_KEYS
-"""The number of marked jobs that one lease handles."""
+"""The maximum number of marked (new) jobs whose partitions one lease activates."""
 
 MAX_UNBLOCKED = 100
-"""The number of partitions whose rate one lease checks again."""
+"""The maximum number of rate-limited partitions that one lease checks again."""
 
 UNBLOCKED_IN_LEASE = 10
-"""With more unblocked partitions than this, activating them in a separate transaction is faster."""
+"""If more partitions than this leave their rate limit, a separate transaction activates them."""
 
 _PAUSED = -1
 
@@ -50,13 +49,13 @@ class Arrivals:
     Attributes:
         paused: Whether the queue is paused or throttled.
         has_due, has_expired: Whether a scheduled job is due, and whether a lease has expired.
-        jobs: The partition key of each marked job, by its ``seq``.
-        outdated: Their partitions that are inactive, or whose next job has changed.
-        missing: Their partitions that have no row.
+        jobs: The partition key of each marked (new) job, by its ``seq``.
+        outdated: Those jobs' partitions that are inactive, or whose next job has changed.
+        missing: Those jobs' partitions that have no row.
         can_wait: Whether the marked jobs were left out, because none of them can be leased yet.
         unblocked: The partitions whose rate may let a job start again.
         throttled_for: The microseconds until the queue's throttle ends, or 0.
-        blocked_for: The same for the first partition that a rate blocks, or None if there is none.
+        blocked_for: The microseconds until a rate-limited partition may run, or None.
     """
 
     paused: bool = False
@@ -71,7 +70,7 @@ class Arrivals:
     blocked_for: int | None = None
 
     def wait(self, waits: dict[str, int], *, has_jobs: bool) -> Wait | None:
-        """Return when to lease again, given the microseconds that each limited partition waits."""
+        """Return when to lease again, if known. ``waits`` maps partitions to microseconds."""
         if self.paused:
             wait = Wait(min(self.throttled_for, MAX_WAIT) / SECOND, whole_queue=True)
             return wait if self.throttled_for else None
@@ -79,12 +78,12 @@ class Arrivals:
         if self.blocked_for is not None:
             known.append(self.blocked_for)
         if not has_jobs and not self.unblocked.issubset(waits):
-            known.append(0)  # Another worker had locked them, so their next time is unknown.
+            known.append(0)  # Another worker locked these, so their waits are unknown.
         return Wait(max(0, min(known)) / SECOND) if known else None
 
 
 class _Statements(NamedTuple):
-    """The columns of the queue's state, the source of marked jobs, and a query for both."""
+    """SQL for the queue state's columns, the marked jobs' FROM clause, and a query for both."""
 
     state: str
     marked: str
@@ -132,9 +131,9 @@ def _statements(dialect: Dialect, limit: int) -> _Statements:
 
 
 def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arrivals:
-    """Read everything that must be done before a lease, without locking.
+    """Read the queue's state and its marked (not yet activated) jobs, without locking.
 
-    With ``unless_behind``, marked jobs are left out if that many partitions come before them.
+    Omit those jobs if at least ``unless_behind`` partitions are ahead of them. 0 never omits them.
     """
     dialect = store.dialect
     statements = _statements(dialect, MAX_ARRIVALS)
@@ -176,13 +175,13 @@ def _queue_state(
 
 
 def marked_keys(cursor: Cursor, queue: str) -> set[str]:
-    """Return the partitions of the marked jobs that the next lease will handle."""
+    """Return the partition keys of the new jobs that the next lease will activate."""
     source = _statements(cursor.dialect, MAX_ARRIVALS).marked
     return {key for (key,) in cursor.rows(f"SELECT partition_key {source} {MAX_ARRIVALS}", [queue])}
 
 
 def read_unblocked(store: Store, queue: str) -> tuple[set[str], int | None]:
-    """Return partitions whose ``blocked_until`` has passed, and the microseconds until the next."""
+    """Return partitions whose rate wait is over, and the microseconds until the next one's is."""
     dialect = store.dialect
     rows = store.read(
         f"SELECT partition_key, blocked_until - {dialect.clock} {_blocked(dialect)} %s",
@@ -193,7 +192,7 @@ def read_unblocked(store: Store, queue: str) -> tuple[set[str], int | None]:
 
 
 def clear_marks(cursor: Cursor, seqs: Collection[int]) -> None:
-    """Unmark jobs, except those that another transaction has locked."""
+    """Clear the ``NOT_ACTIVATED`` mark of jobs, except those locked by another transaction."""
     dialect = cursor.dialect
     marked = f" AND lease_expires_at + 0 = {NOT_ACTIVATED}"
     if seqs and not dialect.serial:

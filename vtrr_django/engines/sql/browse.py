@@ -20,8 +20,6 @@ from vtrr_django.models.tables import JOB, NOT_ACTIVATED
 
 
 class _JobRow(NamedTuple):
-    """The columns needed for a JobInfo and its cursor."""
-
     seq: int
     id: str
     state: int
@@ -72,7 +70,7 @@ _COLUMNS = ", ".join(_JobRow._fields)
 
 
 _Entry = tuple[Row, _JobRow | None]
-"""A position in a listing and its job, or None if the job has since moved."""
+"""A position in a listing and its job, or None if the job has since changed state."""
 
 
 class Browser:
@@ -125,7 +123,7 @@ class Browser:
         fixed: Mapping[str, Any],
         position: Sequence[Any] | None,
     ) -> Iterator[tuple[str, list[Any]]]:
-        """Yield the queries that continue from a position, in order, without the LIMIT parameter.
+        """Yield queries for the rows after ``position``. The caller adds the LIMIT parameter.
 
         A row comparison such as ``(a, b) > (x, y)`` would need only one query, but not every
         database uses an index for it.
@@ -143,7 +141,6 @@ class Browser:
             yield sql, [self.name, listing.state, *equal.values(), *greater.values()]
 
     def _find_scheduled(self, key: str, position: Sequence[Any] | None, limit: int) -> list[_Entry]:
-        """Merge one partition's scheduled jobs from the index ranges of all its priorities."""
         columns = ", ".join(_BY_DUE)
         statements = [
             (sql, [*params, limit])
@@ -179,7 +176,6 @@ class Browser:
         return [precedence for (precedence,) in rows]
 
     def _union(self, statements: Sequence[tuple[str, Sequence[Any]]]) -> list[Row]:
-        """Run many queries in few round trips."""
         found: list[Row] = []
         for chunk in chunked(statements, MAX_UNION):
             selects = (f"SELECT * FROM ({sql}) part_{n}" for n, (sql, _) in enumerate(chunk))

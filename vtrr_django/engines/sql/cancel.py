@@ -19,10 +19,10 @@ def delete_waiting(
     partition_key: str | None,
     limit: int,
 ) -> dict[str, str]:
-    """Delete one chunk of jobs, and return their partition keys by id.
+    """Delete a chunk of waiting jobs, and return their partition keys by job id.
 
-    With ``ids``, this waits for locks so that it can't miss a job that is being promoted.
-    Otherwise it skips locked rows, which may belong to a long transaction.
+    With ``ids``, this waits for locks so that it can't miss a job that is being promoted. Otherwise
+    it takes up to ``limit`` jobs and skips locked rows, which a long transaction may hold.
     """
     dialect, queue = cursor.dialect, members.queue
     columns = f"seq, id, partition_key, payload LIKE '%%{BATCH_MARK}%%'"
@@ -42,7 +42,7 @@ def delete_waiting(
 
 
 def has_waiting(store: Store, queue: str, partition_key: str | None) -> bool:
-    """Return whether a committed job is ready or scheduled."""
+    """Return whether the partition, or the queue if None, has a ready or scheduled job."""
     where, params = _partition_filter(partition_key)
     sql = f"SELECT MIN(seq) FROM {JOB} WHERE queue = %s AND state = %s{where}"
     return any(

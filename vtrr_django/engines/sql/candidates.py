@@ -1,4 +1,4 @@
-"""Lock the partitions that a lease chooses from, and give each its start tag."""
+"""Lock the partitions that a lease chooses from, and bring their virtual times up to date."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from vtrr_django.models.tables import PARTITION, QUEUE
 
 # Most candidates have the same flags, and each column costs time in the MySQL driver.
 _COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
-_KEY = 1 + _COLUMNS.split(", ").index("partition_key")  # Its place in a row of _eligible().
+_KEY = 1 + _COLUMNS.split(", ").index("partition_key")  # Its index in a row of _eligible().
 
 # The queue's row exists, because creating a partition creates it.
 _PERIOD = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
@@ -34,7 +34,7 @@ _LOCKED_BY_OTHERS = 200
 class ReadyJob(NamedTuple):
     """The columns that a lease reads from a job, and the database's time.
 
-    ``payload`` is empty if it is too large for a prefetch, because the job may not be chosen.
+    ``payload`` is "" if it exceeds ``PREFETCH_BYTES``. It is then read only if the job is chosen.
     """
 
     now: int
@@ -77,8 +77,8 @@ def lock_candidates(
 ) -> tuple[list[Candidate], int]:
     """Lock the ``outdated`` partitions and the next ``n`` eligible ones. Also return the period.
 
-    Partitions that other transactions have locked are skipped, unless there are no others. The
-    ``busy`` ones don't count toward ``n``, because the lease may pass them over.
+    Partitions locked by other transactions are skipped, unless there are no others. ``busy`` ones
+    (which hold worker slots) don't count toward ``n``, because the lease may pass them over.
     """
     by_id: dict[int, Candidate] = {}
     period, current, has_eligible = 0, 0.0, True
@@ -126,8 +126,8 @@ def _front(cursor: Cursor, queue: str, n: int, busy: Collection[str]) -> list[Ro
 def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
     """Lock partitions by key.
 
-    Each row starts with the queue's period, its virtual time, and whether it has an eligible
-    partition. That saves two queries between a job's arrival and its start.
+    To save two queries, each row starts with the queue's period, its virtual time, and whether it
+    has an eligible partition.
     """
     using = cursor.dialect.using
     columns = (

@@ -36,7 +36,6 @@ class Controls:
         values: Sequence[object],
         shares: Mapping[str, float] = NO_SHARES,
     ) -> None:
-        """Update a partition's or the queue's row, and create it if it is missing."""
         if key is not None:
             self.partitions.configure([key], assignments, values, shares)
             return
@@ -59,7 +58,7 @@ class Controls:
         self.update(key, _THROTTLE, [until, until])
 
     def declare(self, plans: Mapping[str, Plan]) -> None:
-        """See :meth:`Engine.declare`. Usually nothing has changed, and nothing is locked."""
+        """Store tenants' rates and limits. Only partitions whose values differ are locked."""
         rows = self.store.call(lambda cursor: _PLANS.rows(cursor, self.name, plans))
         stored = {key: (rate, limit) for key, rate, limit in rows}
         changed = defaultdict(list)

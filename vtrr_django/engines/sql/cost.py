@@ -21,15 +21,15 @@ class _Times(NamedTuple):
 
 
 def is_contested(job: EndedJob, front: Front) -> bool:
-    """Return whether a job's slot was wanted by another partition, and still is."""
+    """Return whether another partition was waiting when the job started, and one is waiting now."""
     return job.charged != UNCONTESTED and bool(front.waiting - {job.partition_key})
 
 
 class Charges:
-    """The part of each job's ``runtime`` that is not ``charged`` yet.
+    """The run time of jobs that is not yet added to their partitions' virtual times.
 
-    If no other partition is waiting, the queue's virtual time advances too, so nothing is owed.
-    If one is, the time of a job that took an idle slot is not counted at all.
+    If no other partition is waiting, the queue's virtual time advances too, so the tenant loses no
+    turns. Otherwise, a job that started while no other partition was waiting is not charged.
     """
 
     def __init__(self, front: Front, jobs: Sequence[EndedJob]) -> None:

@@ -13,7 +13,7 @@ from vtrr_django.engines.sql.lookups import Lookup, rows_of_all
 from vtrr_django.models.tables import COMPLETED, FAILED, JOB
 
 _ALL_TABLES = (JOB, COMPLETED, FAILED)
-"""Jobs move from the first table to the others, so searching in this order misses none."""
+"""Jobs move from ``JOB`` to the other tables, so searching in this order misses none."""
 
 
 class ExistingJobs:
@@ -24,7 +24,7 @@ class ExistingJobs:
         self._by_msg_id: dict[str, str] = {}
 
     def add(self, rows: Sequence[Sequence[Any]], *, msg_ids_only: bool = False) -> None:
-        """Add existing jobs. With ``msg_ids_only``, their ids remain available."""
+        """Add rows of existing jobs. With ``msg_ids_only``, they don't match by id."""
         for job_id, msg_id, partition_key, task_name, payload in rows:
             if not msg_ids_only:
                 self._by_id.setdefault(job_id, (partition_key, task_name, payload))
@@ -50,7 +50,7 @@ def find_existing(
     rerun: bool,
     tables: Sequence[str] = _ALL_TABLES,
 ) -> ExistingJobs:
-    """Look up the given ids and the msg_ids. With ``rerun``, finished jobs match only by msg_id."""
+    """Find jobs with these jobs' ids or msg_ids. With ``rerun``, finished jobs' ids don't count."""
     columns = "id, msg_id, partition_key, task_name, payload"
     lookups = [
         (Lookup(table, column, f"{number}, {columns}"), values)
@@ -64,7 +64,7 @@ def find_existing(
 
 
 def keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[str]]:
-    """Return the values that match these jobs in each column of a table."""
+    """Return the "id" and "msg_id" values to look up in ``table`` to find duplicates of jobs."""
     is_live = table == JOB
     msg_ids = [job.msg_id for job in jobs if job.msg_id is not None]
     return {
@@ -74,7 +74,7 @@ def keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[s
 
 
 def with_unique_msg_ids(jobs: Sequence[NewJob], taken: Iterable[str]) -> list[NewJob]:
-    """Clear the msg_ids that are taken or repeated. Imported failed jobs can share one."""
+    """Return the jobs without msg_ids that are ``taken`` or repeated, as in imported failures."""
     seen: set[str | None] = set(taken)
     unique = []
     for job in jobs:

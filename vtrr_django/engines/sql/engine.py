@@ -62,7 +62,7 @@ from vtrr_django.models.tables import JOB, SCHEDULED
 _CHUNK_SIZE = 1000
 
 _PURGE_ROUNDS, _PURGE_PAUSE = 40, 0.005
-"""How often a purge retries locked jobs, and the seconds between attempts."""
+"""The attempts that a purge makes to delete locked jobs, and the seconds between them."""
 
 
 class SQLEngine(BuiltinEngine):
@@ -131,10 +131,10 @@ class SQLEngine(BuiltinEngine):
 
     @contextlib.contextmanager
     def _report_errors(self, done: bool) -> Iterator[None]:
-        """Report errors to ``on_left_undone`` instead of raising them, if work was committed.
+        """Pass errors to ``on_left_undone`` instead of raising them, if work is already ``done``.
 
-        The caller must learn which jobs it leased or finished. The next sweep does the rest. Inside
-        the caller's transaction nothing is committed yet, so errors are raised.
+        The caller must learn which jobs it leased or finished, and the next reclaim does the rest.
+        Inside the caller's transaction nothing is committed yet, so errors are raised.
         """
         try:
             yield
@@ -190,7 +190,7 @@ class SQLEngine(BuiltinEngine):
         self._reclaimer.promote(limit)
         reclaimed = self._reclaim_expired(limit, deadline)
         with count_progress(lambda: len(reclaimed)):
-            if keys := self._stuck.doubtful():  # The procedures are not used until they are free.
+            if keys := self._stuck.doubtful():  # Procedures are off until these locks are free.
                 self.store.transact(partial(self._stuck.lock, keys=sorted(keys)))
             self._reclaimer.sweep()
         return reclaimed
@@ -232,10 +232,7 @@ class SQLEngine(BuiltinEngine):
         return self._end_leases(partial(self._reclaimer.expire, expiries=expiries))
 
     def skip_delay(self) -> bool:
-        """Bring all scheduled jobs forward until the first is due. Return False if there are none.
-
-        Tests use this instead of waiting.
-        """
+        """For tests, move scheduled jobs forward until one is due. Return False if none exist."""
         where, params = "WHERE queue = %s AND state = %s", [self.name, SCHEDULED]
         [(due,)] = self.store.read(f"SELECT MIN(scheduled_at) FROM {JOB} {where}", params)
         if due is None:

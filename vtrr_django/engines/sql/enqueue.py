@@ -1,7 +1,7 @@
-"""Enqueue jobs with plain INSERTs in the caller's transaction, or else with a procedure.
+"""Enqueue jobs with plain INSERTs in the caller's transaction, or with a stored procedure.
 
 Partitions are activated after the commit, so that no worker waits for the caller's transaction.
-A single small job is marked instead, and the next lease activates its partition. See ``arrivals``.
+For a single small job, the next lease activates the partition instead. See ``arrivals``.
 """
 
 from __future__ import annotations
@@ -56,13 +56,13 @@ _OWN_PLACEHOLDERS = ", ".join("%s" for _ in _OWN_COLUMNS.split())
 _ROW = placeholders(_COLUMNS.split())
 
 _HISTORY_BYTES = 16 * 1024
-"""The room that a new job must leave for its worker's id and the reason of a failure."""
+"""The bytes that a new job's row must leave free for a worker id and a failure reason."""
 
 _MAX_CALL_BYTES, _ROW_BYTES = 8 * 1024 * 1024, 150
-"""The most that one procedure call stores, and an allowance for each job's other values."""
+"""The maximum bytes per procedure call, and the estimated bytes per job besides its payload."""
 
 _MAX_CALL_JOBS = 10_000
-"""A project's ``statement_timeout`` applies to the whole call."""
+"""Limited because a project's ``statement_timeout`` applies to the whole procedure call."""
 
 _MAX_CLOCK_SKEW = 60_000_000  # microseconds
 _MAX_LOCKS, _LOCK_SECONDS = 20, 10
@@ -70,7 +70,7 @@ _CONFLICT = "Another transaction added a job with the same id or msg_id to queue
 
 
 class _Inserted(NamedTuple):
-    """New jobs, and the partitions that they ``changed`` if the procedure has checked that."""
+    """Inserted jobs. ``changed`` has the partitions to refresh, or None if that wasn't checked."""
 
     jobs: Sequence[NewJob]
     marked: bool = False
@@ -112,7 +112,7 @@ class Enqueuer:
     def _store_all(
         self, jobs: Sequence[NewJob], shares: Mapping[str, float]
     ) -> tuple[list[str], _Inserted]:
-        """Insert the jobs that don't exist. Also return an id for every job."""
+        """Insert the jobs that are not duplicates. Also return each job's new or existing id."""
         if len(jobs) == 1 and not _has_keys(jobs):
             marked = _can_mark(jobs[0])
             self.store.call(partial(self._insert_one, job=jobs[0], mark=marked))
@@ -164,7 +164,7 @@ class Enqueuer:
     def _values_sql(
         self, cursor: Cursor, jobs: Sequence[NewJob], *, mark: bool = False
     ) -> tuple[str, list[Any]]:
-        """Return an INSERT's table, columns and VALUES, and its parameters."""
+        """Return the SQL that follows INSERT INTO, and its parameters."""
         expires = NOT_ACTIVATED if mark else "NULL"
         clock, clock_params = cursor.dialect.clock, cursor.dialect.clock_params()
         values: list[str] = []
@@ -185,7 +185,6 @@ class Enqueuer:
         return f"{JOB} ({_COLUMNS}, lease_expires_at) VALUES {', '.join(values)}", params
 
     def _values(self, job: NewJob) -> tuple[Any, ...]:
-        """Return the values of ``_OWN_COLUMNS``."""
         return (
             *(job.id, self.name, job.partition_key, job.task_name, job.payload, job.weight),
             *(-job.priority, job.msg_id, job.parent_id, job.delivery_count),
@@ -197,10 +196,9 @@ class Enqueuer:
         jobs: Sequence[NewJob],
         insert: Callable[[Cursor, Sequence[NewJob]], _Inserted],
     ) -> tuple[list[str], _Inserted]:
-        """Look the jobs up first, so that a duplicate locks nothing.
+        """Insert the jobs that are not duplicates. Looking them up first avoids taking locks.
 
-        If another transaction stores (or stores and finishes) one of them after the lookup,
-        ``insert`` raises Conflict, and this is retried.
+        If another transaction stores one after the lookup, this raises Conflict and is retried.
         """
         if not _has_keys(jobs):
             return [job.id for job in jobs], insert(cursor, jobs)
@@ -288,14 +286,14 @@ class Enqueuer:
         return with_unique_msg_ids([job for job in jobs if job.id not in live], taken)
 
     def in_use(self, cursor: Cursor, column: str, values: Sequence[str]) -> set[str]:
-        """Return the ids or msg_ids that belong to live jobs."""
+        """Return the ``values`` that live jobs have in ``column``, which is "id" or "msg_id"."""
         return {value for (value,) in Lookup(JOB, column, column).rows(cursor, self.name, values)}
 
 
 def _precedences(
     jobs: Sequence[NewJob], shares: Mapping[str, float], *, marked: bool
 ) -> dict[str, int | None]:
-    """Return the first argument of :meth:`Partitions.changed_by_jobs`."""
+    """Map partitions to the lowest precedence of their new ready jobs, or None if none are."""
     precedences: dict[str, int | None] = {}
     for job in jobs:
         key = job.partition_key
@@ -303,7 +301,7 @@ def _precedences(
             lowest = precedences.get(key)
             precedences[key] = -job.priority if lowest is None else min(lowest, -job.priority)
         elif key in shares:
-            precedences.setdefault(key, None)  # Save it now, because the worker won't look it up.
+            precedences.setdefault(key, None)  # Save its share now. The worker won't look it up.
     return precedences
 
 
@@ -312,15 +310,14 @@ def _has_keys(jobs: Sequence[NewJob]) -> bool:
 
 
 def _can_mark(job: NewJob) -> bool:
-    """Return whether a lease may be left to activate the job's partition.
+    """Return whether activating the job's partition can be left to the next lease.
 
-    One lease unmarks hundreds of jobs, and InnoDB reads the payload of each row that it locks.
+    The job must be small, because a lease locks hundreds of them and InnoDB reads their payloads.
     """
     return not (job.delay or job.due_at) and len(job.payload) <= PREFETCH_BYTES
 
 
 def _may_be_ready(job: NewJob) -> bool:
-    """Return whether a job may already be due according to the database's clock."""
     if job.due_at is None:
         return not _delay(job)
     return to_microseconds(job.due_at) < time.time_ns() // 1000 + _MAX_CLOCK_SKEW

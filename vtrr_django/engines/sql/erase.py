@@ -35,7 +35,7 @@ from vtrr_django.models.tables import (
 def erase_history(
     store: Store, queue: str, key: str, release_ids: Callable[[list[Row]], object] | None = None
 ) -> Iterator[dict[str, int]]:
-    """Delete finished jobs and results, and yield the count of each chunk.
+    """Delete finished jobs and results, and yield each chunk's count by kind.
 
     ``release_ids`` is called with a chunk's ids and msg_ids before its rows are deleted.
     """
@@ -51,7 +51,7 @@ def erase_history(
 
 
 def _by_index(store: Store, table: str, queue: str, key: str) -> Iterator[list[Row]]:
-    """Yield a tenant's first rows until the caller has deleted them all."""
+    """Yield chunks of a tenant's rows. The caller must delete each chunk to get the next."""
     lookup = Lookup(table, "partition_key", "seq, id, msg_id")
     sql, params = lookup.statement(store.dialect, queue, [key])
     while rows := store.read(f"{sql} LIMIT %s", [*params, CHUNK_SIZE]):
@@ -59,7 +59,7 @@ def _by_index(store: Store, table: str, queue: str, key: str) -> Iterator[list[R
 
 
 def erase_partition(store: Store, queue: str, key: str) -> None:
-    """Delete a partition and its averages, unless it has live jobs."""
+    """Delete a partition's row and its run time averages, unless it has live jobs."""
 
     def work(cursor: Cursor) -> None:
         rows = lock_partitions(cursor, queue, [key])

@@ -1,4 +1,4 @@
-"""Finish jobs and lease the next ones, and do what must happen before and after that."""
+"""Save outcomes and lease the next jobs in one transaction, with its preparation and cleanup."""
 
 from __future__ import annotations
 
@@ -30,18 +30,16 @@ from vtrr_django.engines.sql.procedures import calls
 from vtrr_django.engines.sql.reclaim import Reclaimer
 
 _RECLAIMS_PER_LEASE = 200
-"""The size of the chunks of due jobs and expired leases that are handled before each lease."""
+"""The number of due jobs to promote, and of expired leases to reclaim, before a lease."""
 
 _CONCURRENT_LEASES = 100
-"""An allowance for the partitions that other workers lease from at the same time."""
+"""An estimate of how many partitions other workers are leasing from at the same time."""
 
 _EMPTY_ROUNDS = 20
-"""How often a lease is retried after finding only empty partitions."""
+"""How many times a lease is retried after finding only empty partitions."""
 
 
 class _Transaction(NamedTuple):
-    """The results of one transaction."""
-
     done: list[bool]
     leased: LeaseResult
     arrivals: Arrivals
@@ -49,11 +47,11 @@ class _Transaction(NamedTuple):
 
 @dataclass
 class Exchange:
-    """Does one queue's ``exchange()``.
+    """Implements :meth:`Engine.exchange` for one queue.
 
     Attributes:
         reclaim: Reclaims up to the given number of expired leases, before the given deadline.
-        report_errors: Its block's errors are only reported if the argument is true.
+        report_errors: A context manager that, given True, reports errors instead of raising them.
     """
 
     finisher: Finisher
@@ -69,7 +67,6 @@ class Exchange:
         self.store = self.partitions.store
 
     def run(self, request: LeaseRequest) -> LeaseReply:
-        """See :meth:`Engine.exchange`."""
         if not request.outcomes and not request.count:
             return LeaseReply()
         try:
@@ -87,7 +84,7 @@ class Exchange:
         return LeaseReply(done, leased.jobs, wait, leased.busy_slots)
 
     def charge(self, job: EndedJob) -> None:
-        """Charge for the run time of a job that has ended in its own transaction."""
+        """Charge a partition for the run time of an atomic job, after its transaction commits."""
         has_waited = False
         if self._uses_procedures:
             request = {"key": job.partition_key, "runtime": job.runtime, "charged": job.charged}
@@ -120,7 +117,7 @@ class Exchange:
         return self._transact(request, arrivals or self._prepare(request), has_waited)
 
     def _call(self, request: LeaseRequest, arrivals: Arrivals | None) -> _Transaction | None:
-        """Use the procedure. Return None if it did nothing, because the lease must be prepared."""
+        """Call the stored procedure. Return None if it needs :meth:`_prepare` to run first."""
         data = calls.encode_exchange(self.config, request, arrivals)
         reply = self.partitions.procedures.call("finish_and_lease", data, gives_up=True)
         if reply is None:
@@ -182,8 +179,8 @@ class Exchange:
 
     def _retry_lease(self, first: LeaseResult, arrivals: Arrivals, request: LeaseRequest) -> None:
         """Retry an empty lease with the next partitions, and add the results to ``first``."""
-        # A rate makes most leases empty, and a sweep would read every blocked partition each time.
-        # In a test's transaction, it is the only way to activate partitions.
+        # A rate makes most leases empty, and a sweep (a search for wrongly inactive partitions)
+        # would read every blocked one each time. In a test's transaction, only sweeps activate.
         leased, swept = first, False
         held_back = leased.waits or arrivals.blocked_for is not None or leased.kept_reserve
         may_sweep = self.store.in_transaction or not held_back
@@ -200,7 +197,7 @@ class Exchange:
                 break
 
     def _prepare(self, request: LeaseRequest) -> Arrivals:
-        """Make due and expired jobs available, and find the new ones."""
+        """Promote due jobs, reclaim expired leases, and find the partitions with new jobs."""
         store, partitions, n = self.store, self.partitions, request.count
         store.lock_for_writing()
         enough = n + _CONCURRENT_LEASES
@@ -214,12 +211,12 @@ class Exchange:
         new = arrivals.missing | arrivals.outdated
         self._in_flood = arrivals.can_wait or (has_more and len(new) > enough)
         if self._in_flood:
-            partitions.refresh(new)  # A lease would also read their payloads.
+            partitions.refresh(new)  # A lease would also read their jobs' payloads.
             arrivals.outdated.clear()
         else:
             partitions.refresh(arrivals.missing)
             if has_more:
-                self.reclaimer.sweep()  # Other tenants must not wait until a flood has been read.
+                self.reclaimer.sweep()  # Other tenants must not wait behind these new jobs.
         if not store.dialect.serial and store.in_transaction:
             arrivals.jobs.clear()  # Unmarking would lock the jobs until the caller commits.
         if arrivals.blocked_for is not None and arrivals.blocked_for <= 0 and not arrivals.paused:

@@ -80,7 +80,7 @@ def _live(fields: dict[str, Any]) -> JobStatus:
 
 
 def finished_status(store: Store, fields: dict[str, Any]) -> JobStatus:
-    """Convert a history row's ``COLUMNS``, with its ``id`` and ``queue``."""
+    """Build a JobStatus from a history row's ``COLUMNS``, ``id`` and ``queue``."""
     # Raw queries return naive values, in the time zone that Django stored them in.
     zone = store.connection.timezone if settings.USE_TZ else timezone.get_default_timezone()
 

@@ -34,15 +34,16 @@ _HAS_BUCKET = Lookup(PARTITION, "partition_key", "partition_key", " AND empty_at
 
 
 class SwappedTokens(Exception):
-    """Outcomes in one chunk have each other's tokens. Roll back and finish them one at a time."""
+    """Outcomes saved together have each other's lease tokens. Roll back and save them singly."""
 
 
 @dataclass(slots=True)
 class FinishResult:
-    """Which outcomes were accepted, which partitions had a lease end, and which can start more.
+    """The effects of saving outcomes. ``done`` says whether each one was accepted.
 
-    ``refunds`` has the weight of each partition's jobs that were released without starting.
-    ``ended`` has the jobs of the accepted outcomes, and ``unstarted`` those that return a token.
+    ``freed`` has the partitions in which a lease ended, and ``returned`` those that got a ready job
+    or a rate token back. ``ended`` has the accepted jobs, and ``unstarted`` those whose rate token
+    is refunded. ``refunds`` has the weight of each partition's jobs released without starting.
     """
 
     done: list[bool] = field(default_factory=list)
@@ -64,7 +65,7 @@ class Finisher:
     queue_lock: QueueLock
 
     def finish(self, cursor: Cursor, outcomes: Sequence[Outcome]) -> FinishResult:
-        """Change the jobs' rows. :meth:`settle` then changes their partitions'."""
+        """Apply outcomes to the jobs' rows. :meth:`settle` then updates their partitions."""
         result = FinishResult(done=[False] * len(outcomes))
         accepted: dict[int, EndedJob] = {}
         if final := {i: o for i, o in enumerate(outcomes) if o.kind in _FINAL}:
@@ -83,14 +84,14 @@ class Finisher:
         return result
 
     def settle(self, cursor: Cursor, finished: FinishResult) -> None:
-        """Charge for run time and refund tokens."""
+        """Charge partitions for run time, and refund the rate tokens of unstarted jobs."""
         if finished.ended and self.config.cost == "runtime":
             self.settle_for_lease(cursor, finished).apply(cursor, self.stuck)
         elif finished.unstarted:
             finished.returned |= self._refund(cursor, finished.unstarted)
 
     def settle_for_lease(self, cursor: Cursor, finished: FinishResult) -> Charges:
-        """Do the same, but leave the charges to a lease, which often locks the same partitions."""
+        """Like :meth:`settle`, but return the charges for a lease, which locks partitions too."""
         charges = Charges(Front(), ())
         if finished.ended and self.config.cost == "runtime":
             charges = Charges(self.queue_lock.acquire_for_charge(cursor), finished.ended)
@@ -122,7 +123,6 @@ class Finisher:
         return accepted
 
     def fail_ready(self, cursor: Cursor, job_id: str, failure: Failure) -> EndedJob | None:
-        """Fail a job and return it, or return None if it is not ready."""
         if job := self._lock(cursor, [job_id], ENDED_COLUMNS, READY).get(job_id):
             job.claimed_at, job.failure = job.ended_at, failure
             delete_jobs(cursor, [job.seq])
@@ -155,7 +155,6 @@ class Finisher:
         columns: str = _WITHOUT_PAYLOAD,
         state: int = LEASED,
     ) -> dict[str, EndedJob]:
-        """Lock the jobs that are in this state, and return them by id."""
         dialect = cursor.dialect
         columns = f"{columns}, {dialect.clock}"
         lookup = Lookup(JOB, "id", columns, f" AND state + 0 = {state}", lock=dialect.lock_wait)
@@ -197,7 +196,7 @@ class Finisher:
         return accepted
 
     def _refund(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> set[str]:
-        """Refund the tokens of unstarted jobs. Lock and return only the partitions with a rate."""
+        """Refund unstarted jobs' rate tokens. Lock and return only partitions that have a rate."""
         spent = _HAS_BUCKET.rows(cursor, self.name, [job.partition_key for job in jobs])
         rows, _ = self.stuck.lock(cursor, [key for (key,) in spent])
         now = max(job.ended_at for job in jobs)
@@ -211,7 +210,7 @@ class Finisher:
         return {row.partition_key for row in rows}
 
     def renew_one(self, cursor: Cursor, renewal: Renewal, lease_seconds: float) -> bool:
-        """Renew a lease in one statement, without a charge. If it fails, call :meth:`renew`."""
+        """Renew a lease without charging run time. If this returns False, call :meth:`renew`."""
         dialect = cursor.dialect
         assignments = (
             f"lease_expires_at = {dialect.clock} + %s, token = %s, "
@@ -254,7 +253,7 @@ class Finisher:
         return done
 
     def _charge_running(self, cursor: Cursor, jobs: Iterable[EndedJob]) -> None:
-        """Charge for the time so far. Once no other partition waits, the rest of a job is free."""
+        """Charge for the run time so far. Once no other partition waits, the rest is free."""
         if owing := [job for job in jobs if UNCONTESTED < job.charged < job.runtime]:
             front = self.queue_lock.acquire_for_charge(cursor)
             contested = [job for job in owing if is_contested(job, front)]

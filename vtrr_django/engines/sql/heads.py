@@ -1,4 +1,4 @@
-"""Read the first jobs of partitions, with one index lookup for each partition."""
+"""Read the heads (first jobs) of partitions, with one index lookup for each partition."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from vtrr_django.engines.sql.lookups import for_each
 from vtrr_django.models.tables import JOB, JOB_ORDER, READY
 
 SCAN_SIZE = 500
-"""The number of heads that a scan reads at a time. One partition can have 201."""
+"""The heads that a scan reads at a time. A partition has one per priority, so up to 201."""
 
 
 def first_jobs(
@@ -52,14 +52,14 @@ class Head(NamedTuple):
 
 
 class HeadScan:
-    """Cycles through the partitions that have jobs in one state."""
+    """Pages through the partitions that have jobs in one state, and restarts after the last."""
 
     def __init__(self, queue: str, state: int) -> None:
         self._queue, self._state = queue, state
         self._start = ""
 
     def next(self, cursor: Cursor) -> list[Head]:
-        """Return the next heads in key order. The next call starts with the last partition."""
+        """Return the next page of heads in key order. Its last partition starts the next page."""
         heads = sorted(map(Head._make, cursor.rows(*self._statement(cursor))))
         self._start = heads[-1].partition_key if len(heads) >= SCAN_SIZE else ""
         return heads

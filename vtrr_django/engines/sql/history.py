@@ -47,7 +47,7 @@ _RECENT = 20
 _OMITTED_PAYLOAD = '{"omitted":"The database could not store the arguments."}'
 
 MIN_RETENTION_SECONDS: Final = 120
-"""Jobs are kept for at least this many seconds, so that an enqueue repeated after a lost reply is
+"""Finished jobs are kept at least this long, so that an enqueue repeated after a lost reply is
 recognized. The HTTP client retries for 30 seconds."""
 
 
@@ -115,7 +115,7 @@ def timeout_failure(timeouts: int, worker_id: str | None) -> Failure:
 
 
 def _reductions(job: EndedJob, error: DataRejected) -> list[EndedJob]:
-    """Return smaller versions of a rejected job, best first. Without its result, it has failed."""
+    """Return smaller versions of an oversized job, best first. Dropping a result fails the job."""
     failure = job.failure
     if failure is not None:
         failure = failure._replace(traceback=f"(The traceback was omitted. {error.problem})")
@@ -169,15 +169,14 @@ class History:
 
     @property
     def members(self) -> Members:
-        """The queue's jobs that belong to batches."""
         return Members(self.name, self.store.alias, self.changed_batches)
 
     def record(self, cursor: Cursor, jobs: Sequence[EndedJob], *, reduce: bool = False) -> None:
         """Insert failed jobs and results, and completed jobs unless their retention is 0.
 
-        A job that is too large loses some of its data, because it must be able to end. If it has a
-        result, this raises DataRejected instead, so that its worker can fail it. Pass ``reduce`` if
-        it is too late for that. Every job then takes a savepoint.
+        An oversized job loses some of its data, because it must be able to end. If it has a result,
+        this raises DataRejected instead, so that its worker can fail it. ``reduce`` shrinks those
+        jobs too, for when the worker is gone, and costs a savepoint for every job.
         """
         if self.config.rerun_finished_ids:
             jobs = self._drop_earlier_runs(cursor, jobs)
@@ -226,7 +225,7 @@ class History:
             self.members.record(cursor, members)
 
     def _drop_earlier_runs(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> list[EndedJob]:
-        """Delete the rows that ``jobs`` replace, and return the jobs that are not outdated.
+        """Delete the history of these jobs' earlier runs. Return the jobs without a later run.
 
         Redis has separate outboxes for completed and failed jobs, so runs can arrive out of order.
         """
@@ -250,7 +249,6 @@ class History:
         ]
 
     def find(self, cursor: Cursor, table: str, ids: Sequence[str]) -> list[tuple[int, str]]:
-        """Return the seq and id of the jobs that are in a history table."""
         return Lookup(table, "id", "seq, id").rows(cursor, self.name, ids)
 
     def drop_earlier_failures(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> None:
@@ -268,7 +266,6 @@ class History:
         return bool(cursor.rows(sql, [seq, self.store.adapt_time(job.ended_at)]))
 
     def prune(self, chunk: int) -> dict[str, int]:
-        """Trim the tables to their retention settings, ``chunk`` rows at a time."""
         self.store.lock_for_writing()
         now = self.store.now()
         if self.config.result_ttl is not None:
@@ -310,7 +307,7 @@ class History:
     ) -> dict[int, NewJob]:
         """Lock failed jobs and return them by seq, oldest first, ready to be enqueued again.
 
-        With ``runnable``, this skips the jobs whose arguments were omitted.
+        With ``runnable``, skip jobs whose arguments were too large to store.
         """
         where = "" if ids is None else f" AND id IN {placeholders(ids)}"
         if runnable:
@@ -326,13 +323,11 @@ class History:
         _delete(cursor, FAILED, list(locked))
 
     def discard(self, cursor: Cursor, ids: Sequence[str]) -> list[str]:
-        """Delete failed jobs and return the ids that existed."""
         locked = self.lock_failed(cursor, ids, len(ids), runnable=False)
         self.delete_failed(cursor, locked)
         return [job.id for job in locked.values()]
 
     def failed_jobs(self, ids: Sequence[str] | None, limit: int) -> list[NewJob]:
-        """See :meth:`Engine.dead_letters`."""
         sql = f"SELECT {', '.join(_COPIED)} FROM {FAILED} WHERE queue = %s"
         if ids is None:
             rows = self.store.read(f"{sql} ORDER BY failed_at, seq LIMIT %s", [self.name, limit])
@@ -342,7 +337,6 @@ class History:
         return [jobs[job_id] for job_id in ids if job_id in jobs]
 
     def add_stats(self, stats: QueueStats) -> QueueStats:
-        """Return ``stats`` plus the history's counts and most recent jobs."""
         return self.store.with_retries(
             lambda: replace(
                 stats,
@@ -354,7 +348,6 @@ class History:
         )
 
     def failed_job_ids(self, partition_key: str) -> list[str]:
-        """Return the ids of one tenant's failed jobs, oldest first."""
         rows = self.store.read(
             f"SELECT id FROM {FAILED} WHERE queue = %s AND partition_key = %s "
             "ORDER BY failed_at, seq",

@@ -45,7 +45,7 @@ class HistoryPages:
         return StatusPage(jobs=jobs, next=write_cursor(status, to_microseconds(at), rows[-2][0]))
 
     def _range(self, status: str, position: list[int] | None) -> tuple[str, str, list[Any]]:
-        """Return the index, the conditions with the order, and their parameters."""
+        """Return a page's index hint, its conditions with ORDER BY, and their parameters."""
         dialect, params = self.store.dialect, list[Any]()
         if self.key is not None:
             where = f" AND {dialect.equals('partition_key', '%s')}"
@@ -66,7 +66,6 @@ class HistoryPages:
         return finished_status(self.store, fields | {"queue": self.queue})
 
     def with_results(self, page: StatusPage, result_ttl: float | None) -> StatusPage:
-        """Add the return values that have not expired to a page of completed jobs."""
         names, ids = ["id", *COLUMNS[RESULT]], [job.id for job in page.jobs]
         lookup = Lookup(RESULT, "id", ", ".join(names))
         rows = self.store.call(lambda cursor: lookup.rows(cursor, self.queue, ids))

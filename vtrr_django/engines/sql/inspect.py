@@ -76,10 +76,10 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
 def dues(
     store: Store, configs: Mapping[str, QueueConfig], depths: Mapping[str, QueueStats]
 ) -> dict[str, Due]:
-    """Find out why several queues' jobs are waiting, in at most two queries.
+    """Return why each queue's jobs are waiting, in at most two queries.
 
-    This compares the number of blocked partitions with the number that have ready jobs. Searching
-    for a runnable job instead would scan all jobs when there is none.
+    This compares the numbers of blocked partitions and of those with ready jobs. Searching for a
+    runnable job would scan all jobs when there is none.
     """
     waiting = {name: config for name, config in configs.items() if depths[name].ready}
     counts = _count_blocked(store, waiting) if waiting else {}
@@ -93,7 +93,6 @@ def dues(
 
 
 def _overdue_queues(store: Store, names: Sequence[str]) -> set[str]:
-    """Return the queues with a scheduled job that is due already."""
     if not names:
         return set()
     columns = ", ".join(
@@ -112,7 +111,7 @@ def _overdue_queues(store: Store, names: Sequence[str]) -> set[str]:
 
 
 def _count_blocked(store: Store, configs: Mapping[str, QueueConfig]) -> dict[str, tuple[int, int]]:
-    """Count each queue's partitions that cannot run their ready jobs, and those rate limited.
+    """Count each queue's partitions that can't run their ready jobs, and its rate-limited ones.
 
     The query is grouped because PostgreSQL takes seconds to compile one expression per queue.
     """
@@ -153,7 +152,6 @@ def _count_blocked(store: Store, configs: Mapping[str, QueueConfig]) -> dict[str
 
 
 def _limit_sql(config: QueueConfig) -> str:
-    """Return the SQL equivalent of ``QueueConfig.effective_limit``."""
     own, default, cap = "p.in_flight_limit", config.effective_limit(None), config.partition_cap
     if varies(config.partition_limit):
         own = f"COALESCE({own}, p.declared_limit)"
@@ -166,7 +164,7 @@ def _limit_sql(config: QueueConfig) -> str:
 def partitions(
     store: Store, queue: str, config: QueueConfig, partition_key: str | None, limit: int
 ) -> list[PartitionStats]:
-    """See :meth:`Engine.partitions`."""
+    """Return the statistics of one partition, or of the ``limit`` with the most ready jobs."""
     if partition_key is None and limit <= MAX_KEYS:
         counts = _busiest(Job.objects.using(store.alias).filter(queue=queue), limit)
     else:
@@ -213,10 +211,7 @@ def _is_configured(row: PartitionRow, now: int) -> bool:
 
 
 def _queue_state(store: Store, queue: str, most: int) -> tuple[int, float, int, int]:
-    """Return the busy period, virtual time, time and number of partition rows, up to ``most``.
-
-    This doesn't create the queue's row.
-    """
+    """Return the busy period, virtual time, clock time and partition count (up to ``most``)."""
     period = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
     [(number, tag, now, stored)] = store.read(
         f"SELECT {period}, (SELECT leased_tag FROM {PARTITION} WHERE queue = %s "
@@ -228,7 +223,7 @@ def _queue_state(store: Store, queue: str, most: int) -> tuple[int, float, int, 
 
 
 def throttle(store: Store, queue: str) -> tuple[int, int]:
-    """Return when the queue's throttle ends or ended, and the time."""
+    """Return when the queue's throttle ends (or 0) and the current time, in microseconds."""
     [(until, now)] = store.read(
         f"SELECT (SELECT throttled_until FROM {QUEUE} WHERE queue = %s), {store.dialect.clock}",
         [queue, *store.dialect.clock_params()],
@@ -237,7 +232,7 @@ def throttle(store: Store, queue: str) -> tuple[int, int]:
 
 
 def count_waiting(store: Store, queue: str, keys: Sequence[str], most: int) -> dict[str, int]:
-    """See :meth:`Engine.count_waiting`."""
+    """Count each partition's ready and scheduled jobs, up to ``most`` of each."""
     column = " + ".join(
         f"(SELECT COUNT(*) FROM (SELECT 1 FROM {JOB}{store.dialect.using('vtrr_job_line')} "
         f"WHERE queue = %s AND state = {state:d} AND partition_key = %s "
@@ -253,7 +248,7 @@ def count_waiting(store: Store, queue: str, keys: Sequence[str], most: int) -> d
 
 
 def waiting_share(store: Store, queue: str) -> float:
-    """See :meth:`Engine.waiting_share`."""
+    """Return the sum of the shares of the partitions that can run a job."""
     [(total,)] = store.read(
         f"SELECT SUM(share) FROM (SELECT COALESCE(share, declared_share) AS share FROM {PARTITION}"
         f"{store.dialect.using('vtrr_partition_next')} WHERE queue = %s AND eligible = %s "
@@ -270,7 +265,7 @@ def _partition_rows(
     configured: int | None = None,
     now: int = 0,
 ) -> dict[str, PartitionRow]:
-    """Read the given partitions, or all for None, plus up to ``configured`` that have settings."""
+    """Read the partitions in ``keys`` (all if None), plus up to ``configured`` with settings."""
     select = f"SELECT {PARTITION_COLUMNS} FROM {PARTITION} WHERE queue = %s"
     selects, params = [], list[Any]()
     if keys is None:
@@ -314,7 +309,6 @@ def _counts(store: Store, queue: str, key: str | None, limit: int) -> dict[str, 
 
 
 def _busiest(jobs: Any, limit: int) -> dict[str, dict[str, Any]]:
-    """Count the jobs of the ``limit`` partitions that have the most ready jobs."""
     by_key = jobs.order_by().values("partition_key")
     ready = by_key.filter(state=State.READY).annotate(
         ready=Count("seq"), oldest_ready_at=Min("scheduled_at")

@@ -1,10 +1,10 @@
 """Lease jobs in fair order.
 
 One transaction leases up to ``n`` jobs in the same order as ``n`` single leases would. It locks the
-``n`` eligible partitions with the smallest start tags and applies the fairness rule to their jobs
-in memory. No other partition can be among the first ``n``, because each locked one has a job with
-a smaller tag. Partitions with new jobs join them, and are activated by the same transaction.
-If the queue counts slots, partitions that hold some may be passed over, so it locks more.
+``n`` eligible partitions with the lowest virtual times and chooses among their jobs in memory. No
+other partition can be among the first ``n``, because each locked one has a job that goes earlier.
+It also locks and activates partitions with new jobs. If the queue counts slots, partitions that
+hold some may be passed over, so it locks more.
 """
 
 from __future__ import annotations
@@ -46,13 +46,12 @@ _job_order = attrgetter("precedence", "scheduled_at", "seq")
 
 
 def _columns(dialect: Dialect) -> str:
-    """Return the columns of ``ReadyJob``."""
     small = f"CASE WHEN {dialect.payload_size} <= {PREFETCH_BYTES} THEN payload ELSE '' END"
     return f"{dialect.clock}, {_COLUMNS.replace('payload', small)}"
 
 
 class _Advance(NamedTuple):
-    """What usually changes. SQLite rewrites the index of every column that a statement sets."""
+    """The partition columns that most leases change. SQLite rewrites every set column's index."""
 
     head_id: str
     head_precedence: int
@@ -65,8 +64,8 @@ class _Advance(NamedTuple):
 class LeaseResult:
     """The jobs that one transaction leased, and the keys of the partitions it locked.
 
-    ``waits`` has the microseconds for which a rate or throttle blocks each of those partitions.
-    If it is ``contended``, other transactions had locked the eligible ones.
+    ``waits`` has the microseconds for which a rate or throttle blocks each partition.
+    ``contended`` means that other transactions had locked the eligible partitions.
     """
 
     jobs: list[LeasedJob] = field(default_factory=list)
@@ -93,7 +92,7 @@ class Leaser:
     def lease(
         self, cursor: Cursor, request: LeaseRequest, arrivals: Arrivals, charges: Charges
     ) -> LeaseResult:
-        """Apply the charges, lease jobs, and activate the partitions of those in ``arrivals``."""
+        """Apply run time charges, lease jobs, and activate the partitions that have new jobs."""
         n, measured = request.count, self.config.cost == "runtime"
         reserves = request.unreserved(self.config) is not None
         held = read_held(cursor, self.name) if measured or reserves else None
@@ -133,7 +132,7 @@ class Leaser:
         return result
 
     def _apply_limits(self, cursor: Cursor, candidates: Sequence[Candidate]) -> None:
-        """Set each partition's capacity. Its lock keeps other workers from leasing meanwhile."""
+        """Set how many more jobs each locked partition's concurrency limit allows."""
         limited = {}
         for candidate in candidates:
             if (limit := candidate.effective_limit(self.config)) is not None:
@@ -143,7 +142,7 @@ class Leaser:
             limited[key].capacity -= count
 
     def _fetch_jobs(self, cursor: Cursor, candidates: Sequence[Candidate], count: int) -> int:
-        """Read the first ``count`` jobs of each partition. Return the database's time."""
+        """Read each partition's first ``count`` jobs. Return the database's time."""
         by_key = {candidate.partition_key: candidate for candidate in candidates}
         params = [*cursor.dialect.clock_params(), self.name]
         rows = first_jobs(cursor, _columns(cursor.dialect), params, list(by_key), count)
@@ -183,7 +182,7 @@ class Leaser:
             f"state = {LEASED}, token = {cursor.dialect.token}, claimed_by = %s, "
             "lease_expires_at = %s, claimed_at = %s"
         )
-        if self.config.counts_slots:  # Each slot gets its own microsecond.
+        if self.config.counts_slots:  # Store the slot's number in claimed_at.
             assignments += f" - {_by_seq({job.seq: slot for job, slot in picks})}"
         if self.config.cost == "runtime":
             waiting = {candidate.partition_key for candidate in picker.waiting[:2]}
@@ -199,7 +198,7 @@ class Leaser:
     def leased_jobs(
         self, jobs: Sequence[ReadyJob], prefix: str, request: LeaseRequest, now: int
     ) -> list[LeasedJob]:
-        """Return the jobs of one lease, whose tokens start with ``prefix``."""
+        """Build the LeasedJob objects of one lease, whose tokens start with ``prefix``."""
         expires_at = from_microseconds(now + round(request.lease_seconds * 1_000_000))
         return [self._leased_job(job, prefix, expires_at) for job in jobs]
 
@@ -254,7 +253,7 @@ class Leaser:
                     advances.append(_Advance(jobs[0].id, jobs[0].precedence, *tags, candidate.id))
                     continue
             elif blocked is None and (candidate.eligible or full):
-                # Otherwise it will be checked again anyway, or no enqueue has relied on its flags.
+                # A blocked partition is rechecked anyway, and no enqueue relied on an inactive one.
                 result.deactivated.append(candidate.partition_key)
             head = (jobs[0].id, jobs[0].precedence) if jobs else None
             updates.append(candidate.update(head, full, result.period, blocked))
@@ -263,7 +262,7 @@ class Leaser:
 
 
 def _by_seq(values: Mapping[int, float]) -> str:
-    """Return an expression for each job's value."""
+    """Return an SQL expression that gives each job its value in ``values``, by ``seq``."""
     if len(distinct := set(values.values())) == 1:
         return str(distinct.pop())
     return f"CASE seq {' '.join(f'WHEN {seq:d} THEN {one}' for seq, one in values.items())} END"

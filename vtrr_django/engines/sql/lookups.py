@@ -50,7 +50,7 @@ class Lookup(NamedTuple):
     def rows(
         self, cursor: Cursor, queue: str, values: Iterable[str], params: Sequence[Any] = ()
     ) -> list[Row]:
-        """Run the query for any number of values. ``params`` belongs to ``columns``."""
+        """Return the rows for any number of values. ``params`` fills in ``columns``."""
         return [
             row
             for chunk in chunked(sorted(set(values)), _MAX_VALUES)
@@ -60,7 +60,6 @@ class Lookup(NamedTuple):
     def statement(
         self, dialect: Dialect, queue: str, values: Sequence[str], params: Sequence[Any] = ()
     ) -> tuple[str, list[Any]]:
-        """Return the query and its parameters."""
         if len(values) == 1:
             repeats = dialect.equals(self.column, "%s").count("%s")
             return self.one(dialect, "%s"), [*params, queue, *[values[0]] * repeats]
@@ -70,7 +69,7 @@ class Lookup(NamedTuple):
         return self._select(dialect, condition), [*params, queue, *values]
 
     def one(self, dialect: Dialect, value: str) -> str:
-        """Return a subquery for one value, such as an outer column. Its parameter is the queue."""
+        """Return a subquery for the SQL expression ``value``. It takes the queue as a parameter."""
         order = f" ORDER BY {self.column}" if dialect.order_selects_index else ""
         return self._select(dialect, dialect.equals(self.column, value), order)
 
@@ -86,7 +85,7 @@ class Lookup(NamedTuple):
 def rows_of_all(
     cursor: Cursor, queue: str, lookups: Sequence[tuple[Lookup, Sequence[str]]]
 ) -> list[Row]:
-    """Run lookups with the same columns, each for its values. PostgreSQL gets one statement."""
+    """Return the rows of several (lookup, values) pairs. PostgreSQL needs only one statement."""
     dialect, wanted = cursor.dialect, [(lookup, values) for lookup, values in lookups if values]
     if not dialect.lateral or not wanted:
         return [row for lookup, values in wanted for row in lookup.rows(cursor, queue, values)]
@@ -96,7 +95,7 @@ def rows_of_all(
 
 
 def for_each(values: Sequence[str], select: str, params: Sequence[Any]) -> tuple[str, list[Any]]:
-    """Return a PostgreSQL query that runs ``select`` for each value, which it calls ``wanted``."""
+    """Return a PostgreSQL query that runs ``select`` once per value, with it as ``wanted``."""
     source = "json_array_elements_text(%s::json) listed (wanted)"
     sql = f"SELECT found.* FROM {source}, LATERAL ({select}) found"
     return sql, [json.dumps(values, ensure_ascii=False), *params]  # psycopg adapts lists slowly.
@@ -113,7 +112,7 @@ def select_jobs(dialect: Dialect, columns: str, listed: str, where: str = "") ->
 
 
 def list_seqs(seqs: Iterable[int]) -> str:
-    """Return numbers as SQL, because drivers bind hundreds of values slowly."""
+    """Return integers as a comma-separated SQL list, because drivers bind many values slowly."""
     return ", ".join(f"{seq:d}" for seq in seqs)
 
 
@@ -125,7 +124,7 @@ def update_each(cursor: Cursor, assignments: str, rows: Sequence[Sequence[Any]])
 def update_all(
     cursor: Cursor, assignments: str, params: Sequence[Any], seqs: Collection[int], where: str = ""
 ) -> int:
-    """Update jobs, and return how many. Unless they are locked, the caller must check that."""
+    """Update the jobs in ``seqs`` and return the count. Check it if they weren't locked."""
     dialect = cursor.dialect
     if dialect.serial:  # SQLite may scan the table for a list, but never for one key.
         rows = [(*params, seq) for seq in seqs]
@@ -153,7 +152,7 @@ def delete_jobs(cursor: Cursor, seqs: Sequence[int]) -> None:
 
 
 def delete_by_id(dialect: Dialect, queue: str, ids: Sequence[str]) -> tuple[str, list[Any]]:
-    """Return a DELETE and its parameters. It may miss a job that is being updated."""
+    """Return a DELETE for jobs, and its parameters. It may miss a job that is being updated."""
     table, where, params = _by_id(dialect, queue, ids)
     return f"DELETE FROM {table} WHERE {where}", params
 

@@ -1,4 +1,4 @@
-"""Record how the members of batches end. Each change can be repeated."""
+"""Record how the members of batches end. Each change is idempotent."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.models.batches import BATCH, CANCELLED, COMPLETED, FAILED, MEMBER, PENDING, Batch
 
 MAX_CHANGED = 10_000
-"""This limits memory in a process that does no maintenance."""
+"""Caps the set of changed batches, which only shrinks in a process that runs maintenance."""
 
 # "state + 0" keeps the planner from using the other index.
 _SET_STATE = f"UPDATE {MEMBER} SET state = %s WHERE queue = %s AND job_id = %s AND state + 0"
@@ -24,21 +24,21 @@ _BATCHES = Lookup(MEMBER, "job_id", "job_id, batch")
 
 
 def _absorbed_members(changes: Sequence[Change]) -> dict[str, str]:
-    """Map the ids of absorbed members to the ids of the jobs that replace them."""
+    """Map the ids of batch members that are merged away to the ids of the jobs they merge into."""
     pairs = ((job, change.job) for change in changes for job in change.absorbs)
     return {job.id: target.id for job, target in pairs if BATCH_MARK in job.payload}
 
 
 @dataclass
 class Members:
-    """One queue's jobs that belong to batches. See :attr:`Engine.changed_batches`."""
+    """Updates one queue's batch members. ``changed`` is :attr:`Engine.changed_batches`."""
 
     queue: str
     alias: str
     changed: set[str]
 
     def record(self, cursor: Cursor, jobs: Iterable[tuple[str, list[str], bool]]) -> None:
-        """Record ended jobs, given the id and the batches of each and whether it failed."""
+        """Record that jobs ended, given (job id, batch ids, whether it failed) for each."""
         rows, changed = [], set()
         for job_id, batches, failed in jobs:
             if batches == [job_id]:
@@ -65,7 +65,7 @@ class Members:
         cursor.run_each(f"UPDATE {MEMBER} SET state = {PENDING} WHERE id = %s", rows)
 
     def move(self, cursor: Cursor, changes: Sequence[Change]) -> None:
-        """Replace absorbed members with the jobs that absorbed them."""
+        """Replace batch members that were merged away with the jobs that they merged into."""
         targets = _absorbed_members(changes)
         rows = self.lock_absorbed(cursor, changes)
         present = set(_BATCHES.rows(cursor, self.queue, targets.values()))
@@ -80,12 +80,11 @@ class Members:
         cursor.delete(MEMBER, "id", repeated)
 
     def lock_absorbed(self, cursor: Cursor, changes: Sequence[Change]) -> list[Row]:
-        """Lock and return the rows that :meth:`move` would change."""
         rows = Lookup(MEMBER, "job_id", "id, job_id, batch, state", lock=cursor.dialect.lock_wait)
         return rows.rows(cursor, self.queue, _absorbed_members(changes))
 
     def remove(self, cursor: Cursor, ids: Sequence[str]) -> None:
-        """Record that waiting jobs were deleted."""
+        """Mark the members with these job ids as cancelled, after their jobs were deleted."""
         if ids:
             self.report({batch for (batch,) in _PENDING_BATCHES.rows(cursor, self.queue, ids)})
             rows = [(CANCELLED, self.queue, job_id) for job_id in ids]

@@ -23,7 +23,7 @@ from vtrr_django.domain.leasing.listener import NOTIFY_INTERVAL, Listener
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE
 
 CHANNEL = "vtrr_django"
-"""The payload is the queue's name, which can be too long for a channel."""
+"""All queues share this channel. A queue's name can be too long for one, so it is the payload."""
 
 _NOTIFY = f"SELECT pg_notify('{CHANNEL}', %s)"
 _UNLESS_BUSY = (
@@ -69,11 +69,11 @@ class Notifier:
 
     @property
     def is_due(self) -> bool:
-        """Whether a notification would be sent now."""
+        """Whether notifications are enabled and ``NOTIFY_INTERVAL`` has passed since the last."""
         return self._enabled and time.monotonic() >= self._quiet_until
 
     def record_sent(self, at: float) -> None:
-        """Send no more for a while after the ``time.monotonic()`` at which sending began."""
+        """Suppress notifications for ``NOTIFY_INTERVAL`` after ``at``, a ``time.monotonic()``."""
         self._quiet_until = at + NOTIFY_INTERVAL
 
     def _send_now(self, sql: str) -> None:
@@ -190,7 +190,7 @@ class _SQLiteListener:
             raise
 
     def _changed_recently(self) -> bool:
-        """Check the file's time, which costs a third of a query.
+        """Return whether the file's mtime changed in the last second. This is cheaper than a query.
 
         A commit becomes visible after its write, and some file systems only store whole seconds.
         """

@@ -19,7 +19,7 @@ from vtrr_django.models.tables import JOB, LEASED, PARTITION, QUEUE
 
 
 class PartitionUpdate(NamedTuple):
-    """The columns that scheduling changes, and the row's id."""
+    """The partition columns that leasing changes, and the row's id."""
 
     eligible: bool
     at_limit: bool
@@ -56,9 +56,10 @@ class PartitionRow(TenantLimits):
     def update(
         self, head: tuple[str, int] | None, full: bool, period: int, blocked: int | None = None
     ) -> PartitionUpdate:
-        """Return what :func:`save_partitions` saves, given the next job's id and precedence.
+        """Return the values for :func:`save_partitions`.
 
-        ``blocked`` is the result of :meth:`blocked_until`.
+        ``head`` is the next job's id and precedence, ``full`` is whether the partition is at its
+        limit, and ``blocked`` is the result of :meth:`blocked_until`.
         """
         head_id, head_precedence = head or ("", 0)
         full = full or blocked is not None
@@ -108,7 +109,7 @@ def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
 
 
 def current_virtual_time(cursor: Cursor, queue: str, period: int) -> float:
-    """Return the largest start tag leased in a busy period. This takes one index lookup."""
+    """Return the queue's virtual time: the largest ``leased_tag`` of a busy period."""
     rows = cursor.rows(
         f"SELECT leased_tag FROM {PARTITION}{cursor.dialect.using('vtrr_partition_tag')} "
         "WHERE queue = %s AND period = %s ORDER BY leased_tag DESC LIMIT 1",

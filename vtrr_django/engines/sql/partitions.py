@@ -1,16 +1,16 @@
 """Partition rows: their settings, their eligibility for leasing, and the queue's busy period.
 
-A partition is eligible if it has a ready job, is not paused, is below its limit and its rate lets
-a job start. The flag only changes under the row's lock. Rows selected by key are locked in key
-order to avoid deadlocks. If a rate is the reason, a lease checks it again at ``blocked_until``.
+A partition is eligible (active) if it has a ready job, is not paused, and its limit and rate let a
+job start. A lease checks a rate again at ``blocked_until``. The flag only changes under the row's
+lock. Rows selected by key are locked in key order to avoid deadlocks.
 
 An enqueue only inserts its job, and a later transaction activates the partition. In between, a
-worker may find the partition empty and deactivate it. No job is stranded, because both sides check
-again after their own commit, so at least one sees the other. The sweep in ``reclaim`` repairs what
-a crash between those steps leaves behind.
+worker may find the partition empty and deactivate it. No job is stranded in an inactive partition,
+because both sides check again after their own commit, so at least one sees the other.
+``Reclaimer.sweep`` repairs what a crash between those steps leaves behind.
 
-A busy period ends when no job is ready or leased. Virtual times from an earlier period are
-ignored, so incrementing the number in the queue's row resets all partitions.
+A busy period ends when no job is ready or leased. Virtual times from an earlier period are ignored,
+so incrementing the number in the queue's row resets all partitions.
 """
 
 from __future__ import annotations
@@ -110,14 +110,14 @@ class Partitions:
     shares_of: Callable[[Collection[str]], Mapping[str, float]]
     on_unknown_plans: Callable[[Collection[str]], None]
     seen_limit: bool = False
-    """Whether this process has met a concurrency limit. Until then, leases save a query."""
+    """Whether this process has seen a concurrency limit. Until then, leases skip a query."""
 
     def __post_init__(self) -> None:
         self.procedures = queue_procedures(self.store, self.name, self.config)
 
     @property
     def uses_procedures(self) -> bool:
-        """Whether procedures can lock partitions. Only the portable code avoids stuck ones."""
+        """Whether to use the stored procedures, which can't skip partitions that stay locked."""
         return self.procedures.usable and not self.stuck.doubtful()
 
     def get(self, key: str) -> PartitionRow:
@@ -142,9 +142,9 @@ class Partitions:
     def changed_by_jobs(
         self, precedences: Mapping[str, int | None], shares: Mapping[str, float]
     ) -> list[str]:
-        """Return the partitions that need a refresh, without locking. Usually there are none.
+        """Return the partitions whose next job or share an enqueue changed, without locking.
 
-        ``precedences`` has each partition's lowest among the new ready jobs, or None without any.
+        ``precedences`` has the lowest precedence of each partition's new ready jobs, or None.
         """
         rows = self.store.call(lambda cursor: _HEADS.rows(cursor, self.name, precedences))
         by_key = {key: values for key, *values in rows}
@@ -179,7 +179,7 @@ class Partitions:
         return _Refreshed(**reply)
 
     def _follow_up(self, refreshed: _Refreshed, shares: dict[str, float]) -> list[str]:
-        """Look up unknown plans and shares. Return the partitions to refresh again."""
+        """Look up missing rates, limits and shares. Return the partitions to refresh again."""
         if refreshed.unknown_plans:
             self.on_unknown_plans(refreshed.unknown_plans)
         # The enqueuing process died before creating these rows, or they were just pruned.
@@ -273,7 +273,7 @@ class Partitions:
     def _blocked(
         self, cursor: Cursor, rows: list[PartitionRow], changes: _Changes
     ) -> dict[str, int]:
-        """Return until when a rate or throttle blocks partitions that have ready jobs."""
+        """Map each partition that a rate or throttle blocks to the time to check it again."""
         timed = [row for row in rows if row.is_timed(self.config)]
         now, blocked = cursor.now() if timed else 0, {}
         for row in timed:
@@ -295,7 +295,7 @@ class Partitions:
     ) -> tuple[list[PartitionRow], _Changes]:
         """Lock partitions and update their declared shares. Missing ones are returned with id 0.
 
-        Without ``wait``, stuck ones are left out.
+        Without ``wait``, partitions that another transaction keeps locked are skipped.
         """
         changes = _Changes(period=current_period(cursor, self.name))
         if wait:
@@ -319,7 +319,6 @@ class Partitions:
         return rows, changes
 
     def _heads(self, cursor: Cursor, keys: list[str]) -> dict[str, tuple[str, int]]:
-        """Return the id and precedence of each partition's next job."""
         rows = first_jobs(cursor, "partition_key, id, precedence", [self.name], keys, 1)
         return {key: (job_id, precedence) for key, job_id, precedence in rows}
 
@@ -345,14 +344,14 @@ class Partitions:
         return self.outdated(self.store.call(lambda cursor: self._heads(cursor, deactivated)))
 
     def outdated(self, keys: Collection[str]) -> list[str]:
-        """Return those that are wrongly inactive or have an old period's tag, without locking.
+        """Return the partitions that are wrongly inactive or have an earlier period's virtual time.
 
-        The partitions must have ready jobs.
+        All of ``keys`` must have ready jobs. Nothing is locked.
         """
         return self.store.call(partial(self.outdated_in, keys=keys)) if keys else []
 
     def outdated_in(self, cursor: Cursor, keys: Collection[str]) -> list[str]:
-        """Do the same with this cursor."""
+        """Like :meth:`outdated`, but with the caller's cursor."""
         outdated, limits = set(keys), {}
         for key, eligible, held, *own, stale in _FLAGS.rows(cursor, self.name, keys, [self.name]):
             if held or (eligible and not stale):
@@ -365,7 +364,7 @@ class Partitions:
     def end_busy_period(self) -> None:
         """Reset all virtual times if no job is ready or leased.
 
-        A partition activated concurrently would keep its old tag. Either this method finds it after
+        A partition activated concurrently would keep its old time. Either this finds it after
         the commit, or the activating process notices the new period in :meth:`stale`.
         """
         if not self.store.call(self._idle_period):
@@ -404,7 +403,7 @@ class Partitions:
         return rows[0][0] if rows else None
 
     def prune(self, cursor: Cursor, chunk: int) -> int:
-        """Delete partitions that are equivalent to new ones, with their averages. Return how many.
+        """Delete up to ``chunk`` idle partitions that equal new ones, and return how many.
 
         Partitions with scheduled jobs are kept, because promoting a job doesn't look up its share.
         So are those whose token bucket may not be full yet.

@@ -35,7 +35,7 @@ class Pick(NamedTuple):
 
 @dataclass(slots=True)
 class _Prefetch:
-    """The bytes that one slot has got, and the kind of its partitions."""
+    """The payload bytes of the jobs chosen for one slot, and their ``prefetch_kind()``."""
 
     size: int = 0
     kind: object = None
@@ -54,12 +54,12 @@ class Picker:
     """Chooses the jobs of one lease.
 
     Attributes:
-        held: The slots that were busy before, if the queue counts them.
+        held: The slots that were busy before this lease, if the queue counts them.
         fetch_more: Reads up to this many further jobs of a partition.
         fetch_payload: Reads a payload that was too large to read with its job.
         picks: The chosen jobs.
-        waiting: The candidates that could still start a job, in the order of their tags.
-        kept_reserve: Whether a slot stays free although jobs are waiting.
+        waiting: The candidates that could still start a job, lowest virtual time first.
+        kept_reserve: Whether ``RESERVE`` keeps a slot free although jobs are waiting.
     """
 
     config: QueueConfig
@@ -110,7 +110,7 @@ class Picker:
             return 0
 
         def contender(one: Candidate) -> Contender:
-            """Leave out this slot, so that its whole prefetch is chosen as its first job was."""
+            """Don't count the slot being filled, so all its jobs are chosen like its first."""
             count = held.by_key[one.partition_key] + len(self._slots_of[one.partition_key] - {slot})
             return Contender(count, one.effective_share, bool(one.quick))
 
@@ -131,7 +131,7 @@ class Picker:
             return
         candidate.leased_tag = max(candidate.leased_tag, tag)
         candidate.virtual_time = after_lease(tag, job.weight, share)
-        if index:  # Like partitions at their limit, those that were passed over save up no turns.
+        if index:  # Skipped partitions don't save up turns, just like those at their limit.
             for other in self.waiting[:index]:
                 other.virtual_time, other.outdated = tag, True
             self.waiting.sort(key=_order)

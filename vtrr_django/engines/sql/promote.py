@@ -16,8 +16,6 @@ from vtrr_django.models.tables import JOB, READY, SCHEDULED
 
 
 class _DueJob(NamedTuple):
-    """A scheduled job. These sort in the order of promotion."""
-
     scheduled_at: int
     seq: int
     partition_key: str
@@ -25,7 +23,7 @@ class _DueJob(NamedTuple):
 
     @property
     def group(self) -> tuple[str, int]:
-        """The jobs whose order must be kept."""
+        """The partition and priority within which jobs must keep their order."""
         return self.partition_key, self.precedence
 
 
@@ -86,7 +84,7 @@ class Promoter:
 
 
 def _lock_in_order(cursor: Cursor, jobs: list[_DueJob], now: int) -> list[_DueJob]:
-    """Lock the jobs that are still due, except those behind one that another worker has taken."""
+    """Lock the jobs that are still due. Skip any that follow one locked by another worker."""
     if not jobs:
         return []
     due = f" AND state + 0 = {SCHEDULED} AND scheduled_at + 0 <= {now:d}"

@@ -33,7 +33,7 @@ from vtrr_django.models.tables import CLEAR_LEASE, JOB, LEASED, NOT_ACTIVATED, R
 
 @dataclass
 class Reclaimer:
-    """Makes one queue's due, expired and stranded jobs available to workers."""
+    """Makes due jobs, expired leases and wrongly inactive partitions available to workers."""
 
     name: str
     config: QueueConfig
@@ -46,7 +46,6 @@ class Reclaimer:
         self._ready = HeadScan(self.name, READY)
 
     def promote(self, limit: int) -> None:
-        """Make about ``limit`` due jobs ready."""
         self.partitions.refresh(self.store.transact(partial(self._promoter.promote, limit=limit)))
 
     def reclaim(self, cursor: Cursor, limit: int, deadline: float) -> list[Reclaimed]:
@@ -65,7 +64,7 @@ class Reclaimer:
         return self._time_out(cursor, [(EndedJob(*row[1:]), None) for row in rows], now, stopping)
 
     def grant_grace(self, cursor: Cursor, seconds: float, since: float) -> None:
-        """See :meth:`Engine.grant_grace`. The gap began at the ``time.monotonic()`` ``since``."""
+        """See :meth:`Engine.grant_grace`. ``since`` is the outage's start, in monotonic time."""
         now = cursor.now()
         start, until = now - round((time.monotonic() - since) * 1e6), now + round(seconds * 1e6)
         rows = cursor.rows(
@@ -79,7 +78,6 @@ class Reclaimer:
         update_all(cursor, "lease_expires_at = %s, grace_until = %s", [until, until], seqs)
 
     def leases_with_prefix(self, cursor: Cursor, prefix: str) -> dict[str, str]:
-        """See :meth:`Engine.leases_with_prefix`."""
         rows = cursor.rows(
             f"SELECT token, id FROM {JOB}{cursor.dialect.using('vtrr_job_lease')} "
             f"WHERE queue = %s AND lease_expires_at > {NOT_ACTIVATED} "
@@ -89,7 +87,6 @@ class Reclaimer:
         return dict(rows)
 
     def expire(self, cursor: Cursor, expiries: Sequence[Expiry]) -> list[Reclaimed]:
-        """See :meth:`Engine.expire`."""
         lock = cursor.dialect.lock_wait
         leased = Lookup(JOB, "id", ENDED_COLUMNS, f" AND state + 0 = {LEASED}", lock=lock)
         rows = leased.rows(cursor, self.name, [expiry.job_id for expiry in expiries])
@@ -108,7 +105,7 @@ class Reclaimer:
         now: int,
         stopping: Container[str] = (),
     ) -> list[Reclaimed]:
-        """End the leases of locked jobs. The expiry is None if a lease expired by itself."""
+        """Make locked jobs ready again or fail them. An expiry of None means a lease timed out."""
         limit = self.config.max_timeouts
         rows: list[tuple[int, int, str, int]] = []
         for job, expiry in leases:
@@ -143,7 +140,7 @@ class Reclaimer:
         ]
 
     def sweep(self) -> list[str]:
-        """Refresh and return partitions that are wrongly inactive or have an old period's tag.
+        """Repair and return partitions that are wrongly inactive or have an outdated period.
 
         Each call checks the next chunk of partitions with ready jobs, using one index lookup each.
         """

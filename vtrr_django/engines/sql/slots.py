@@ -1,6 +1,6 @@
 """Count the worker slots that partitions hold, for ``COST="runtime"`` and ``RESERVE``.
 
-The jobs of one slot's prefetch have the same ``claimed_at``. Two leases that read the counts at once
+Jobs prefetched for one slot have the same ``claimed_at``. Two leases that read the counts at once
 would give the same partition a slot each, so these queues' leases and charges take turns.
 """
 
@@ -20,7 +20,7 @@ from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE
 
 
 class Held(NamedTuple):
-    """The number of busy slots, in all and for each partition."""
+    """The number of busy worker slots, in total and by partition key."""
 
     total: int
     by_key: Counter[str]
@@ -37,17 +37,17 @@ def read_held(cursor: Cursor, queue: str) -> Held:
 
 
 class Front(NamedTuple):
-    """The queue's virtual time, and the keys of at least two waiting partitions, if there are."""
+    """The queue's virtual time, and enough waiting partitions to tell if more than one waits."""
 
     virtual_time: float = FIRST_TAG
     waiting: frozenset[str] = frozenset()
 
 
 class QueueLock:
-    """Locks a queue's row until the commit. Take it after jobs' rows and before partitions'.
+    """Locks a queue's row until the commit. Lock job rows before it, and partition rows after.
 
-    Only fairness depends on it. If another transaction keeps it, such as one that has paused the
-    queue, this process goes on without it instead of waiting again.
+    Only fairness depends on the lock. After a wait for it times out, for example because an open
+    transaction has paused the queue, this process continues without it until it is free.
     """
 
     def __init__(self, queue: str, outdated: Callable[[Cursor, set[str]], list[str]]) -> None:
@@ -56,12 +56,11 @@ class QueueLock:
         self.is_stuck = False
 
     def acquire(self, cursor: Cursor) -> None:
-        """Take the lock."""
         if not cursor.dialect.serial:
             self._select(cursor, "period", [])
 
     def acquire_for_charge(self, cursor: Cursor) -> Front:
-        """Take the lock, and read what a charge depends on."""
+        """Take the lock, and return the queue's virtual time and some waiting partitions."""
         using = cursor.dialect.using
         waiting = (
             f"(SELECT partition_key FROM {PARTITION}{using('vtrr_partition_next')} "
@@ -82,7 +81,7 @@ class QueueLock:
         sql, params = f"SELECT {columns} FROM {QUEUE} q WHERE queue = %s", [*params, self._queue]
         lock = cursor.dialect.lock_skip if self.is_stuck else cursor.dialect.lock_wait
         rows = []
-        if not cursor.in_callers_transaction:  # That may last for hours.
+        if not cursor.in_callers_transaction:  # That could hold the lock for hours.
             try:
                 rows = cursor.rows(sql + lock, params)
             except OperationalError as error:

@@ -28,7 +28,7 @@ _PROMOTIONS = 200
 def read_standings(
     partitions: Partitions, reclaimer: Reclaimer, keys: Collection[str], job: LeasedJob | None
 ) -> Standings:
-    """See :meth:`Engine.standings`."""
+    """Return which tenants are paused and which are waiting."""
     store, queue = partitions.store, partitions.name
     arrivals = read_arrivals(store, queue)
     if arrivals.paused and not arrivals.throttled_for:
@@ -77,7 +77,7 @@ def _read(cursor: Cursor, queue: str, keys: Collection[str], job: LeasedJob | No
 
 
 def advance(cursor: Cursor, stuck: StuckPartitions, key: str, amount: float) -> None:
-    """See :meth:`Engine.advance`."""
+    """Add ``amount`` to a partition's virtual time, unless its row stays locked."""
     for row in stuck.lock(cursor, [key])[0]:
         sql = f"UPDATE {PARTITION} SET virtual_time = %s WHERE id = %s"
         cursor.run(sql, [row.virtual_time + amount, row.id])

@@ -1,8 +1,8 @@
-"""Work around partitions that another transaction keeps locked.
+"""Work around stuck partitions, whose rows another transaction keeps locked.
 
 The server ends our own abandoned transactions, but not the project's or an old worker's. After one
-wait for a partition has timed out, this process skips it until it is free, so that only its tenant
-waits. The sweep later activates it. Charges and refunds that were skipped are not repeated.
+lock timeout, this process skips the partition until it is free, so that only its tenant waits.
+``Reclaimer.sweep`` later activates it. Skipped charges and refunds are not repeated.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _TIMES = Lookup(PARTITION, "partition_key", "partition_key, virtual_time")
 
 
 class StuckPartitions:
-    """Has the ``keys`` of one queue's partitions that are not worth waiting for."""
+    """Remembers the ``keys`` of partitions whose row lock timed out, to avoid waiting again."""
 
     def __init__(self, queue: str) -> None:
         self._queue = queue
@@ -43,7 +43,7 @@ class StuckPartitions:
 
     @contextmanager
     def waiting_for(self, keys: Collection[str]) -> Iterator[None]:
-        """Remember these partitions if the block times out. The store then repeats its work."""
+        """Mark ``keys`` as stuck if the block hits a lock timeout. The store then retries it."""
         try:
             yield
         except OperationalError as error:

@@ -1,4 +1,4 @@
-"""Read and change the keys and payloads of live jobs. ``Engine`` describes each function."""
+"""Read and change the msg_ids and payloads of live jobs. ``Engine`` has the details."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _TAKEN = "Another job took the same msg_id."
 def take_msg_id(
     cursor: Cursor, *, queue: str, job_id: str, token: str, msg_id: str, spare: str
 ) -> bool:
-    """Return whether the job has the ``msg_id`` now."""
+    """Give a leased job this ``msg_id``. Return False if another leased job has it."""
     own = Lookup(JOB, "id", "seq, token", lock=cursor.dialect.lock_wait)
     seqs = [seq for seq, current in own.rows(cursor, queue, [job_id]) if current == token]
     if not seqs:
@@ -41,7 +41,7 @@ def take_msg_id(
 def read_jobs(
     cursor: Cursor, *, queue: str, ids: Sequence[str], msg_ids: Sequence[str]
 ) -> list[StoredJob]:
-    """Return each job once."""
+    """Return the live jobs that have these ids or msg_ids, without duplicates."""
     dialect, jobs = cursor.dialect, {}
     columns = f"id, partition_key, task_name, payload, msg_id, state, created_at, {dialect.clock}"
     for column, values in (("id", ids), ("msg_id", msg_ids)):
@@ -53,7 +53,7 @@ def read_jobs(
 
 
 def ids_with_prefix(cursor: Cursor, *, queue: str, prefix: str) -> list[str]:
-    """Read a range of the index."""
+    """Return the ids of up to 1,000 live jobs whose ``msg_id`` starts with ``prefix``."""
     rows = cursor.rows(
         f"SELECT id FROM {JOB}{cursor.dialect.using('vtrr_job_msg_id')} "
         "WHERE queue = %s AND msg_id BETWEEN %s AND %s ORDER BY msg_id LIMIT 1000",
@@ -63,7 +63,7 @@ def ids_with_prefix(cursor: Cursor, *, queue: str, prefix: str) -> list[str]:
 
 
 def change_jobs(cursor: Cursor, *, members: Members, changes: Sequence[Change]) -> list[bool]:
-    """Return whether each change was applied."""
+    """Merge jobs, and return whether each change was applied."""
     queue, lock = members.queue, cursor.dialect.lock_skip
     ids = [job.id for change in changes for job in (change.job, *change.absorbs)]
     rows = Lookup(JOB, "id", "id, seq, payload, msg_id, state", lock=lock).rows(cursor, queue, ids)

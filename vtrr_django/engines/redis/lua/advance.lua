@@ -4,7 +4,7 @@
 -- KEYS     state
 -- ARGV     2 partition key, 3 amount
 
-call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
 
 local part = partition_of(ARGV[2])
 move(part, virtual_time_of(part) + tonumber(ARGV[3]))

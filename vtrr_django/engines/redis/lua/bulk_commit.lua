@@ -5,7 +5,7 @@
 -- ARGV     2 enqueue name, 3 number of chunks
 -- RETURNS  1, or 0 if it was aborted or a failover lost one of its chunks
 
-call('HDEL', key.staged, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.staged, '') -- Avoids an OOM error. See lease.lua.
 if call('HEXISTS', key.staged, ARGV[2]) == 0 then
   -- Another process may have stored every chunk before the client repeated this command.
   return call('ZSCORE', key.finished, 'e' .. ARGV[2]) and 1 or 0

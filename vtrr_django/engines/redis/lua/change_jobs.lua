@@ -7,7 +7,7 @@
 --          Then for each of those, the changed one first: id, leased (0|1), task JSON and msg_id.
 -- RETURNS  "1" or "0" for each change
 
-call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
 
 local JOB = 4
 

@@ -5,7 +5,7 @@
 -- ARGV     2 earliest expiry and 3 new expiry in seconds, 4 offset, 5 chunk size
 -- RETURNS  1 the number of leases that were read, 2 how many of them were skipped
 
-call('HDEL', key.lease_marks, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.lease_marks, '') -- Avoids an OOM error. See lease.lua.
 local leases = call('ZRANGEBYSCORE', key.inflight, ARGV[2], '(' .. ARGV[3], 'WITHSCORES', 'LIMIT',
   ARGV[4], ARGV[5])
 local skipped = 0

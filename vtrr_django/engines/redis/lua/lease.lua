@@ -8,10 +8,10 @@
 -- KEYS     scheduled inflight state
 -- ARGV     2 number of outcomes, 3 number of jobs to lease, 4 lease seconds, 5 unique token prefix,
 --          6 worker id, 7 chunk size to promote and to reclaim, 8 deadline to reclaim,
---          9 Demand.unreserved() or -1, and then the slot of each job unless each has its
+--          9 LeaseRequest.unreserved() or -1, then the slot of each job unless each has its
 --          own, all separated by spaces, 10... outcomes (see finish.lua)
 -- RETURNS  1 "1" or "0" for each outcome, 2 the time in microseconds, 3 the leased jobs (see
---          scheduler.lua), 4 the reclaimed jobs (see expiry.lua), 5 Demand.busy or "". If a rate or
+--          scheduler.lua), 4 the reclaimed jobs (see expiry.lua), 5 busy slots or "". If a rate or
 --          throttle holds jobs back: 6 when to lease again, 7 "1" for the queue's throttle, 8 keys
 --          with unknown plans
 

@@ -4,7 +4,7 @@
 -- KEYS   state queue
 -- ARGV   2 "1" to pause, "0" to resume
 
-call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
 
 if ARGV[2] == '1' then
   call('HSET', key.state, 'paused', text(now))

@@ -7,7 +7,7 @@
 -- RETURNS  1 a number below the chunk size if no more jobs are due,
 --          2 the reclaimed jobs (see expiry.lua), 3 the time in microseconds
 
--- Finishing a job leaves its marks behind, so that the jobs without any pay nothing.
+-- Delete the marks of ended leases. Finishing leaves them, to keep unmarked jobs cheap.
 local function delete_old_marks()
   local marks, current = call('HGETALL', key.lease_marks), {}
   if #marks == 0 then return end

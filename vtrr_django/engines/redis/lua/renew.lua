@@ -7,7 +7,7 @@
 --          last three may be "".
 -- RETURNS  "1" or "0" for each: whether the old or the new token was current
 
-call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
 
 local function set_attempts(job, count)
   local created, details = created_at(job), records().read_details(job.id)

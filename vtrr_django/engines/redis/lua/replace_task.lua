@@ -5,7 +5,7 @@
 -- ARGV     2 id, 3 JSON
 -- RETURNS  1 if the job is leased, or else 0
 
-call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
 
 if call('HEXISTS', key.inflight_task, ARGV[2]) == 0 then return 0 end
 call('HSET', key.inflight_task, ARGV[2], ARGV[3])

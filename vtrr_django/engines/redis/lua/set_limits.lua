@@ -6,7 +6,7 @@
 -- ARGV     2 "rate", "plan" or "throttle", 3... for each partition: its key and two values. They are
 --          a rate and "", a declared rate and limit, or microseconds and "". See rates.lua.
 
-call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
 
 for index = 3, #ARGV, 3 do
   local part, value = partition_of(ARGV[index]), ARGV[index + 1]

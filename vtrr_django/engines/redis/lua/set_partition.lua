@@ -6,7 +6,7 @@
 -- ARGV     2 partition key, 3 share, 4 limit, 5 paused (0|1), 6 declared share. "" leaves a value
 --          unchanged, and "-" resets the share or limit.
 
-call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
 
 local part = partition_of(ARGV[2])
 if ARGV[3] ~= '' then part.share = ARGV[3] end

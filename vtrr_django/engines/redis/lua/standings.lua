@@ -8,7 +8,7 @@
 --          are quick, next job. If the token is valid: 3 the same for the job's partition, 4 the
 --          job's charged seconds, 5 the queue's virtual time
 
-call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
 
 local function describe(part, into)
   local held = measured and slots().count_slots(part.name, part.leased) or 0

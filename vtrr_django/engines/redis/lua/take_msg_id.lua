@@ -6,7 +6,7 @@
 -- ARGV     2 id, 3 token, 4 msg_id, 5 the start of the msg_id for a waiting job that has it
 -- RETURNS  1 if the job has the msg_id now, or else 0
 
-call('HDEL', key.state, '') -- Lets the script run when Redis is out of memory. See lease.lua.
+call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
 
 local id, msg_id = ARGV[2], ARGV[4]
 if call('HGET', key.lease, id) ~= ARGV[3] then return 0 end

@@ -1,6 +1,5 @@
 """PostgreSQL procedures that do the frequent transactions in one round trip each.
 
-They hold no lock while they wait for the network, because they commit before they reply. Each has
-a portable equivalent in Python, which is used in the caller's transaction, on other databases, and
-whenever a procedure cannot be.
+They commit before they reply, so they hold no lock during network waits. Each has a Python
+equivalent for the caller's transaction, other databases, and calls that a procedure declines.
 """

@@ -21,7 +21,7 @@ from vtrr_django.engines.sql.procedures.source import prefix
 
 
 def queue_procedures(store: Store, name: str, config: QueueConfig) -> Procedures:
-    """Return the procedures with one queue's settings."""
+    """Return an object that calls the stored procedures with one queue's settings."""
     limit, rate = config.partition_limit, config.partition_rate
     settings = {
         "queue": name,
@@ -41,7 +41,7 @@ def queue_procedures(store: Store, name: str, config: QueueConfig) -> Procedures
 
 
 def encode_rate(rate: Rate) -> str:
-    """Return a rate's interval and burst as an array."""
+    """Return a rate's interval and burst as a PostgreSQL array literal."""
     return _array([rate.interval, rate.burst])
 
 
@@ -50,7 +50,7 @@ def _array(numbers: Sequence[int]) -> str:
 
 
 def encode_job(job: NewJob) -> list[Any]:
-    """Return a row for ``enqueue.sql``."""
+    """Return a job as the JSON array that ``enqueue.sql`` expects."""
     return [
         *(job.id, job.partition_key, job.task_name, job.payload, job.weight, -job.priority),
         *(job.msg_id, job.parent_id, job.delivery_count, round((job.delay or 0.0) * SECOND)),
@@ -61,7 +61,7 @@ def encode_job(job: NewJob) -> list[Any]:
 def encode_exchange(
     config: QueueConfig, request: LeaseRequest, arrivals: Arrivals | None
 ) -> dict[str, Any]:
-    """Return the request for ``exchange.sql``. Without ``arrivals``, the procedure reads them."""
+    """Return the JSON for ``exchange.sql``. If ``arrivals`` is None, the procedure reads them."""
     encoded = [_encode_outcome(index, one) for index, one in enumerate(request.outcomes)]
     # Jobs are locked in this order. Of two outcomes for a job, one that ends it wins.
     encoded.sort(key=lambda one: (one["id"], one["kind"] not in ("ack", "fail")))
@@ -81,7 +81,6 @@ def encode_exchange(
 
 
 def _encode_outcome(index: int, outcome: Outcome) -> dict[str, Any]:
-    """Leave out the values that are None or don't apply."""
     kind = outcome.kind
     data: dict[str, Any] = {
         "index": index,
@@ -110,7 +109,7 @@ def _encode_outcome(index: int, outcome: Outcome) -> dict[str, Any]:
 
 
 def decode_arrivals(data: dict[str, Any]) -> Arrivals:
-    """Return what the procedure has read, without the marked jobs."""
+    """Decode the queue state that the procedure read before leasing. ``jobs`` stays empty."""
     return Arrivals(
         paused=data.get("paused", False),
         outdated=set(data.get("outdated", ())),

@@ -1,4 +1,4 @@
--- Find what a lease chooses from. This repeats arrivals.py and candidates.py.
+-- Find and lock the partitions that a lease chooses from, as in arrivals.py and candidates.py.
 
 -- Return the fields of Arrivals, or NULL if the worker must prepare the lease first.
 CREATE FUNCTION vtrr_v_arrivals(config jsonb, n int) RETURNS jsonb LANGUAGE plpgsql :SETTINGS AS $$
@@ -74,7 +74,7 @@ BEGIN
         || jsonb_build_object('jobs', marked.keys, 'outdated', unblocked || marked.outdated);
 END $$;
 
--- Add eligible partitions to an array of rows, until n of them are not busy. Skip locked ones.
+-- Lock eligible partitions and add them to "tenants" until n are not "busy". Skip locked ones.
 CREATE FUNCTION vtrr_v_add_front(INOUT tenants anyarray, name text, n int, busy text[])
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -86,7 +86,7 @@ DECLARE
 BEGIN
     FOREACH tenant IN ARRAY tenants LOOP
         known := known || tenant.id;
-        n := n + tenant.eligible::int;  -- It has its old place, and must not displace another.
+        n := n + tenant.eligible::int;  -- Already listed, so it must not use up one of n.
     END LOOP;
     FOREACH wanted IN ARRAY ARRAY[n, n + cardinality(busy)] LOOP
         seen := 0;
@@ -109,8 +109,8 @@ END $$;
 
 -- Lock the outdated partitions and the next n eligible ones, and add them to an empty array.
 --
--- If other transactions have all the eligible ones, wait for one. That could deadlock if this
--- transaction has locked any, so the worker then has to call again.
+-- If other transactions have locked all eligible partitions, wait for one if "may_wait". That could
+-- deadlock if this transaction has locked any, so the worker then calls again.
 CREATE FUNCTION vtrr_v_lock_candidates(
     INOUT tenants anyarray, name text, n int, outdated text[], busy text[], may_wait boolean
 ) LANGUAGE plpgsql AS $$

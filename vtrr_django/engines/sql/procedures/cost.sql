@@ -61,7 +61,7 @@ BEGIN
     );
 END $$;
 
--- Charge for a job that has ended in its own transaction.
+-- Charge for an atomic job, after its own transaction has committed.
 CREATE PROCEDURE vtrr_v_charge_job(config jsonb, request jsonb, INOUT reply text)
 LANGUAGE plpgsql AS $$
 BEGIN

@@ -22,7 +22,7 @@ BEGIN
     );
 END $$;
 
--- Return false if the jobs conflict with others.
+-- Insert the jobs. Return false if one conflicts with an existing job.
 CREATE FUNCTION vtrr_v_insert(config jsonb, request jsonb) RETURNS boolean
 LANGUAGE plpgsql :SETTINGS SET lock_timeout TO :SLOW_LOCK_TIMEOUT AS $$
 DECLARE
@@ -51,7 +51,7 @@ BEGIN
     RETURN NOT vtrr_v_has_ended(name, request);
 END $$;
 
--- See Partitions.changed_by_jobs().
+-- Return the partitions to refresh. See Partitions.changed_by_jobs().
 CREATE FUNCTION vtrr_v_changed_by_jobs(name text, precedences jsonb, shares jsonb)
 RETURNS text[] LANGUAGE plpgsql :SETTINGS AS $$
 BEGIN

@@ -9,7 +9,7 @@ CREATE FUNCTION vtrr_v_after_charge(
     ))
 $$;
 
--- The arrays describe the waiting partitions, up to the first that holds no slot.
+-- Return the index of the partition that gets a slot, or NULL. See fairness.choose().
 CREATE FUNCTION vtrr_v_choose(held int[], shares float8[], quick boolean[], reserved boolean)
 RETURNS int LANGUAGE plpgsql AS $$
 DECLARE

@@ -40,7 +40,7 @@ BEGIN
     ON CONFLICT (queue, id) DO NOTHING;
 END $$;
 
--- For RERUN_FINISHED_IDS.
+-- Delete the history of a job's earlier run, for RERUN_FINISHED_IDS.
 CREATE FUNCTION vtrr_v_drop_earlier_run(name text, job_id text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     DELETE FROM vtrr_django_completedjob WHERE ctid = (
@@ -104,7 +104,7 @@ BEGIN
     RETURN COALESCE(delay, 0) = 0;
 END $$;
 
--- Refund the tokens of jobs that never started. The arrays have an element for each.
+-- Refund the rate tokens of jobs that never started. The arrays have an element for each job.
 CREATE FUNCTION vtrr_v_refund_tokens(config jsonb, keys text[], claims bigint[], now bigint)
 RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE

@@ -28,7 +28,7 @@ BEGIN
     RETURN jobs;
 END $$;
 
--- Unmark the new jobs, except those whose partition another transaction had locked.
+-- Clear NOT_ACTIVATED on new jobs, except in the "skipped" partitions, which were locked.
 CREATE FUNCTION vtrr_v_clear_marks(jobs jsonb, skipped text[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE vtrr_django_job SET lease_expires_at = NULL WHERE ctid = ANY(ARRAY(
@@ -61,7 +61,7 @@ BEGIN
     ) jobs;
 END $$;
 
--- Return the place of a partition in "waiting", which is sorted by tag and then by next job.
+-- Return where partition "own" belongs in "waiting", sorted by virtual time and then next job.
 CREATE FUNCTION vtrr_v_place(waiting int[], tags float8[], heads text[], own int)
 RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
@@ -142,7 +142,7 @@ DECLARE
     front_held int[];
     front_shares float8[];
     front_quick boolean[];
-    pairs bigint[] := '{}';  -- Has candidate << 32 | slot if that slot has one of its jobs.
+    pairs bigint[] := '{}';  -- candidate << 32 | slot, if that slot has one of its jobs.
     kind int;
     prefetch_sizes int[];
     prefetch_kinds int[];
@@ -239,7 +239,7 @@ BEGIN
             front_shares := '{}';
             front_quick := '{}';
             FOREACH own IN ARRAY waiting LOOP
-                -- Leave out this slot, so that its whole prefetch is chosen as its first job was.
+                -- Don't count the slot being filled, so all its jobs are chosen like its first.
                 front_held := front_held
                     || held[own] - (own::bigint << 32 | slot = ANY(pairs))::int;
                 front_shares := front_shares || shares[own];
@@ -274,7 +274,7 @@ BEGIN
                 first_tag
             );
         ELSE
-            IF place > 1 THEN  -- Those that were passed over save up no turns.
+            IF place > 1 THEN  -- Skipped partitions don't save up turns.
                 FOR i IN 1..place - 1 LOOP
                     tags[waiting[i]] := tags[own];
                     is_changed[waiting[i]] := true;

@@ -1,6 +1,6 @@
 -- The clock, and a tenant's limits. This repeats domain/leasing/limits.py and settings/rates.py.
 
--- The time goes on during a call, because it may wait for locks.
+-- Return the time in microseconds. It advances during a call, which may wait for locks.
 CREATE FUNCTION vtrr_v_now(config jsonb) RETURNS bigint LANGUAGE sql AS $$
     SELECT (config -> 'started')::bigint
         + (date_part('epoch', clock_timestamp() - statement_timestamp()) * 1000000)::bigint

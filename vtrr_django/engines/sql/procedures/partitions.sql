@@ -118,7 +118,7 @@ BEGIN
     PERFORM vtrr_v_save(saved);
 END $$;
 
--- Return up to "most" partitions that are wrongly inactive or have an old period's tag.
+-- Return up to "most" partitions that are wrongly inactive or have an outdated period.
 CREATE FUNCTION vtrr_v_outdated(config jsonb, keys text[], most int DEFAULT NULL)
 RETURNS text[] LANGUAGE plpgsql :SETTINGS AS $$
 DECLARE
@@ -143,7 +143,7 @@ BEGIN
     );
 END $$;
 
--- The same after a commit. An error would hide that commit from the caller, so return all keys.
+-- Call vtrr_v_outdated() after a commit. On an error, which would hide the commit, return all keys.
 CREATE FUNCTION vtrr_v_recheck(config jsonb, keys text[]) RETURNS text[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN vtrr_v_outdated(config, keys);

@@ -98,12 +98,12 @@ def _source() -> str:
 
 @cache
 def prefix() -> str:
-    """Return the start of this release's routines' names."""
+    """Return the name prefix of this release's routines, which has a hash of their source."""
     return f"vtrr_{hashlib.sha256(_source().encode()).hexdigest()[:8]}_"
 
 
 def install(using: str) -> None:
-    """Create the routines next to the tables. If those are gone, drop all versions."""
+    """Create the routines in the job table's schema. Without that table, drop all versions."""
     connection = connections[using]
     if connection.vendor != "postgresql" or not router.allow_migrate_model(using, Job):
         return

@@ -35,19 +35,19 @@ local function others_wait(part)
   return waiting > (part.head == '' and 0 or 1)
 end
 
--- Return the seconds to record as charged for a new lease.
+-- Return a new lease's charged seconds: 0, or UNCONTESTED if no other partition waits.
 local function start(part)
   return others_wait(part) and 0 or UNCONTESTED
 end
 
--- Charge for a running job, and return the same. Once no other partition waits, the rest is free.
+-- Charge a running job, and return its charged seconds. Once no others wait, the rest is free.
 local function renew(part, runtime, charged)
   if charged == UNCONTESTED or not others_wait(part) then return UNCONTESTED end
   charge(part, runtime, charged)
   return runtime
 end
 
--- If no other partition is waiting, the queue's virtual time advances too, so nothing is owed.
+-- Charge an ended job. If no other partition waits, the queue's virtual time advances too.
 local function finish(part, runtime, charged)
   local alone = not others_wait(part)
   if charged == UNCONTESTED and not alone then return end

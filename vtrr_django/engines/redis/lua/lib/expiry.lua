@@ -59,7 +59,7 @@ local function time_out(jobs)
 end
 
 -- Reclaim up to `limit` leases in order of expiry. Return the same values as time_out().
--- After `deadline`, in seconds or "", Redis may have been frozen with renewals waiting behind this.
+-- Do nothing after `deadline` (seconds, or ""): Redis may have stalled with renewals queued.
 local function reclaim(limit, deadline)
   if deadline ~= '' and now / 1e6 > tonumber(deadline) then return {} end
   local late = call('ZRANGEBYSCORE', key.inflight, '-inf', text(now / 1e6), 'WITHSCORES', 'LIMIT',

@@ -128,7 +128,7 @@ end
 -- Apply one outcome, and return whether the job left the queue. An outcome has these values: kind
 -- (ack|fail|retry|snooze|release), id, token, delay in microseconds, runtime in seconds ("" to
 -- measure it), reason, error_class, traceback, JSON to keep (the result of an ack, the error of a
--- retry or snooze, or ""), a new delivery count (or ""), and "1" if its token is refunded.
+-- retry or snooze, or ""), a new delivery count (or ""), and "1" to refund its rate token.
 local function finish(job, kind, delay, runtime, reason, error_class, traceback, json, count,
                       unstarted)
   local part, at_once = partition_of(job.name), kind == 'release'

@@ -63,7 +63,7 @@ local function find_conflicts(jobs, ignored, rerun)
   return found
 end
 
--- Writes are combined, because most of the time is spent on calls.
+-- Buffered writes. Combining them is faster, because calls take most of the time.
 local chunk
 
 local function flush(min_size)

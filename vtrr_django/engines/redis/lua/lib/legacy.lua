@@ -10,8 +10,7 @@ local function valid_id(id)
   return 'vtrr-queue-' .. redis.sha1hex(id)
 end
 
--- Add a job to its partition, which defaults to "". Return the partition, or nil if the job is
--- gone.
+-- Add a job to its partition ("" by default). Return the partition, or nil if the job is gone.
 local function adopt(id)
   call('ZREM', key.queue, id)
   local job = read_meta(id) or read(id, '1:')

@@ -22,7 +22,7 @@ local any_settings
 -- the idle workers. Otherwise they have been woken already.
 local was_empty
 
--- Whether a partition has started to wait for its rate. Idle workers must then learn how long.
+-- Whether a partition has started to wait for its rate. Idle workers must learn for how long.
 local newly_blocked
 
 local function partition_of(name)
@@ -96,7 +96,7 @@ local function refresh(part, first)
   part.head = id
 end
 
--- Move a partition's virtual time, and with it the tag of the job at its head.
+-- Set a partition's virtual time, which is also its next job's score in `queue`.
 local function move(part, tag)
   part.virtual_time, part.time_changed = tag, true
   if part.head ~= '' then call('ZADD', key.queue, text(tag), part.head) end

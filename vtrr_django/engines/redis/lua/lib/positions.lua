@@ -16,7 +16,7 @@ local function next_position(priority)
   return string.format('%02x%012x', 100 - priority, next_tick())
 end
 
--- Four or eight hex digits as two or four bytes.
+-- Convert four or eight hex digits to two or four bytes.
 local function bytes(hex)
   local number = tonumber(hex, 16)
   local high, low = math.floor(number / 65536), number % 65536
@@ -32,7 +32,7 @@ local function pack_position(position)
     floor(low / 16777216), floor(low / 65536) % 256, floor(low / 256) % 256, low % 256)
 end
 
--- Return a UUID in lower case as its bytes, nil for any other id.
+-- Return the 16 bytes of a lowercase UUID, or nil for any other id.
 local function pack_uuid(id)
   if #id ~= 36 or string.find(id, '[^0-9a-f-]') then return nil end
   local a, b, c, d, e, f =

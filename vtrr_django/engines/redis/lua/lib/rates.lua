@@ -1,11 +1,12 @@
--- Module: partitions' rates, throttles and plans, as in domain/leasing/limits.py and domain/settings/rates.py.
+-- Module: partitions' rates, throttles and plans (their PARTITION_RATE and PARTITION_LIMIT), as in
+-- domain/leasing/limits.py and domain/settings/rates.py.
 --
 -- NEEDS    clock
 -- KEYS     limits blocked
 --
 -- limits   hash: key -> "rate|declared_rate|declared_limit|empty_at|throttled_until", with "" for a
 --          missing value. A rate is "interval,burst,text". A plan without a rate has "-".
--- blocked  sorted set: keys of partitions whose ready jobs must wait, scored by when to check again.
+-- blocked  sorted set: partitions whose ready jobs must wait, scored by when to check again.
 --          Older workers ignore both keys.
 
 local MAX_WAIT = 60e6
@@ -64,8 +65,8 @@ local function spend(part)
   end
 end
 
--- Return the token of a job that was leased at `claimed` and never started. The time since then is
--- deducted once for all jobs of that lease.
+-- Refund the rate token of a job that was leased at `claimed` and never started. The time since
+-- then is deducted once for all jobs of that lease.
 local function refund(part, claimed)
   local limits, interval = part.limits, rate_of(part.limits)
   if interval and limits.empty_at then
@@ -77,7 +78,7 @@ local function refund(part, claimed)
   end
 end
 
--- Return whether forgetting the partition's limits would change anything.
+-- Return whether the partition has its own rate, a throttle, or a bucket that isn't full.
 local function in_use(part)
   local limits = part.limits
   local interval, burst = rate_of(limits)

@@ -5,7 +5,7 @@
 -- KEYS     current_virtual_time queue line task inflight inflight_task lease lease_info details
 --          timeouts attempts blocked
 
-local ADOPTIONS, UNBLOCKED, PREFETCH_BYTES = 500, 100, 65536 -- See domain/leasing/demand.py.
+local ADOPTIONS, UNBLOCKED, PREFETCH_BYTES = 500, 100, 65536 -- See domain/leasing/request.py.
 
 -- Remove a partition's next job from the ready jobs, and advance the virtual times. `current` is
 -- the smallest tag of the partitions that are waiting.
@@ -31,12 +31,12 @@ local function next_unblock()
   return tonumber(call('ZRANGE', key.blocked, 0, 0, 'WITHSCORES')[2] or '')
 end
 
--- Return a chunk of the partitions that are due to be checked.
+-- Return a chunk of the rate-limited or throttled partitions that are due to be checked.
 local function due_partitions()
   return call('ZRANGEBYSCORE', key.blocked, '-inf', text(now), 'LIMIT', 0, UNBLOCKED)
 end
 
--- Make those partitions eligible, if they may run.
+-- Make the due partitions eligible, if they may run.
 local function unblock()
   for _, name in ipairs(due_partitions()) do
     call('ZREM', key.blocked, name)
@@ -70,7 +70,7 @@ local function save_leases(jobs, expires, worker, token)
   return tasks
 end
 
--- Return the entry of `queue` that is next for a slot, or nil. Also return the smallest tag.
+-- Return the `queue` entry to lease for a slot, or nil. Also return the lowest virtual time.
 local function next_entry(slot, reserved)
   if not (measured or reserved) then
     local first = call('ZRANGE', key.queue, 0, 0, 'WITHSCORES')
@@ -84,7 +84,7 @@ local function next_entry(slot, reserved)
   return entry, entry.tag
 end
 
--- Add a job to a slot's prefetch, unless it is too large or of another kind.
+-- Add a job to a slot's prefetch. Return false if it is too large or of another kind.
 local function admit(prefetches, slot, job, kind)
   local prefetch = prefetches[slot]
   if prefetch and (prefetch.bytes + job.bytes > PREFETCH_BYTES or prefetch.kind ~= kind) then return false end
@@ -92,8 +92,8 @@ local function admit(prefetches, slot, job, kind)
   return true
 end
 
--- Lease up to `n` jobs; return for each: id, task, meta, timeouts, details, attempts ("" where
--- there are none), token. If there are none, also return the busy slots. See lease.lua for `demand`.
+-- Lease up to `n` jobs. Return for each: id, task, meta, timeouts, details, attempts ("" if
+-- missing), token. Without jobs, also return the busy slots. `demand` is ARGV[9] of lease.lua.
 local function lease(n, worker, seconds, token, demand)
   local jobs, prefetches, adoptions, adopted = {}, {}, 0, nil
   local before = current_virtual_time()
@@ -119,7 +119,7 @@ local function lease(n, worker, seconds, token, demand)
         local kind = measured and (cost().is_quick(part) or (not crowded and part.name))
         if not admit(prefetches, slot, job, kind) then break end
       end
-      -- Like partitions at their limit, those that were passed over save up no turns.
+      -- Skipped partitions don't save up turns, just like those at their limit.
       for _, other in ipairs(entry.passed or {}) do move(other.part, entry.tag) end
       job.slot = slot
       take(job, part, entry.tag, current)

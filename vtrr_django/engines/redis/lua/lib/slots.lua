@@ -7,8 +7,8 @@
 -- A leased job holds one slot, except that the jobs of a prefetch share one. They have the same
 -- `claimed` time in `lease_info`.
 --
--- prefetched  hash: partition key -> "claimed count ..." for each prefetch with several of its jobs.
---             The field NUL has the same for all partitions together.
+-- prefetched  hash: partition key -> "claimed count ..." for each prefetch with 2+ of its jobs.
+--             The field NUL has the totals for all partitions together.
 
 local ALL, loaded, changed, heads, expected = NUL, {}, {}, {}, 1
 
@@ -68,8 +68,8 @@ local function count_busy()
   return count_slots(ALL, call('ZCARD', key.inflight))
 end
 
--- Return the slots that a partition holds. This leaves out the one that is being filled, so that
--- its whole prefetch is chosen as its first job was. The scheduler sets `held` and `slots`.
+-- Return how many slots a partition holds, without the `slot` being filled, so that all of that
+-- slot's jobs are chosen like its first. The scheduler sets `held` and `slots`.
 local function held_by(part, slot)
   if not part.held then
     part.held, part.slots = count_slots(part.name, part.leased), {}
@@ -106,7 +106,7 @@ local function read_front(slot)
   end
 end
 
--- Return those entries, and the index of the one that gets the slot. See fairness.choose().
+-- Return read_front()'s entries, and the index of the one to lease. See fairness.choose().
 local function choose(slot, reserved)
   local front = read_front(slot)
   local last = front[#front]
