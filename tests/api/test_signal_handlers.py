@@ -13,6 +13,7 @@ from django.http import HttpRequest
 from tests.races.waiting import WAIT_TIMEOUT
 from vtrr_django.api import polling
 from vtrr_django.api.polling import LongPolls
+from vtrr_django.domain.leasing.request import LeaseReply
 
 
 def ends_though_interrupted_anywhere(handle: Any) -> bool:
@@ -41,7 +42,7 @@ def ends_though_interrupted_anywhere(handle: Any) -> bool:
 def test_a_second_signal_in_the_midst_of_the_first_finds_no_lock():
     made = LongPolls(threads=2)
     assert ends_though_interrupted_anywhere(made.stop)
-    assert made.poll(None, list, 10, HttpRequest()) == ([], polling.RETRY_AFTER)
+    assert made.poll(None, LeaseReply, 10, HttpRequest()) == (LeaseReply(), polling.RETRY_AFTER)
 
 
 def test_a_process_that_is_to_end_at_once_takes_no_lock_of_its_pool():

@@ -7,6 +7,7 @@ from django.test.utils import CaptureQueriesContext
 from tests.contract.jobs import drain, end, exchange, outcome, put, take
 from tests.contract.stores import SQL_STORES, every_store, one_sql_store
 from vtrr_django.domain.job import Due, OutcomeKind
+from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.engines.base import Engine
@@ -84,6 +85,17 @@ def test_an_unstarted_job_returns_its_token_except_for_the_time_it_was_held(stor
         assert all(end(engine, job, OutcomeKind.RELEASE, runtime=0.0) for job in prefetched)
     store.advance(engine.name, 1)
     assert len(take(engine, 3)) == 1 + together  # 26 s have passed, and 30 or 55 s were refunded.
+
+
+@every_store
+@pytest.mark.parametrize("config", [{"cost": "runtime"}, {"reserve": 1}])
+def test_one_request_refunds_a_token_and_counts_the_same_tenants_slots(store, config):
+    engine = store.engine(partition_rate=rate("1/h burst 3"), **config)
+    put(engine, *["a"] * 5)
+    _, unstarted = take(engine, 2)
+    release = outcome(OutcomeKind.RELEASE, unstarted, runtime=0.0)
+    reply = engine.exchange(LeaseRequest([release], 1, "w", 60, capacity=4))
+    assert (reply.accepted, [job.id for job in reply.jobs]) == ([True], [unstarted.id])
 
 
 def test_a_new_rate_applies_to_a_tenant_that_is_waiting(store):

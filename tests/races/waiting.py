@@ -15,7 +15,7 @@ WAIT_TIMEOUT = 120.0
 def until(
     check: Callable[[], T], what: str | Callable[[], str], seconds: float = WAIT_TIMEOUT
 ) -> T:
-    """Return the first true result of ``check``. After ``seconds``, fail and describe ``what``."""
+    """Return the first true result of ``check``. After ``seconds``, fail with ``what``."""
     deadline, pause = time.monotonic() + seconds, 0.005
     while True:
         if found := check():

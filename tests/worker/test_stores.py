@@ -11,6 +11,7 @@ import pytest
 from tests.worker.fakes import Hanging, MemorySource, running, tune, wait_until
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.execution.renewal import LeaseRenewer
 
 
 @pytest.fixture
@@ -89,12 +90,14 @@ def test_a_store_that_hangs_keeps_no_other_from_its_upkeep(away, near):
 @pytest.mark.parametrize("away", [("renew_many",)], indirect=True)
 def test_a_store_that_hangs_keeps_no_other_s_jobs_behind_a_long_one(away, near, go, monkeypatch):
     tune(monkeypatch, prefetch_seconds=0.5)
+    # Only the renewer may hang. The idle executor would otherwise renew for it, and hang too.
+    monkeypatch.setattr(LeaseRenewer, "_renew_if_late", lambda *args: None)
     away.put()
     away.hang.set()
     with running([away, near], concurrency=2):
         wait_until(away.hung.is_set)
         near.task(lambda context: None, name="short")
-        with near._lock:  # all of them are there at once: batches of 1, 2, 4 and 8
+        with near._lock:  # They arrive together, so the prefetches have 1, 2, 4 and 8 jobs.
             near.put_many(7, task="short")
             near.put()
             behind = [near.put(task="short") for _ in range(7)]

@@ -129,8 +129,8 @@ def create_steps(
             logger.info("Reclaimed %s on queue %s.", leases, source.name, extra=extra)
         return count
 
-    def reclaim_with_grace() -> None:
-        source.with_grace(lambda deadline: call(source, partial(reclaim, deadline)))
+    def reclaim_with_grace() -> object:
+        return source.with_grace(lambda deadline: call(source, partial(reclaim, deadline)))
 
     def fire() -> None:
         steps["fire"].due = queue.scheduler.tick() + time.monotonic()

@@ -153,10 +153,10 @@ def test_upkeep_does_what_no_worker_does(app, names):
 def test_upkeep_sees_to_all_that_it_can(app, names, monkeypatch, caplog):
     one, two = get_queue(names["one"]), get_queue(names["two"])
 
-    def broken() -> int:
+    def broken(deadline):
         raise StoreUnavailable("gone fishing")
 
-    monkeypatch.setattr(one, "reclaim_and_dispatch", broken)
+    monkeypatch.setattr(one.engine, "reclaim_before", broken)
     with pytest.raises(VTRRError, match=one.name):
         app.tasks["vtrr_queue.upkeep"].apply().get()
     assert "gone fishing" in caplog.text

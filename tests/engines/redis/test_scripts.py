@@ -166,8 +166,8 @@ def test_sets_of_arguments_fit_on_luas_stack():
         "ARGV",
         "entries",
         "pairs_",
-        "batch.task",
-        "batch.meta",
+        "chunk.task",
+        "chunk.meta",
     }
     unpacked = {one for text in FILES.values() for one in re.findall(r"unpack\(([\w.]+)", text)}
     assert unpacked <= bounded, "who bounds it?"

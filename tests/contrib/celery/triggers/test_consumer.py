@@ -69,11 +69,11 @@ def test_concurrent_threads_share_a_consumer(queue, monkeypatch):
 def test_the_maintenance_of_many_queues_uses_one_connection(queue, monkeypatch):
     used = {}
 
-    def reclaim_and_dispatch(self):
+    def reclaim_before(self, deadline, dispatch):
         connection.ensure_connection()
         used[self.name] = connection.connection
 
-    monkeypatch.setattr(Queue, "reclaim_and_dispatch", reclaim_and_dispatch)
+    monkeypatch.setattr(type(queue.source), "reclaim_before", reclaim_before)
     queues = {name: {"CELERY_QUEUE": name, "RECLAIM_INTERVAL": 0.1} for name in "abc"}
     with override_settings(VTRR={"QUEUES": queues}):
         for name in queues:

@@ -253,7 +253,8 @@ BEGIN
         own := waiting[place];
         job := next_jobs[own];
         kind := CASE WHEN NOT measured OR quick[own] THEN 0 WHEN crowded THEN -1 ELSE own END;
-        EXIT WHEN prefetch_sizes[slot] + job_sizes[job] > :PREFETCH_BYTES OR prefetch_kinds[slot] <> kind;
+        EXIT WHEN prefetch_sizes[slot] + job_sizes[job] > :PREFETCH_BYTES
+            OR prefetch_kinds[slot] <> kind;
         prefetch_sizes[slot] := COALESCE(prefetch_sizes[slot], 0) + job_sizes[job];
         prefetch_kinds[slot] := kind;
         seqs := seqs || job_seqs[job];

@@ -70,9 +70,9 @@ end
 local function refund(part, claimed)
   local limits, interval = part.limits, rate_of(part.limits)
   if interval and limits.empty_at then
-    part.held = part.held or {}
-    local held = part.held[claimed] or now - claimed
-    part.held[claimed] = math.max(0, held - interval)
+    part.unrefunded = part.unrefunded or {}
+    local held = part.unrefunded[claimed] or now - claimed
+    part.unrefunded[claimed] = math.max(0, held - interval)
     limits.empty_at = limits.empty_at - math.max(0, interval - held)
     store(part)
   end

@@ -86,9 +86,9 @@ end
 
 -- Add a job to a slot's prefetch. Return false if it is too large or of another kind.
 local function admit(prefetches, slot, job, kind)
-  local prefetch = prefetches[slot]
-  if prefetch and (prefetch.bytes + job.bytes > PREFETCH_BYTES or prefetch.kind ~= kind) then return false end
-  prefetches[slot] = { bytes = (prefetch and prefetch.bytes or 0) + job.bytes, kind = kind }
+  local own = prefetches[slot]
+  if own and (own.bytes + job.bytes > PREFETCH_BYTES or own.kind ~= kind) then return false end
+  prefetches[slot] = { bytes = (own and own.bytes or 0) + job.bytes, kind = kind }
   return true
 end
 
