@@ -10,6 +10,8 @@ BASE := $(VENV)/.base-$(VERSION)
 DEV := $(VENV)/.dev-$(VERSION)
 REDIS := $(VENV)/.redis-$(VERSION)
 DOCS := $(VENV)/.docs-$(VERSION)
+BUILD := $(VENV)/.build-$(VERSION)
+EMPTY := $(VENV)/.empty-$(VERSION)
 # With VTRR_ENGINE=redis, the example also needs the redis and celery extras.
 EXAMPLE := $(if $(filter redis,$(VTRR_ENGINE)),$(REDIS),$(BASE))
 # Most installed modules are never imported, and compiling them takes longer than installing them.
@@ -54,7 +56,7 @@ docs: $(DOCS) ## build the manual as a site in build/docs; a broken link fails i
 		--doctree-dir build/doctrees . build/docs
 	@echo "Open build/docs/index.html, or run: python3 -m http.server --bind 127.0.0.1 -d build/docs"
 
-dist: $(DEV) ## build the source distribution and the wheel in dist
+dist: $(BUILD) ## build the source distribution and the wheel in dist
 	$(BIN)/python -m build
 
 clean: ## remove virtual environments, builds and caches
@@ -65,11 +67,18 @@ clean: ## remove virtual environments, builds and caches
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-$(BASE): pyproject.toml
+$(EMPTY): pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit("Python 3.11 or newer is required, but $(PYTHON) is $(VERSION). Choose another with: make PYTHON=python3.13")'
 	@echo "Creating $(VENV) with Python $(VERSION) ..."
 	@$(PYTHON) -m venv --clear $(VENV)
 	@$(INSTALL) --upgrade 'pip>=25.1' # for --group
+	@touch $@
+
+$(BUILD): $(EMPTY)
+	@$(INSTALL) --group build
+	@touch $@
+
+$(BASE): $(EMPTY)
 	@$(INSTALL) --editable . --group example
 	@touch $@
 

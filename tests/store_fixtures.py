@@ -6,9 +6,13 @@ A test that uses ``store`` runs once on each store. The closest ``stores`` marke
 
     @pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
     def test_something(store): ...
+
+``make test`` runs a test only on the first of its stores, in the order of ``STORES``, and on those
+in its ``quick_stores`` markers. Its other stores are ``extended``.
 """
 
 import os
+from collections import defaultdict
 from contextlib import closing
 from unittest.mock import create_autospec
 
@@ -47,16 +51,29 @@ def _parametrizes_store(definition):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """Declare the databases and servers that each test's store needs."""
+    """Declare the databases and servers that each test's store needs, and mark repetitions."""
+    stores_of = defaultdict(list)
     for item in items:
         name = item.callspec.params.get("store") if hasattr(item, "callspec") else None
         if name not in STORES:
             continue
+        if not (item.get_closest_marker("slow") or item.get_closest_marker("extended")):
+            stores_of[item.parent, item.originalname].append((name, item))
         store = STORES[name]()
         if item.get_closest_marker("django_db") is None:
             item.add_marker(pytest.mark.django_db(transaction=True, databases=store.databases))
         for service in store.services:
             item.add_marker(pytest.mark.service(service))
+    for cases in stores_of.values():
+        _mark_repetitions(cases)
+
+
+def _mark_repetitions(cases):
+    """Mark one test's cases as extended, except those on its first store and its quick stores."""
+    first = min((name for name, _ in cases), key=list(STORES).index)
+    for name, item in cases:
+        if name != first and not any(name in one.args for one in item.iter_markers("quick_stores")):
+            item.add_marker(pytest.mark.extended)
 
 
 @pytest.fixture

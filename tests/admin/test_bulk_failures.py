@@ -49,6 +49,7 @@ def assert_done_once(queue, action, job_ids):
     assert failed_ids(queue.config.database) == (set(job_ids) if action == "copy" else set())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("action", BULK_ACTIONS)
 def test_action_continues_after_an_outage_in_the_middle_of_a_batch(
     alias, root, monkeypatch, action

@@ -45,6 +45,7 @@ def test_confirming_erases_and_logs_only_the_key_and_counts(queue, staff, settin
     assert (numbers(entry), "acme" in entry, "Jane" in entry) == ([2, 0, 1], True, False)
 
 
+@pytest.mark.extended
 def test_every_permission_and_a_csrf_token_are_required(queue, staff):
     ids = put(queue.engine, "acme")
     url, data = queue_url(queue, "erase", key="acme"), {"partition": "acme"}

@@ -35,6 +35,7 @@ def assert_lists(client, base, expected):
         assert job_ids(get_page(client, f"{base}?{query}")) == [row.id for row in rows], query
 
 
+@pytest.mark.extended
 @on_databases(slow=True)
 def test_filters(alias, root):
     [plain] = add_failed(alias, "one")
@@ -85,6 +86,7 @@ def test_search(alias, root):
     assert_lists(root, FAILED, expected)
 
 
+@pytest.mark.extended
 @on_databases()
 def test_search_by_error_class(alias, root):
     [value] = add_failed(alias, "one", error_class="builtins.ValueError", partition_key="lib")
@@ -192,6 +194,7 @@ def windows(client, query):
     raise AssertionError(f"The list doesn't end: {found}")
 
 
+@pytest.mark.extended
 @on_databases(slow=True)
 @pytest.mark.parametrize("query", ["", "?queue=one", "?failed_at__year=2026", "?q=acme"])
 def test_older_rows_are_reached_through_links(alias, root, small_windows, query):
@@ -220,6 +223,7 @@ def test_only_page_links_keep_the_position(alias, root, small_windows, limits):
     assert first.one(".actions .question").text != page.one(".actions .question").text
 
 
+@pytest.mark.extended
 @on_databases(slow=True)
 def test_filters_without_an_index_scan_a_few_rows_at_a_time(alias, root, small_windows):
     rare = {"task_name": "rare", "error_class": "Odd", "failed_at": NOW.replace(year=2024)}
@@ -239,6 +243,7 @@ def test_filters_without_an_index_scan_a_few_rows_at_a_time(alias, root, small_w
         assert newer + older == [third, second, first], query
 
 
+@pytest.mark.extended
 def test_date_hierarchy_covers_the_range_of_the_history(alias, root):
     add_failed(alias, "one", failed_at=NOW.replace(2024, 12, 31))
     add_failed(alias, "two", failed_at=NOW.replace(2026, 3, 5))

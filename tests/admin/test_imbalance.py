@@ -31,6 +31,7 @@ def test_the_note_names_both_tenants_and_the_setting(admin_client, store, make_q
     assert '"COST": "runtime"' in note
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("config", "workload"),
     [
@@ -47,6 +48,7 @@ def test_there_is_no_note_if_the_setting_would_not_help(
     assert notes(admin_client, store, make_queue(**config), **workload) == []
 
 
+@pytest.mark.extended
 def test_a_paused_tenant_is_not_waiting_for_its_turn(admin_client, store, make_queue):
     queue = make_queue()
     assert notes(admin_client, store, queue)

@@ -104,6 +104,7 @@ def celery_payload(message):
     return json.dumps({"args": [], "kwargs": {}, "options": {"celery": message}})
 
 
+@pytest.mark.extended
 def test_only_the_task_id_of_a_celery_message_is_shown(queue, root):
     message = {"body": "CANARY", "headers": {"id": "celery-id-7", "argsrepr": "CANARY"}}
     fill(queue, payload=celery_payload(json.dumps(message)))

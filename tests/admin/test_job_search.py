@@ -61,6 +61,7 @@ def test_a_tenants_jobs_are_found_in_every_state(queue, root):
     assert len(found(search(root, queue, ""))) == 7
 
 
+@pytest.mark.extended
 def test_what_matches_a_value(queue, root):
     values = {
         "number": payload(42),
@@ -90,6 +91,7 @@ def test_what_matches_a_value(queue, root):
             assert set(found(search(root, queue, text))) == expected, text
 
 
+@pytest.mark.extended
 def test_hidden_values_are_neither_found_nor_listed(queue, root, staff, settings, caplog):
     settings.VTRR |= {"REDACT": hide_password}
     fill(queue, payload=payload("visible", password="hunter2"))

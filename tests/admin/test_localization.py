@@ -126,6 +126,7 @@ def shout(message):
     return "".join(part if n % 2 else part.upper() for n, part in enumerate(parts))
 
 
+@pytest.mark.extended
 def test_pages_are_translated(queue, root, small_chunks, monkeypatch):
     fill(queue, worker="W", reason="R", task_name="T")
     FailedJob.objects.update(parent_id=CompletedJob.objects.get().id)

@@ -69,6 +69,7 @@ def test_pages_need_a_staff_login(queue, outsiders):
             assert redirects_to_login(client.post(url, {"action": "requeue"})), url
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("base", [QUEUES, FAILED, COMPLETED])
 def test_view_permission_is_required_and_offers_no_actions(queue, staff, base):
     fill(queue)
@@ -107,6 +108,7 @@ def test_every_queue_action_is_tested():
     assert set(QUEUE_ACTIONS) == {*ACTION_PERMISSIONS, "purge"}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("action", "permission"), QUEUE_ACTIONS.items())
 def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, action, permission):
     def state():
@@ -136,6 +138,7 @@ def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, 
     assert len(logged(user=client.user)) == 1
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("permission", ["steer_queues", "requeue_jobs", "purge_queues"])
 def test_each_permission_shows_its_own_buttons(queue, staff, permission):
     [failed], [ready, _] = fail_jobs(queue, 1), put(queue.engine, "acme", "globex")
@@ -157,6 +160,7 @@ def test_each_permission_shows_its_own_buttons(queue, staff, permission):
         assert shown == {one for one in actions if QUEUE_ACTIONS[one] == permission}, url
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("missing", ["view_failedjob", "requeue_jobs"])
 def test_every_step_of_a_bulk_action_needs_permission(alias, staff, small_chunks, missing):
     rows, client = add_failed(alias, "one", 3), staff(*PERMISSIONS)
@@ -213,6 +217,7 @@ def test_arguments_and_error_messages_need_permission(queue, staff, caplog):
     assert "CANARY" not in caplog.text
 
 
+@pytest.mark.extended
 def test_with_permission_arguments_are_shown_redacted(queue, staff, settings):
     def redact(task_name, args, kwargs):
         return args, kwargs | {"password": "***"}

@@ -176,6 +176,7 @@ def test_completed_job_with_relatives(queue, client, few_queries):
         assert {parent.id, child.id} <= get_page(client, job_url(queue, job.id)).links.keys()
 
 
+@pytest.mark.extended
 def test_history_lists_do_not_count_rows(queue, client, few_queries):
     for model in (FailedJob, CompletedJob):
         add(model, queue.config.database, queue.name, MANY)

@@ -40,6 +40,7 @@ def tenants(client, queue, **query):
     return [cell.texts("bdi") for cell in page.select("#partitions tbody th")]
 
 
+@pytest.mark.extended
 def test_every_page_shows_names_and_keys_with_one_call(queue, root, use_names):
     key, calls = "987654", []
     Group.objects.create(pk=key, name=NAME)

@@ -52,6 +52,7 @@ def sessions(alias: str) -> set[int]:
         return {row[0] for row in cursor.fetchall()}
 
 
+@pytest.mark.extended
 @pytest.mark.stores("postgres", slow=["sqlite", "mariadb"])
 def test_a_thread_reuses_one_connection_and_closes_it_at_exit(start, store):
     server = start("--threads", "1")

@@ -5,6 +5,8 @@ import re
 import subprocess
 from typing import Any
 
+import pytest
+
 from tests import launcher, services
 from tests.docs.pages import blocks, read
 from vtrr_django.api.routes import ENDPOINTS
@@ -14,6 +16,7 @@ HTTP = read("reference/http")
 [SECRET] = re.findall(r"For the secret\s`(.+?)`", HTTP)
 
 
+@pytest.mark.extended
 def test_the_curl_and_client_examples(serve):
     for program in ("bash", "curl", "openssl"):
         services.need_program(program)

@@ -28,6 +28,7 @@ def addresses(path: str) -> list[str]:
     return [path.replace("{queue}", name).replace("{id}", "x") for name in names]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("path", PATHS)
 def test_every_unauthenticated_request_gets_the_same_401(known, path):
     client = Client()

@@ -90,6 +90,7 @@ def test_an_incomplete_request_does_not_use_a_thread(server, part):
             assert server.signed("GET", "/queues").status == 200
 
 
+@pytest.mark.extended
 def test_a_request_that_arrives_a_byte_at_a_time_times_out(serve):
     server = serve(read_timeout=0.2)
     clients = [server.socket() for _ in INCOMPLETE]

@@ -55,6 +55,7 @@ def test_an_invalid_length_is_refused_before_the_body_is_read(meta, status):
     assert echo(wsgi(Untouchable(), **meta)).status_code == status
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("max_payload", "limit"), [(100, 4 * MIB), (2 * MIB, 7 * MIB), (10**7, 16 * MIB)]
 )

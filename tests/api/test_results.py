@@ -72,6 +72,7 @@ def test_a_result_that_is_too_large_fails_its_job(api, settings):
     assert "MAX_RESULT_BYTES" in body["reason"]
 
 
+@pytest.mark.extended
 @pytest.mark.stores("mariadb")
 @pytest.mark.parametrize(
     "claim", [pytest.param({}, marks=pytest.mark.slow), {"claim": {"worker_id": "w"}}]

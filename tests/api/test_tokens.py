@@ -73,6 +73,7 @@ def test_an_invalid_token_is_rejected(text):
     assert decode_token(text) is None
 
 
+@pytest.mark.extended
 @given(st.text())
 def test_decoding_never_raises(text):
     decode_token(text)

@@ -154,6 +154,7 @@ def test_bodies(make_queue):
     assert api.get("stats").body["ready"] == 0
 
 
+@pytest.mark.extended
 def test_fields(api):
     for name, path, body in FIELDS:
         answer = api.ask("PATCH" if path == "jobs/x" else "POST", path, body)

@@ -43,6 +43,7 @@ if django.VERSION >= (6, 0):
 """
 
 
+@pytest.mark.extended
 def test_an_old_backport_names_the_required_version():
     ended = launcher.run("-c", OLD_BACKPORT)
     assert ended.status == 0, ended.err

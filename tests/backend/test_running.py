@@ -56,6 +56,7 @@ def test_a_failed_task(queue):
     assert (result.status, result.attempts, result.errors) == ("READY", 0, [])
 
 
+@pytest.mark.extended
 @sqlite
 @pytest.mark.parametrize(
     ("how", "error_class", "text"),
@@ -115,6 +116,7 @@ def serve(part, worker_id):
     part.queue.worker(worker_id=worker_id).run_burst()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kills", [1, 2])
 def test_a_killed_worker_is_an_attempt(store, make_queue, make_process_group, connect, kills):
     finished = []
@@ -207,6 +209,7 @@ def test_django_logs_each_step(queue, caplog):
     assert records[-1].exc_info[0] is ValueError
 
 
+@pytest.mark.extended
 @pytest.mark.stores("mariadb")
 def test_task_finished_reports_a_result_that_the_store_rejected(queue, connect, monkeypatch):
     monkeypatch.setattr("vtrr_django.db.limits.packet_limit", lambda connection: 2**20)

@@ -57,6 +57,7 @@ def check_ids():
     return [message.id for message in framework.task_backends["default"].check()]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_a_new_process(script):
     code, expected = SCRIPTS[script]

@@ -318,6 +318,7 @@ def test_a_burst_runs_the_callback(tasks):
     assert tasks.calls == [summary(batch, completed=1, failed=1)]
 
 
+@pytest.mark.extended
 def test_a_burst_runs_a_callback_that_a_dead_worker_left(tasks, monkeypatch):
     batch, _ = tasks.batch("ok")
     assert tasks.queue.ack(tasks.queue.lease(1)[0])

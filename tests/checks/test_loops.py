@@ -156,6 +156,7 @@ def check(tmp_path, monkeypatch):
     return check
 
 
+@pytest.mark.extended
 @pytest.mark.all_versions
 @pytest.mark.parametrize("body", WRONG + CORRECT)
 def test_loops(check, body):

@@ -192,6 +192,7 @@ def test_ordinary_values_are_converted(connect):
     assert pair.remote.worker(wait=second).run_burst().jobs == 0
 
 
+@pytest.mark.extended
 def test_a_long_poll_and_configuration_errors_on_a_real_server(transactional_db, tmp_path):
     with (
         running_server(tmp_path, vtrr={"SECRET": SECRET}) as server,

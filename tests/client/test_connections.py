@@ -30,6 +30,7 @@ def connections_of(queue: RemoteQueue) -> Connections:
 # -- threads and forks -----------------------------------------------------------------
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork")
 def test_a_process_that_is_forked_during_the_first_use_has_connections_of_its_own():
     ended = launcher.run("-W", "error", "-m", "tests.client.forked")

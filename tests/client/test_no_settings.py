@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests import launcher
 
 RUN = """
@@ -70,6 +72,7 @@ def python(code: str) -> str:
     return ended.out
 
 
+@pytest.mark.extended
 def test_all_works_without_settings():
     assert python(RUN).splitlines() == [
         "kept a",
@@ -80,6 +83,7 @@ def test_all_works_without_settings():
     ]
 
 
+@pytest.mark.extended
 def test_missing_httpx_and_settings_are_explained():
     no_httpx, no_settings, import_error = python(NO_HTTPX).splitlines()
     assert import_error == no_httpx

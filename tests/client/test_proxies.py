@@ -28,6 +28,7 @@ def queue(api):
         yield queue
 
 
+@pytest.mark.extended
 def test_bulk_publishing_stays_within_the_default_nginx_limit(api, queue):
     notes = [Note("x" * size) for size in [3_000] * 700 + [600_000] * 3 + [1_040_000]]
     ids = queue.publish_many(notes, partition_key="acme")

@@ -13,7 +13,7 @@ from tests.management.manage import call_worker, environment
 from tests.races.waiting import until
 from vtrr_django.models import CompletedJob, FailedJob
 
-pytestmark = pytest.mark.stores("postgres")
+pytestmark = [pytest.mark.extended, pytest.mark.stores("postgres")]
 
 SETTINGS = "tests.connections.project.settings"
 IDLE_TIMEOUT = {"options": "-c idle_session_timeout=400"}

@@ -49,6 +49,7 @@ def fill(engine: Engine, seed: int = 1) -> int:
 # -- ready -------------------------------------------------------------------------
 
 
+@pytest.mark.extended
 def test_every_ready_job_comes_once_by_partition_and_then_as_it_will_run(store):
     engine = store.engine()
     assert fill(engine) == 1234
@@ -117,6 +118,7 @@ def test_scheduled_jobs_come_as_they_fall_due(store):
         assert of_one == [one for one in found if one.partition_key == key]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("key", [None, "a"])
 def test_scheduled_jobs_of_one_moment_come_once_though_some_have_gone(store, key):
     engine = store.engine()

@@ -10,7 +10,7 @@ from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.exceptions import DuplicateJobError
 
-pytestmark = one_sql_store
+pytestmark = [one_sql_store, pytest.mark.quick_stores("postgres", "mariadb")]
 
 
 @every_store
@@ -38,6 +38,7 @@ def test_a_job_comes_out_as_it_went_in(store):
     assert leased.lease_expires_at - leased.enqueued_at >= timedelta(seconds=54)
 
 
+@pytest.mark.extended
 @every_store
 @pytest.mark.parametrize(
     ("names", "due"),
@@ -114,6 +115,7 @@ def test_what_is_due_already_goes_behind_what_waits(store):
     assert [one.id for one in drain(engine)] == [new[2].id, new[5].id]
 
 
+@pytest.mark.extended
 def test_a_bulk_keeps_the_order_given_within_a_partition(store):
     engine = store.engine()
     new = [job("a", id=f"x{9999 - i}", given_id=True) for i in range(1200)]

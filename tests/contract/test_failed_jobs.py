@@ -47,6 +47,7 @@ def test_discarded_letters_are_gone_and_the_others_stay(store):
     assert set(engine.requeue()) == left
 
 
+@pytest.mark.extended
 def test_more_letters_than_one_statement_takes(store):
     engine = store.engine()
     ids: list[str] = []

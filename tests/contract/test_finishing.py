@@ -24,7 +24,7 @@ from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.states import State
 
-pytestmark = one_sql_store
+pytestmark = [one_sql_store, pytest.mark.quick_stores("postgres", "mariadb")]
 
 
 @every_store
@@ -73,6 +73,7 @@ def test_a_renewed_lease_lasts_and_a_late_one_counts_until_it_was_reclaimed(stor
     assert end(engine, leased)
 
 
+@pytest.mark.extended
 @every_store
 @pytest.mark.parametrize(("renewed", "count"), [(1, 0), (None, 0), (None, 2)])
 def test_an_outcome_can_replace_the_delivery_count(store, renewed, count):
@@ -375,6 +376,7 @@ def test_history_is_trimmed_to_its_retention_and_live_jobs_stay(store):
     assert len(store.live(engine.name)) == 4
 
 
+@pytest.mark.extended
 @every_store
 @pytest.mark.parametrize("younger", [2, 5, 7])
 def test_what_has_just_ended_is_not_trimmed(store, younger):
@@ -423,6 +425,7 @@ def test_cancel_removes_what_waits_and_leaves_what_runs(store):
     assert take(engine) == []
 
 
+@pytest.mark.extended
 @every_store
 def test_purge_empties_one_partition_or_all(store):
     engine = store.engine()

@@ -12,7 +12,7 @@ from tests.contract.jobs import ack_all, drain, end, job, outcome, put, take
 from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.domain.job import OutcomeKind
 
-pytestmark = one_sql_store
+pytestmark = [one_sql_store, pytest.mark.quick_stores("postgres", "mariadb")]
 
 
 def keys(leased: list) -> str:
@@ -189,6 +189,7 @@ def test_a_tenant_is_not_punished_after_the_busy_period(store):
     assert keys(drain(engine)) == "ababab"
 
 
+@pytest.mark.extended
 @every_store
 @pytest.mark.parametrize("leasing", [0, 1])
 @pytest.mark.parametrize(("backlogs", "batch"), [("aaaaabbbbbccccc", 10), ("aaabbbc", 5)])
@@ -203,6 +204,7 @@ def test_prefetched_jobs_that_are_released_keep_their_turns(store, backlogs, bat
     assert [one.id for one in again] == [one.id for one in prefetched]
 
 
+@pytest.mark.extended
 @every_store
 def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
     def play(prune: bool) -> str:
@@ -234,6 +236,7 @@ def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
     assert len(drain(engine)) == 1
 
 
+@pytest.mark.extended
 @every_store
 @pytest.mark.parametrize("idle", [1, 10])
 def test_partitions_are_listed_alike_for_any_limit_and_number_of_idle_tenants(store, idle):
@@ -263,6 +266,7 @@ def test_partitions_are_listed_alike_for_any_limit_and_number_of_idle_tenants(st
         assert engine.partitions(limit=limit) == listed[:limit]
 
 
+@pytest.mark.extended
 def test_one_call_leases_from_very_many_partitions(store):
     engine = store.engine()
     ids = engine.enqueue([job(f"tenant {n}") for n in range(700)], {})

@@ -23,6 +23,7 @@ def leased_ids(engine, calls):
     return [one.id for _ in range(calls) for one in take(engine)]
 
 
+@pytest.mark.extended
 @one_sql_store
 def test_a_due_job_does_not_wait_for_other_tenants_due_jobs(store, size):
     engine = store.engine()
@@ -38,6 +39,7 @@ def test_a_due_job_does_not_wait_for_other_tenants_due_jobs(store, size):
     assert {retried, small, urgent} < set(first)
 
 
+@pytest.mark.extended
 @one_sql_store
 def test_tenants_with_many_due_jobs_take_turns_and_keep_their_order(store):
     engine = store.engine()

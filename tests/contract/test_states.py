@@ -60,6 +60,7 @@ def state_of(store: Store, engine: Engine, job: LeasedJob) -> State:
     return State[name.upper()]
 
 
+@pytest.mark.extended
 @one_sql_store
 @pytest.mark.parametrize("source", State)
 def test_a_job_moves_as_the_table_says_and_not_otherwise(store, source):

@@ -236,6 +236,7 @@ def test_the_callers_planner_settings_are_kept(store):
             assert cursor.fetchone() == ("on", "off", "on")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("statistics", ["empty table", "full table"])
 def test_a_page_of_the_history_reads_only_its_rows(store, flooded):
     """The tenant "" has half of the rows, and they are the older half."""

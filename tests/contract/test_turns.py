@@ -46,6 +46,7 @@ class Slots:
                 self.end_slice(slot)
 
 
+@pytest.mark.extended
 @costs
 @pytest.mark.parametrize("count", [1, 4])
 def test_a_newcomer_gets_the_next_slot_whose_slice_ends(store, make_queue, cost, count):

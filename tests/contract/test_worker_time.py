@@ -40,6 +40,7 @@ def engine(store):
     return store.engine(cost="runtime")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("slots", [1, 2, 3, pytest.param(16, marks=pytest.mark.extended)])
 def test_shares_divide_time_on_any_number_of_slots(engine, slots):
     engine.set_partition("a", share=3.0)

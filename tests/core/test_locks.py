@@ -79,6 +79,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 """
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(sys.platform == "win32", reason="it does not fork")
 def test_a_forked_process_does_not_wait_for_a_thread_that_was_not_forked():
     ended = launcher.run("-W", "ignore", "-c", FORKING)

@@ -53,6 +53,7 @@ def notes(tenant):
     return sorted(query(f"SELECT what, who FROM {tenant}.notes"))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("scope", [set_role, set_local_role])
 def test_only_the_queue_uses_the_workers_role(settings, tenant, scope, request, caplog):
     settings.VTRR = {"QUEUES": QUEUES, "TENANT_SCOPE": scope}

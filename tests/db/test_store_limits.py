@@ -20,7 +20,7 @@ from vtrr_django.models import QueueTotals
 MIB = 1024 * 1024
 GENEROUS = {"MAX_PAYLOAD_BYTES": 2**30, "MAX_RESULT_BYTES": 2**30}
 
-pytestmark = [pytest.mark.stores("mariadb"), pytest.mark.disrupts_store]
+pytestmark = [pytest.mark.extended, pytest.mark.stores("mariadb"), pytest.mark.disrupts_store]
 
 
 @pytest.fixture

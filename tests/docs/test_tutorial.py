@@ -8,6 +8,7 @@ from tests.docs.pages import blocks, example
 from tests.docs.project import run_code
 
 
+@pytest.mark.extended
 def test_first_project(tutorial):
     _, output = tutorial
     [expected] = blocks("tutorial/first-project", "text")

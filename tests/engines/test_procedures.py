@@ -108,6 +108,7 @@ def test_a_role_needs_no_more_than_before(store, connection, caplog):
         run(connection, f"DROP OWNED BY {role}; DROP ROLE {role}")
 
 
+@pytest.mark.extended
 def test_they_follow_the_tables_through_the_search_path(store, connection):
     count = "SELECT count(*) FROM pg_proc WHERE pronamespace = 'other'::regnamespace"
     run(connection, "CREATE SCHEMA other; SET search_path TO other, public")
@@ -257,6 +258,7 @@ def test_rates_are_parsed_alike(connection):
         assert parsed == (rate and [rate.interval, rate.burst]), text
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("share", [None, 3.0])
 def test_a_bucket_changes_alike(store, connection, share):
     """The procedure's time is frozen, and moved by the test."""

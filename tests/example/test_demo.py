@@ -142,6 +142,7 @@ def test_missing_extras_are_reported(failure, monkeypatch):
     assert "[redis,celery]" in failure("redis")
 
 
+@pytest.mark.extended
 def test_the_default_engine_needs_neither_redis_nor_celery(tmp_path):
     program = """
 import sys

@@ -186,6 +186,7 @@ def test_a_turned_photograph_is_measured_and_shown_upright(write, thumbnails):
         assert thumbnail.size == (48, 96)
 
 
+@pytest.mark.extended
 @pytest.mark.filterwarnings("ignore::UserWarning")  # Pillow says what is odd about a TIFF
 @pytest.mark.parametrize("image_format", ["PNG", "JPEG", "GIF", "BMP", "TIFF", "WEBP"])
 def test_a_damaged_image_is_a_finding_not_an_exception(write, thumbnails, image_format):

@@ -58,6 +58,7 @@ def test_a_retry_is_celerys_retry_and_happens_even_if_it_is_caught(queue):
     assert (job.status, summary.retried, caught) == ("completed", 2, [0, 1])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("error", "status", "retried", "snoozed"),
     [

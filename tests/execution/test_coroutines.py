@@ -127,6 +127,7 @@ def call(source):
 
 
 # It may come in a callback of the garbage that a run leaves behind; there it is lost.
+@pytest.mark.extended
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker(call):
     """They end about when their soft limits pass, and some begin only then."""

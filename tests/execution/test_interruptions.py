@@ -6,6 +6,7 @@ from tests.execution.overrunning import tasks
 from tests.management.manage import call_worker
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("transactional_db")
 @pytest.mark.parametrize("rounds", [3, pytest.param(40, marks=pytest.mark.slow)])
 def test_logging_and_finalizers_do_not_swallow_a_soft_limit(tmp_path, rounds):

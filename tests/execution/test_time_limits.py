@@ -9,6 +9,8 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+import pytest
+
 from tests.worker.fakes import (
     BlockedJob,
     FakeTask,
@@ -41,6 +43,7 @@ def eager_switching() -> Iterator[None]:
         sys.setswitchinterval(before)
 
 
+@pytest.mark.extended
 def test_a_late_exception_leaves_what_the_job_did_alone():
     """Through the whole worker: every job ends somehow, and the worker never by accident."""
     source = MemorySource(prefetch=5)

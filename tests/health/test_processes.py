@@ -7,6 +7,8 @@ from tests.races.roles import Note
 from tests.races.waiting import until
 from vtrr_django.execution import maintenance
 
+pytestmark = pytest.mark.extended
+
 
 def work(part):
     """Run a worker that hangs until the flag "lease" is set, and then in its first job."""

@@ -42,6 +42,7 @@ def test_a_backlog_behind_a_rate_only_counts_as_ready_jobs(store, make_queue, se
     assert (state(queue), problems(queue)) == ("rate_limited", {"backlog": "critical"})
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("memory_broker")
 @pytest.mark.parametrize(
     ("config", "key", "expected"),

@@ -17,6 +17,7 @@ from vtrr_django import StoreUnavailable
 urlpatterns = [path("admin/", admin.site.urls), path("api/", include("vtrr_django.api.urls"))]
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite", slow=["redis"])
 def test_displays_agree(queue, admin_client, settings):
     services.need_package("prometheus_client")

@@ -91,6 +91,7 @@ def test_workers_are_not_late_for_a_job_that_has_just_yielded(store, make_queue,
     assert (status(queue, "workers"), "starving" in findings(queue)) == ("ok", False)
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite", "redis")
 @pytest.mark.parametrize(("behind", "expected"), [((), "ok"), (["24"], "critical")])
 def test_the_jobs_of_only_a_few_tenants_are_read(store, queue, monkeypatch, behind, expected):

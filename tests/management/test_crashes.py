@@ -22,7 +22,7 @@ from vtrr_django.queues import recovery
 from vtrr_django.worker.channel import Death
 
 # The queue's name is fixed, so Redis needs a server that no other test process uses.
-pytestmark = [pytest.mark.disrupts_store, pytest.mark.stores("sqlite")]
+pytestmark = [pytest.mark.extended, pytest.mark.disrupts_store, pytest.mark.stores("sqlite")]
 slow = pytest.mark.slow
 
 REASONS = {
@@ -111,7 +111,6 @@ def test_a_crash_fails_only_the_guilty_job(site, how, processes):
     assert how != "segfault" or "in _misbehave" in failed.traceback
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("how", ["kill", pytest.param("exit", marks=slow)])
 def test_jobs_run_alone_if_the_guilty_one_is_unknown(site, how):
     site.configure(MAX_TIMEOUTS=1)
@@ -126,7 +125,6 @@ def test_jobs_run_alone_if_the_guilty_one_is_unknown(site, how):
     assert [timeouts for _, _, timeouts in site.runs()] == ["0", "1"]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("how", [pytest.param("segfault", marks=slow), "regex"])
 def test_the_rest_of_a_batch_runs_once_without_a_timeout(site, how):
     site.configure(MAX_TIMEOUTS=1)
@@ -154,7 +152,6 @@ def test_a_job_that_ignores_a_stop_request_ends_at_its_hard_limit(site):
     assert (job.stopped, job.timeouts, len(site.runs(site.bad_log))) == (True, 1, 1)
 
 
-@pytest.mark.extended
 def test_a_burst_runs_a_crashing_job_until_max_timeouts(site):
     site.configure(MAX_TIMEOUTS=3)
     guilty = site.bad("segfault")
@@ -176,7 +173,6 @@ def test_without_max_timeouts_a_job_that_crashes_waits_for_its_lease_to_expire(s
     assert tasks.default.job(guilty).state.name == "READY"
 
 
-@pytest.mark.extended
 def test_other_jobs_start_and_finish_while_a_job_is_stuck(site):
     site.configure(MAX_TIMEOUTS=1)
     [running] = site.good(after=[site.go])
@@ -251,7 +247,6 @@ def test_a_job_that_holds_the_gil_long_before_its_limit_moves_to_its_own_process
     site.assert_programs_ended()
 
 
-@pytest.mark.extended
 def test_a_tenant_whose_jobs_all_crash_stops_interrupting_others(site):
     site.configure(MAX_TIMEOUTS=1)
     [innocent] = site.good(after=[site.go])

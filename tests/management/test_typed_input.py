@@ -44,6 +44,7 @@ def test_pasted_ids(only_mails):
     assert "1 job" in call("vtrr_cancel", f"\t{job_id}\xa0")
 
 
+@pytest.mark.extended
 def test_comma_separated_queues(shop):
     for names in (["mails,uploads"], ["mails,", "uploads"], [" mails, uploads,mails"]):
         assert call("vtrr_prune", "--queue", *names) == call("vtrr_prune")

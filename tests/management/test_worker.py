@@ -66,6 +66,7 @@ def test_a_burst_runs_the_waiting_jobs_and_reports_them(tmp_path, files):
     assert ended.err.count("vtrr.W005") == 1, "System checks run once."
 
 
+@pytest.mark.extended
 def test_a_skipped_base_class_is_logged_once(tmp_path, files):
     source = """
         class TenantTask: ...
@@ -82,6 +83,7 @@ def test_a_skipped_base_class_is_logged_once(tmp_path, files):
 # -- signals --------------------------------------------------------------------------------
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("processes", "options"),
     [
@@ -103,6 +105,7 @@ def test_a_signal_lets_the_running_jobs_finish(files, processes, options):
     assert "Traceback" not in ended.err
 
 
+@pytest.mark.extended
 def test_a_second_signal_releases_the_job(tmp_path, files):
     with start_worker(tmp_path) as worker:
         occupy(worker, files, "began")
@@ -220,6 +223,7 @@ def test_invalid_options(arguments, why):
         call("vtrr_worker", *arguments)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("command", ["vtrr_worker", "vtrr_stats"])
 def test_invalid_settings_are_reported_without_a_traceback(tmp_path, files, command):
     ended = run(tmp_path, command, vtrr={"QUEUES": {"default": {"LEASE_SECOND": 1}}})
@@ -228,6 +232,7 @@ def test_invalid_settings_are_reported_without_a_traceback(tmp_path, files, comm
     assert "Traceback" not in ended.err
 
 
+@pytest.mark.extended
 def test_tasks_are_checked_before_they_run(tmp_path, files):
     vtrr = {"QUEUES": {"default": {"HEARTBEAT": False}}}
     ended = run_burst(tmp_path, vtrr=vtrr)
@@ -252,6 +257,7 @@ def test_a_database_without_tables(store, make_queue, workers, command, model):
         assert f"migrate --database={store.alias}" in error_of(command)
 
 
+@pytest.mark.extended
 def test_a_database_without_tables_does_not_stop_other_queues(tmp_path, files):
     env = {"VTRR_TEST_FILES": json.dumps({"empty": str(tmp_path / "empty.sqlite3")})}
     env["VTRR_TEST_ROUTERS"] = "vtrr_django.routers.VTRRRouter"
@@ -263,6 +269,7 @@ def test_a_database_without_tables_does_not_stop_other_queues(tmp_path, files):
     assert "Traceback" not in ended.err
 
 
+@pytest.mark.extended
 @pytest.mark.service("postgres")
 def test_an_unavailable_database_is_reported_without_a_traceback(tmp_path, files):
     databases = json.loads(os.environ["VTRR_TEST_DATABASES"]) | {"postgres": "no_such_database"}
@@ -277,6 +284,7 @@ def test_an_unavailable_database_is_reported_without_a_traceback(tmp_path, files
     assert "Traceback" not in ended.err
 
 
+@pytest.mark.extended
 @pytest.mark.service("postgres")
 def test_a_worker_waits_for_an_unavailable_database(files):
     databases = json.loads(os.environ["VTRR_TEST_DATABASES"]) | {"postgres": "no_such_database"}

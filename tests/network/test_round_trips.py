@@ -19,6 +19,7 @@ CONFIGS = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS)
 @pytest.mark.parametrize("tenants", [["acme"], ["acme", "globex", "initech"]], ids=len)
 def test_a_job_in_a_backlog_takes_one(site, config, tenants, monkeypatch):
@@ -66,6 +67,7 @@ def test_an_enqueue_takes_at_most_three(site, shares, options):
     assert max(taken) <= 3, taken
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("config", [*CONFIGS.values(), {"RATE": "99/s"}], ids=[*CONFIGS, "RATE"])
 def test_no_transaction_is_open_while_a_reply_travels(site, config):
     site.configure(**config)

@@ -74,6 +74,7 @@ def test_keys_may_be_integers_and_uuids(make_queue, key):
     assert queue.erase(key) == erased(1)
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite", "mariadb", "redis", slow=["postgres"])
 def test_similar_keys_and_other_queues_are_kept(store, make_queue, small_chunks):
     keys = ["a_b", "A_B", "a_b ", "a_", "a_bc", "axb"]

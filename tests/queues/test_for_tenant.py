@@ -89,6 +89,7 @@ def test_every_public_method_has_a_case():
     assert {name for name in dir(TenantQueue) if not name.startswith("_")} == CASES.keys()
 
 
+@pytest.mark.extended
 @pytest.mark.server_side_binding
 @pytest.mark.stores("sqlite", "redis", "postgres", slow=["mariadb"])
 @pytest.mark.parametrize("method", CASES)

@@ -64,6 +64,7 @@ def test_one_handler_per_message_type(queue):
         def two(message: Note) -> None: ...
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("options", "runs"),
     [
@@ -333,6 +334,7 @@ def test_an_invalid_engine_or_database_is_named(settings, config, message):
         get_queue("odd").lease()
 
 
+@pytest.mark.extended
 def test_importing_and_asking_for_a_queue_needs_no_settings():
     code = "from vtrr_django import Discard, RetryPolicy, Snooze, get_queue; print(get_queue('x'))"
     env = {"DJANGO_SETTINGS_MODULE": None}

@@ -17,6 +17,8 @@ from tests.races.waiting import until
 from vtrr_django import Queue
 from vtrr_django.models import Partition
 
+pytestmark = pytest.mark.extended
+
 NEIGHBOURS = 8
 
 

@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.disrupts_store
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])

@@ -14,6 +14,8 @@ from tests.races.roles import enqueue_notes, publish_note, run_next
 from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt
 
+pytestmark = pytest.mark.extended
+
 NEIGHBOURS = 20
 
 

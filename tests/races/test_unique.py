@@ -10,6 +10,8 @@ from tests.races.roles import Note
 from tests.races.waiting import until
 from vtrr_django import current_job
 
+pytestmark = pytest.mark.extended
+
 
 def request(part):
     part.say("waiting", part.number)
@@ -20,7 +22,6 @@ def request(part):
             part.say("id", part.queue.publish(Note(), unique="until_started"))
 
 
-@pytest.mark.extended
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 def test_200_concurrent_requests_create_one_job(make_queue, make_process_group):
     queue = make_queue()

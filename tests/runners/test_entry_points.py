@@ -79,6 +79,7 @@ def warnings(caplog, text):
     return [one for one in caplog.records if one.levelname == "WARNING" and text in one.message]
 
 
+@pytest.mark.extended
 @each_option(supported, "partition_key", "weight", "priority", "id", "msg_id", "parent_id")
 def test_the_job_has_the_option(entry, option):
     entry.declare()
@@ -86,6 +87,7 @@ def test_the_job_has_the_option(entry, option):
     assert getattr(job, option) == VALUES[option]
 
 
+@pytest.mark.extended
 @each_option(supported, "id", "msg_id", "unique", "debounce")
 def test_a_repeated_request_gives_one_job(entry, option):
     entry.declare()
@@ -94,6 +96,7 @@ def test_a_repeated_request_gives_one_job(entry, option):
     assert len(send(entry)) == 2
 
 
+@pytest.mark.extended
 @each_option(supported, "delay", "debounce")
 def test_the_job_is_delayed(entry, option):
     entry.declare()
@@ -108,6 +111,7 @@ def test_the_job_is_scheduled(entry):
     assert job.ready_at == VALUES["scheduled_at"]
 
 
+@pytest.mark.extended
 @supported("expires")
 def test_the_job_expires(entry):
     entry.declare()
@@ -126,6 +130,7 @@ def test_only_the_named_arguments_are_compared(entry):
     assert [len(send(entry, *args, **options)) for args in calls] == [1, 1, 2]
 
 
+@pytest.mark.extended
 @each_option(unsupported, "partition_key", *JOB_OPTIONS)
 def test_an_unsupported_option_is_reported(entry, option, caplog):
     entry.declare(**{"unique": "until_finished"} if option == "unique_on" else {})
@@ -170,6 +175,7 @@ def test_the_current_tenant_is_the_default(entry):
         assert sorted(job.partition_key for job in send(entry)) == ["42", "acme"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "expected",
     [pytest.param("r1", marks=supported("CONTEXT")), pytest.param(None, marks=exempt("CONTEXT"))],
@@ -182,6 +188,7 @@ def test_the_jobs_context(entry, expected):
     assert entry_points.calls == [expected]
 
 
+@pytest.mark.extended
 @supported("PARTITION_BACKLOG")
 @pytest.mark.parametrize("backlog", [{"acme": 1}])
 def test_a_full_backlog_rejects_the_job(entry, caplog):

@@ -46,6 +46,7 @@ def test_each_time_fires_once_and_an_outage_only_fires_the_newest(queue, clock):
     assert (fired(queue), fired(queue)) == ([("", "04 12:10")], [])
 
 
+@pytest.mark.extended
 def test_tenants_have_their_own_time_zones_and_new_zones_are_found(queue, clock):
     tenants = [(1, ZoneInfo("Asia/Tokyo")), ("2", "")]
     queue.schedule("s", Note(), cron="0 3 * * *", timezone="Europe/Berlin", tenants=lambda: tenants)

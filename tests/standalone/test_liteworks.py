@@ -239,6 +239,7 @@ def test_other_programs_files_are_not_changed(tmp_path, name, message):
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
 
 
+@pytest.mark.extended
 def test_resumable_jobs_work_in_a_local_file(programs):
     code = """
         queue = Liteworks("data")
@@ -265,6 +266,7 @@ def test_resumable_jobs_work_in_a_local_file(programs):
     assert programs.output(code) == ["step", "0", "1", "async", "completed completed"]
 
 
+@pytest.mark.extended
 def test_any_call_can_be_a_threads_first_use_of_a_local_file(programs):
     code = """
         from concurrent.futures import ThreadPoolExecutor

@@ -185,6 +185,7 @@ def test_a_list_that_the_loop_extends_for_each_run_ends(queue, monkeypatch):
     assert "keeps growing" in run(queue, task).reason
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("answer", "pages", "problem"),
     [
@@ -268,6 +269,7 @@ def test_a_pool_works_on_chunks(queue):
     assert (run(queue, task).progress.done, sorted(sent)) == (40, list(range(40)))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["list", "function", "cursor", "keys"])
 @pytest.mark.parametrize(
     ("size", "has_step", "chunks"),

@@ -31,6 +31,7 @@ def page_of(cursor):
     return [day], "" if day == 3 else date(2030, 1, day + 1)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("is_async", [False, True])
 def test_each_kind_of_items_resumes(queue, users, is_async):
     pks = list(users.order_by("pk").values_list("pk", flat=True))

@@ -49,6 +49,7 @@ def test_a_thread_belongs_to_the_running_item(work, is_shared):
     assert (work(task).reason, texts, paid) == ("", list("XYZ"), list("xyz"))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("thread", ["none", "new", "with context", "older"])
 def test_each_step_has_its_own_names(work, thread):
     paid, fail = [], fails()

@@ -68,6 +68,7 @@ def http_error():
     return httpx.HTTPStatusError("No.", request=request, response=httpx.Response(402, text="Funds"))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("make", "read"),
     [
@@ -295,6 +296,7 @@ def two_consumers(job, take):
         take(seat)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("search", "yields"),
     [
@@ -426,6 +428,7 @@ def test_an_exception_that_is_returned_and_dropped_is_not_a_break(queue, wrap):
     assert (run(queue, task, interrupt=False).reason, seen) == ("", [0, 1, 2, 3, 4])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("shape", ["loop", "step", "empty", "async"])
 def test_a_batch_around_steps_is_stored_once(queue, shape):
     ids, calls = set(), []

@@ -11,7 +11,7 @@ from tests.steps.helpers import run
 from tests.steps.programs import Declined, PlainJob, Program, pages
 from vtrr_django.execution.leases import LeaseTracker
 
-pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
+pytestmark = [pytest.mark.extended, pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 
 PROGRAMS = int(os.environ.get("VTRR_TEST_PROGRAMS", "20"))
 

@@ -25,6 +25,7 @@ def small_pages(monkeypatch):
         monkeypatch.setattr(f"vtrr_django.db.steps_readers.{name}", size)
 
 
+@pytest.mark.extended
 @every_store
 def test_each_shape_gives_the_rows_of_a_plain_loop(store, queue, small_pages):
     users = User.objects.using(store.history_alias)
@@ -74,6 +75,7 @@ def test_a_window_function_sees_all_rows(queue):
     assert sums == [pk * (pk + 1) // 2 for pk in range(1, 151)]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
 def test_rows_that_the_loop_adds_with_random_keys_are_not_its_items(make_queue, block):
     queue, fail = make_queue(MAX_RESULT_BYTES=500, RETRY={"base_delay": 0}), fails()

@@ -23,6 +23,7 @@ def users(store):
     return users
 
 
+@pytest.mark.extended
 @every_store
 @pytest.mark.parametrize("chunk", [None, 2])
 def test_a_step_that_updates_its_items_row_does_not_change_the_item(store, queue, users, chunk):

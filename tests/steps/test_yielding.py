@@ -57,6 +57,7 @@ def completes(queue, job_id):
     until(lambda: queue.find(job_id).status == "completed", "the job")
 
 
+@pytest.mark.extended
 @every_store
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
 def test_one_job_yields_for_a_newcomer_and_none_for_its_own_tenant(store, make_long, cost):
@@ -71,6 +72,7 @@ def test_one_job_yields_for_a_newcomer_and_none_for_its_own_tenant(store, make_l
         assert len(long.starts) == 4
 
 
+@pytest.mark.extended
 def test_long_jobs_are_not_prefetched_after_a_newcomer(make_long, listen):
     queue, long = make_long()
     released = listen(job_retried, queue)
@@ -83,6 +85,7 @@ def test_long_jobs_are_not_prefetched_after_a_newcomer(make_long, listen):
     assert all(call.kwargs["runtime"] for call in released.call_args_list[:-1])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("reason", ["off", "slice", "paused", "limit", "rate", "throttle"])
 def test_no_job_yields_for_a_tenant_that_would_not_get_its_slot(make_long, reason):
     configs = {"off": {"TIME_SLICE": None}, "slice": {"TIME_SLICE": 30}, "rate": {"RATE": "1/h"}}
@@ -151,6 +154,7 @@ def test_an_item_does_not_yield_before_its_first_step(make_queue):
     assert (run_jobs(queue).succeeded, done) == (1, list("aAbBcC"))
 
 
+@pytest.mark.extended
 def test_a_time_limit_applies_to_each_run(make_long):
     queue, long = make_long({"soft_time_limit": 2}, TIME_SLICE=30, RETRY=None)
     job_id = long.task.enqueue(partition_key="a")

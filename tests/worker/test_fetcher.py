@@ -315,6 +315,7 @@ def short_pauses(monkeypatch):
     )
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("short_pauses")
 @pytest.mark.parametrize(
     "error", [StoreUnavailable("down"), OSError("odd"), SystemExit()], ids=repr

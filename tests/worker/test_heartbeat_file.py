@@ -170,6 +170,7 @@ def hanging(request, monkeypatch):
     source.go.set()
 
 
+@pytest.mark.extended
 def test_a_thread_that_hangs_is_found(path, counted, hanging, caplog):
     with running([hanging], heartbeat_file=path):
         wait_until(hanging.hung.is_set)

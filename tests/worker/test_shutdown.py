@@ -190,6 +190,7 @@ def test_ctrl_c_while_a_thread_starts_starts_it_no_second_time(monkeypatch):
     assert len(started) == len(set(started)) == 2
 
 
+@pytest.mark.extended
 def test_a_stuck_process_replaces_itself(process):
     with process("stuck") as worker:
         worker.wait_for("began stuck")

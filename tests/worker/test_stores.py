@@ -75,6 +75,7 @@ def test_a_store_that_hangs_keeps_no_other_from_being_renewed(away, near, go):
         go.set()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "away", [("reclaim",), ("archive",), ("prune",), ("measure",)], indirect=True, ids=lambda v: v
 )

@@ -291,6 +291,7 @@ def test_wakeups_that_find_nothing_are_spaced_out(monkeypatch):
     assert gaps == [0.005, 0.01, 0.015, 0]
 
 
+@pytest.mark.extended
 @pytest.mark.stores("postgres", "redis")
 @pytest.mark.parametrize("setting", ["RATE", "PARTITION_RATE", None])
 def test_a_worker_wakes_when_a_rate_or_throttle_lets_a_job_start(make_queue, setting):

@@ -71,6 +71,7 @@ def test_declared_on_apps_old_and_new(app, names):
     later.close()
 
 
+@pytest.mark.extended
 def test_celery_is_not_imported_for_it():
     code = (
         "import sys, django; from django.conf import settings\n"

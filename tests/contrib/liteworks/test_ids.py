@@ -125,6 +125,7 @@ def test_two_waiting_jobs_of_one_id_are_refused(store, queue, file):
 # -- two ids that would be one here ----------------------------------------------------
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("table", "ids"),
     [

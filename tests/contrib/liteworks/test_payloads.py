@@ -22,6 +22,7 @@ pytestmark = pytest.mark.stores("sqlite")
 FIELDS = {"to": "x"}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("payload", "arguments"),
     [
@@ -89,6 +90,7 @@ class Even:
 def halve(message: Even) -> None: ...
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("payload", "arguments", "told"),
     [

@@ -180,6 +180,7 @@ def test_a_process_killed_half_way(store, make_queue, make_process_group, file, 
     assert [row["id"] for row in store.history(queue.name)["failed"]] == letters
 
 
+@pytest.mark.extended
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 @pytest.mark.parametrize("again", [False, True])
 def test_concurrent_imports_count_only_their_own_jobs(

@@ -15,6 +15,7 @@ from vtrr_django.exceptions import ValidationError
 TEXTS = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"))
 
 
+@pytest.mark.extended
 @given(
     text=TEXTS,
     whole=st.integers(-(2**63) + 1, 2**63 - 1),

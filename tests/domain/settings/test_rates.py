@@ -95,6 +95,7 @@ def poll(bucket, now, queue, share):
     return count
 
 
+@pytest.mark.extended
 def test_a_queue_with_more_workers_gets_no_more_than_its_share():
     bucket, started = SharedBucket(), Counter()
     for step in range(10_000):
@@ -107,6 +108,7 @@ def test_a_queue_with_more_workers_gets_no_more_than_its_share():
     assert started["slow"] / started.total() == pytest.approx(0.75, abs=0.02)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("steps", "expected"), [(23, 0.75), (50, 0.4)])
 def test_a_queue_that_is_rarely_denied_gets_its_share_if_it_can_use_it(steps, expected):
     bucket, started = SharedBucket(), Counter()

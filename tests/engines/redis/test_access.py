@@ -83,6 +83,7 @@ def user(server: OwnRedis, *patterns: str, **options: Any) -> redis.Redis:
     return redis.Redis.from_url(server.url(user="limited", password="secret"), **options)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("cost", [pytest.param("weight", marks=pytest.mark.slow), "runtime"])
 def test_every_script_declares_the_keys_it_touches(own_redis, cost):
     """Let each run of a script touch only the keys it was called with."""

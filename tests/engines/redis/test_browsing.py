@@ -125,6 +125,7 @@ class Reads:
         commands.read = counted
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("state", [READY, SCHEDULED])
 def test_a_page_reads_about_as_much_as_it_shows(store, state):
     engine = store.engine()

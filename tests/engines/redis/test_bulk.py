@@ -112,6 +112,7 @@ def test_who_dies_before_the_decision_has_enqueued_nothing(store, script, number
     assert content_of(engine).keys() <= {engine.commands.keys["state"]}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("script", "number", "after"),
     [("bulk_commit", 0, True), ("bulk_store", 1, True), ("bulk_store", 2, False)],
@@ -268,6 +269,7 @@ def test_somebody_else_has_the_same_idea_meanwhile(store, run, retention):
     assert set(ids_of(jobs[150:160])).isdisjoint(left) == known
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("dies", [True, False])
 def test_jobs_whose_names_only_redis_remembers_are_enqueued(store, dies):
     """History was trimmed, so the names are free again; whoever admits the jobs sees to it."""

@@ -44,6 +44,7 @@ def client(request):
     return made
 
 
+@pytest.mark.extended
 def test_a_whole_life(store, client):  # noqa: PLR0915 - it is a long one
     name = store.new_name()
     engine = RedisEngine(name, QueueConfig(max_timeouts=2), client)
@@ -115,6 +116,7 @@ def test_a_whole_life(store, client):  # noqa: PLR0915 - it is a long one
     assert (stats.ready, stats.scheduled, stats.leased, stats.completed) == (0, 0, 150, 1)
 
 
+@pytest.mark.extended
 def test_a_large_enqueue_is_completed_by_others(store, client):
     name = store.new_name()
     engine = RedisEngine(name, QueueConfig(), client)

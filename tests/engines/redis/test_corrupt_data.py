@@ -106,6 +106,7 @@ SPOILT_RECORDS: dict[str, tuple[Spoil, bool]] = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("spoilt", SPOILT_RECORDS)
 @pytest.mark.parametrize("batch", [pytest.param(1, marks=pytest.mark.slow), 100])
 def test_what_is_spoilt_of_one_tenant_holds_up_no_other(store, spoilt, batch):
@@ -126,6 +127,7 @@ def test_what_is_spoilt_of_one_tenant_holds_up_no_other(store, spoilt, batch):
     engine.archive()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", OutcomeKind)
 @pytest.mark.parametrize(
     ("key", "value"), [("meta", "none"), ("details", "none"), ("lease_info", "none")]

@@ -49,6 +49,7 @@ def occupy(client: Any, key: str, kind: str) -> None:
         client.set(key, "theirs")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("verb", VERBS)
 def test_every_verb_says_so_and_writes_nothing(store, verb):
     name = store.new_name()

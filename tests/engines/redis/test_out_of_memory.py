@@ -15,7 +15,7 @@ from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.health import check_health
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 
 
 @pytest.fixture

@@ -21,6 +21,7 @@ def engine(request, disposable_redis):
         return RedisEngine("q", QueueConfig(options={"CACHE": "jobs"}))
 
 
+@pytest.mark.extended
 def test_150_concurrent_enqueues(disposable_redis, engine):
     started = []
 

@@ -35,6 +35,7 @@ JOBS: dict[str, Callable[[], list[NewJob]]] = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("jobs", JOBS)
 @pytest.mark.parametrize("leased", [False, True])
 def test_a_script_that_is_sent_twice(store, jobs, leased):
@@ -79,6 +80,7 @@ def test_a_row_that_is_sent_again_when_jobs_of_it_have_ended(store, count, ended
     ] * 3
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("jobs", ["many", "many rows"])
 @pytest.mark.parametrize("lost", [False, True])
 def test_a_decision_that_is_sent_again_when_others_have_stored_all(store, jobs, lost):

@@ -17,7 +17,11 @@ from vtrr_django.engines.redis import codec, commands
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.health import check_health
 
-pytestmark = [pytest.mark.redis_py_versions, pytest.mark.django_db(transaction=True)]
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.redis_py_versions,
+    pytest.mark.django_db(transaction=True),
+]
 
 ONE_REPLICA = {"MIN_REPLICAS": 1}
 

@@ -74,6 +74,7 @@ def test_argsrepr_hides_the_arguments(admin_pages, option):
     assert "job" in pages_with("hidden", pages)
 
 
+@pytest.mark.extended
 def test_another_serializer_hides_the_arguments_because_it_may_encrypt_them(admin_pages):
     serialization.register("hex", lambda body: json.dumps(body).encode().hex(), str, "text/hex")
     try:

@@ -41,6 +41,7 @@ def test_a_task_that_sends_another_is_limited(site):
     assert site.jobs() == []
 
 
+@pytest.mark.extended
 def test_work_that_was_accepted_continues(site):
     run(site, work, "retry", ["retry"])
     run(site, work, "replace", ["replace", add.s(1, 2)])

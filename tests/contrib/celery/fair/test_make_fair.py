@@ -79,6 +79,7 @@ def test_calling_it_in_celery_py_loads_no_settings():
     assert (ended.out, ended.err) == ("False False False False\n", "")
 
 
+@pytest.mark.extended
 def test_a_script_can_send_a_task_without_setting_up_django(site, key):
     script = SCRIPT % key
     ended = launcher.run("-c", script, env=site.environment(), preload="celery.bin.celery")

@@ -268,6 +268,7 @@ class TestMessagesThatCannotBeStored:
         [job] = site.jobs()
         assert arguments(job) == (["<str>", "<float>", "<str>", "<set>", 7], {"\\x00": 1})
 
+    @pytest.mark.extended
     @pytest.mark.parametrize("store_name", ["redis", "postgres"])
     def test_sending_raises_kombus_error_while_the_store_is_down(
         self, open_site, own_redis, store_name

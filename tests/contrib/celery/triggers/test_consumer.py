@@ -28,6 +28,7 @@ def _eager(app):
     app.conf.task_always_eager = True
 
 
+@pytest.mark.extended
 @pytest.mark.service("mariadb")
 @pytest.mark.django_db(transaction=True, databases=["default", "mariadb"])
 def test_a_result_that_the_store_rejects_fails_only_its_job(queue):

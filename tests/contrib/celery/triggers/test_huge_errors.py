@@ -13,6 +13,7 @@ pytestmark = pytest.mark.stores("sqlite")
 HUGE = "start " + "x" * 1_000_000
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("error", "options", "state"),
     [

@@ -6,7 +6,7 @@ import pytest
 
 from tests.races.waiting import until
 
-pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 
 @pytest.mark.parametrize(

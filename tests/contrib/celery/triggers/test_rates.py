@@ -35,6 +35,7 @@ def site(request, open_site):
         yield site
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("queue", ["plain", "tenant", "queue"])
 def test_jobs_start_when_they_may_while_earlier_ones_are_still_running(site, queue):
     flag = site.flag()

@@ -419,6 +419,7 @@ def test_eager_coroutine_at_its_soft_limit(app, queue):
     assert "0.05" in failure["reason"]
 
 
+@pytest.mark.extended
 def test_without_celery_everything_else_works():
     code = (
         "import sys; sys.modules['celery'] = sys.modules['kombu'] = None\n"

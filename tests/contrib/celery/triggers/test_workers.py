@@ -145,6 +145,7 @@ class AnyPool:
         assert sorted(level for _, level, _ in lines) == ["ERROR", "WARNING"]
         assert all(task.name in text and "acme" in text for _, _, text in lines)
 
+    @pytest.mark.extended
     def test_soft_time_limits(self, site):
         caught, _, _, cancelled = check(
             site,
@@ -156,11 +157,13 @@ class AnyPool:
         assert (caught, True) in site.journal.said("soft"), "both exception classes catch it"
         assert (cancelled,) in site.journal.said("cleaned")
 
+    @pytest.mark.extended
     def test_triggers_run_each_job_of_a_backlog_once_without_a_reclaim(self, site):
         assert run_many(site, "fair", "backlog", [END] * 48) == [OK] * 48
         assert len(site.starts("backlog")) == 48
         site.idle("fair")
 
+    @pytest.mark.extended
     @pytest.mark.parametrize("queue", ["plain", "async", "drain"])
     def test_context_does_not_leak_between_jobs(self, site, queue):
         label, count = f"{queue} context", CONCURRENCY + 1
@@ -183,6 +186,7 @@ class AnyPool:
         job_id = site.enqueue("async", "request", ["request"])
         assert site.heard("seen", "request") == [("request", [job_id], 2)]
 
+    @pytest.mark.extended
     def test_custom_base_class(self, site):
         [label] = check(site, ("woven", [FAIL], ONCE, "Wanted"))
         assert site.heard("called") == [(label, FAIL)]
@@ -216,6 +220,7 @@ class AnyPool:
         [label] = check(site, ("plain", [["retry and spoil", *given]], RETRIED_TWICE, OK))
         assert site.heard("given", label) == [(label, *given)] * 3
 
+    @pytest.mark.extended
     def test_a_retry_message_keeps_argument_types_and_the_expiry(self, site):
         typed = site.enqueue("plain", "typed", *[["retry with a date", date(2026, 1, 2)]] * 2)
         task = next(iter(site.queue("plain").runnables.values()))
@@ -234,6 +239,7 @@ class AnyPool:
             assert queue.cancel(job_id) == [job_id]
         assert site.starts("tomorrow") == ONCE
 
+    @pytest.mark.extended
     @pytest.mark.parametrize(
         ("queue", "step"),
         [("limited", ["retry", 2000]), ("autolater", FAIL), ("plain", ["retry", 2000])],
@@ -252,6 +258,7 @@ class AnyPool:
         until(lambda: site.queue("measured").stats()["scheduled"] == 1, "the retry to be stored")
         assert site.queue("measured").cancel(waiting) == [waiting]
 
+    @pytest.mark.extended
     @pytest.mark.parametrize("queue", ["plain", "limited"])
     def test_retry_keeps_its_message_id_and_headers(self, site, queue):
         [label] = check(site, (queue, [["retry with a header"]], RETRIED, OK))
@@ -282,6 +289,7 @@ class AnyPool:
 
 
 class ConcurrentPool:
+    @pytest.mark.extended
     def test_due_retry_waits_while_its_tenant_is_at_the_limit(self, site):
         flag = site.flag()
         tasks = [
@@ -306,6 +314,7 @@ class ConcurrentPool:
         assert site.starts("twice") == RETRIED
         assert site.counts("plain", job_id) == (1, 0)
 
+    @pytest.mark.extended
     def test_retry_waits_for_the_previous_attempt_to_finish(self, site):
         flag = site.flag()
         job_id = site.enqueue("plain", "cleans", ["retry and clean up slowly", str(flag)], END)
@@ -317,6 +326,7 @@ class ConcurrentPool:
         assert site.end_of("plain", job_id) == OK
         assert (attempts, site.starts("cleans")) == (ONCE, RETRIED)
 
+    @pytest.mark.extended
     @pytest.mark.parametrize(
         ("step", "event", "states"),
         [
@@ -404,6 +414,7 @@ class PreforkPool:
             ("late", [KILL, END], RECLAIMED, OK),
         )
 
+    @pytest.mark.extended
     def test_retry_goes_through_the_store_if_the_broker_is_down(self, site):
         steps = [["retry without a broker", then] for then in ("throw", "return", "raise")]
         check(site, *[("plain", [step, END], RETRIED, OK) for step in steps])
@@ -422,6 +433,7 @@ class PreforkPool:
         assert site.end_of("short", job_id) == OK
         assert site.starts("long") == ONCE
 
+    @pytest.mark.extended
     def test_soft_limit_does_not_interrupt_saving_an_outcome(self, site):
         cases = [(queue, [["limit at the end"]], ONCE, OK) for queue in ("plain", "auto")]
         labels = check(site, *cases * CONCURRENCY)
@@ -452,6 +464,7 @@ class DatabaseStore:
     def test_retry_in_a_broken_transaction(self, site):
         check(site, ("plain", [["retry from a broken transaction"], END], RETRIED, OK))
 
+    @pytest.mark.extended
     @pytest.mark.parametrize("step", ["retry in a transaction", "retry and leave a transaction"])
     def test_retry_extends_the_lease_despite_a_rollback(self, site, step):
         job_id = site.enqueue("plain", step, [step, 2000])
