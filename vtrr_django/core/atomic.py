@@ -40,12 +40,11 @@ def require_database(queue: BaseQueue) -> SQLEngine:
 
 
 class AtomicJob:
-    """One attempt of an atomic task.
+    """Runs one attempt of an atomic task, and completes its job in the same transaction.
 
+    Create it outside ``TENANT_SCOPE``. ``scoped`` is whether :meth:`run` runs inside that.
     ``lease.outcome`` is only set after the commit, or a worker that is shutting down could save it
     from another thread without the task's writes.
-
-    Create this object outside ``TENANT_SCOPE``. ``scoped`` is whether :meth:`run` runs inside.
     """
 
     def __init__(self, queue: BaseQueue, lease: Lease, call: Call, *, scoped: bool) -> None:
@@ -94,7 +93,7 @@ class AtomicJob:
         return self._ended is not None
 
     def confirm(self) -> None:
-        """Raise an error if the transaction was not committed. Call this outside the scope."""
+        """Raise an error if the transaction was not committed. Call it outside ``TENANT_SCOPE``."""
         if self._in_callers_transaction:
             self._settle(True)
             self._session.switch_back()

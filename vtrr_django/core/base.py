@@ -35,7 +35,7 @@ _unattached: dict[BaseQueue, None] = {}
 
 
 class BaseQueue(TaskRegistry):
-    """The part of ``Queue`` that creates its engine and dispatcher on first use."""
+    """The part of ``Queue`` that creates its engine and its Celery trigger sender on first use."""
 
     def __init__(self, name: str, config: QueueConfig | None = None) -> None:
         super().__init__(name)
@@ -91,7 +91,6 @@ class BaseQueue(TaskRegistry):
         """Return the queue with this name, which may be this queue."""
 
     def _database(self) -> Store:
-        """Return the database that holds the queue's statistics."""
         return Store(self.config.database)
 
     def _set_engine(self, engine: Engine) -> Engine:
@@ -139,7 +138,7 @@ class BaseQueue(TaskRegistry):
         return None if self._holds_for is None else self._holds_for()
 
     def hold_for(self, celery_queue: Callable[[], str] | None) -> None:
-        """Set :attr:`holds_for` from a function, because settings may not be loaded yet."""
+        """Set the Celery queue that ``make_fair()`` stores here, lazily as settings load later."""
         self._holds_for = celery_queue
 
     def attach(self) -> None:

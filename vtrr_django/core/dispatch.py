@@ -40,7 +40,7 @@ class Dispatcher(Protocol):
 
 
 def load_dispatcher(queue: TaskRegistry) -> Dispatcher:
-    """Create the dispatcher for a queue that has a ``CELERY_QUEUE``."""
+    """Create the object that sends Celery triggers for a queue that has a ``CELERY_QUEUE``."""
     try:
         return cast("Dispatcher", integrations.celery_dispatcher(queue))
     except ImportError as error:
@@ -77,7 +77,7 @@ class PendingDispatch:
 
 
 def dispatch_on_commit(dispatcher: Dispatcher, jobs: Iterable[NewJob], alias: str | None) -> None:
-    """Send triggers for new jobs after their transaction commits.
+    """Send triggers for new jobs once database ``alias`` commits, or now if that is None.
 
     Enqueues in one transaction share a callback. If a rollback removes that callback, it also
     undoes the later enqueues that were added to it.

@@ -66,9 +66,10 @@ def enqueue(
     adjust: Callable[[NewJob], NewJob] | None = None,
     **options: Any,
 ) -> list[str]:
-    """Build and store jobs, and return their ids. ``adjust`` can change each built job.
+    """Validate and store a job for each dict in ``items``, and return their ids.
 
-    See :meth:`TaskRegistry.build` for ``items`` and ``options``.
+    ``options`` go to ``queue.build()``, and ``adjust`` can change each built job. ``on_commit``
+    overrides ``ENQUEUE_ON_COMMIT``, and ``exempt`` names the rules to skip.
     """
     if (runnable := options.get("task") or options.get("runnable")) and runnable.atomic:
         require_database(queue)
@@ -83,9 +84,10 @@ def store(
     exempt: Exempt = Exempt.NOTHING,
     declared: Declared | None = None,
 ) -> list[str]:
-    """Store jobs now, after the caller's commit, or with the open batch.
+    """Store jobs now, after the commit or with the open batch. Return their or duplicates' ids.
 
-    Return each job's id, or the id of the existing job that it duplicates.
+    ``on_commit`` overrides ``ENQUEUE_ON_COMMIT``, and ``exempt`` names the rules to skip.
+    ``declared`` has the tenants' shares and limits, if the caller has already read them.
     """
     if not jobs:
         return []
@@ -143,15 +145,12 @@ def _unknown(jobs: Sequence[NewJob], known: Sequence[str | None]) -> list[NewJob
 
 
 class Insertion:
-    """Built jobs that are ready to be written to the store.
+    """Writes validated jobs to the store, and then sends their signals and Celery triggers.
 
     Create it before the first write, because it calls the per-tenant settings' functions unless
-    ``declared`` has their results.
-
-    Attributes:
-        ids: After :meth:`write`, each job's id, or that of the job it duplicates.
-        stored_ids: Like ``ids``, but with the id of each draft itself (a unique job stored in a
-            transaction, and merged after the commit).
+    ``declared`` has their results. After :meth:`write`, ``ids`` has each job's id, or that of the
+    job it duplicates. ``stored_ids`` differs for a unique job that is stored in a transaction and
+    merged after the commit: it has the id of that temporary job.
     """
 
     def __init__(
@@ -186,7 +185,7 @@ class Insertion:
         return self.announce()
 
     def run_after_commit(self) -> list[str]:
-        """Call :meth:`run` once the default database has committed, but return the ids now."""
+        """Store the jobs once the default database has committed, but return their ids now."""
         name, commit = self.queue.name, CommittedRequests.of(connections[DEFAULT_DB_ALIAS])
         pending = PendingEnqueue(
             name, self.jobs, lambda: self._run_for(commit.unhandled(name, self.jobs))
@@ -235,7 +234,7 @@ class Insertion:
 
 
 def must_wait(engine: Engine, on_commit: bool) -> bool:
-    """Return whether to store jobs only after the default database commits."""
+    """Return whether ``on_commit`` defers storing jobs until the default database commits."""
     alias = engine.transaction_alias
     if not on_commit or (alias is not None and in_transaction(connections[alias])):
         return False

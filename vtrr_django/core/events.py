@@ -39,7 +39,7 @@ _STATUS = {OutcomeKind.ACK: "completed", OutcomeKind.FAIL: "failed"}
 def enqueued(
     queue: TaskRegistry, jobs: Sequence[NewJob], ids: Sequence[str], alias: str | None
 ) -> None:
-    """Send ``job_enqueued``, after the commit of the transaction the jobs are part of."""
+    """Send ``job_enqueued`` once database ``alias`` commits, or now if that is None."""
     if not signals.job_enqueued.has_listeners(queue):
         return
     ids = list(ids)  # The caller may change its list before the commit.
@@ -73,7 +73,7 @@ def started(queue: TaskRegistry, job: LeasedJob, worker_id: str) -> None:
 def read_unknown_jobs(
     queue: TaskRegistry, engine: Engine, recorder: Recorder, outcomes: Sequence[Outcome]
 ) -> dict[str, JobInfo | None]:
-    """For :func:`finished`, read the jobs that other processes leased. Call it before they end."""
+    """Fetch by id the jobs that other processes leased, for their signals, before they end."""
     if not (signals.job_finished.has_listeners(queue) or signals.job_retried.has_listeners(queue)):
         return {}
     ids = [outcome.job_id for outcome in outcomes if not recorder.knows_job(outcome.token)]
@@ -91,7 +91,10 @@ def finished(
     *,
     worker_id: str = "",
 ) -> None:
-    """Send ``job_finished`` or ``job_retried`` for each outcome the store accepted."""
+    """Send ``job_finished`` or ``job_retried`` for each outcome that ``done`` marks as saved.
+
+    Job details come from ``ended`` (by lease token) or, if leased elsewhere, ``unknown`` (by id).
+    """
     send_finished = signals.job_finished.has_listeners(queue)
     send_retried = signals.job_retried.has_listeners(queue)
     for outcome, accepted in zip(outcomes, done, strict=True):
@@ -176,7 +179,7 @@ def _django_task_failed(queue: TaskRegistry, engine: Engine, job_id: str) -> Non
 
 @contextmanager
 def _logging_errors(signal: str, queue: TaskRegistry, job_id: str) -> Iterator[None]:
-    """Keep a Django task that cannot be imported from affecting the caller's other jobs."""
+    """Log errors in sending ``signal``, so that one unimportable task affects no other jobs."""
     try:
         yield
     except (Exception, SystemExit):  # noqa: BLE001 - a module can raise anything

@@ -18,7 +18,7 @@ _STATUS = {OutcomeKind.ACK: "completed", OutcomeKind.FAIL: "failed"}
 def confirm(
     queue: BaseQueue, outcomes: Sequence[Outcome], done: Sequence[bool], worker_id: str
 ) -> list[bool]:
-    """Return whether each outcome is saved: ``done`` says so, or an earlier call saved it."""
+    """Return ``done`` (whether each outcome was saved), corrected for saves with a lost reply."""
     confirmed = list(done)
     for index, outcome in enumerate(outcomes):
         # The recorder only knows a lease until a reply to its outcome arrives.

@@ -50,7 +50,7 @@ _KEPT: Final = {
 
 @dataclass
 class RunningJobs:
-    """One queue's progress, stop requests and merged ids."""
+    """Stores a queue's job progress, stop requests, and which job replaced a merged duplicate."""
 
     engine: Engine
     store: Store
@@ -104,7 +104,7 @@ class RunningJobs:
                 return
 
     def _mark(self, job: JobInfo) -> bool:
-        """Make a waiting job fail at its next lease, so that it keeps its steps."""
+        """Make a waiting job fail at its next lease, keeping its steps. Return True on success."""
         option = {STOP_OPTION: (job.enqueued_at or UNKNOWN_TIME).isoformat()}
         waiting = [
             one.change(option) for one in self.engine.read_jobs([job.id]) if not one.is_leased
@@ -112,7 +112,7 @@ class RunningJobs:
         return bool(waiting) and all(self.engine.change_jobs(waiting))
 
     def _request(self, job: JobInfo) -> bool:
-        """Save the row that workers poll, and the option that reaches the job's next lease."""
+        """Store a stop request for the job's worker and next lease. Return False on a conflict."""
         enqueued_at = job.enqueued_at or UNKNOWN_TIME
         payload = change_options(job.payload, {STOP_OPTION: enqueued_at.isoformat()})
         if payload != job.payload and not self.engine.replace_payload(job, payload):
@@ -129,7 +129,7 @@ class RunningJobs:
         return self.store.with_retries(lambda: dict(rows.values_list("id", "enqueued_at")))
 
     def record_merges(self, merges: Sequence[tuple[StoredJob, str]]) -> None:
-        """Save pairs of a merged job and the id of the job that replaces it."""
+        """Save pairs of a duplicate unique job and the id of the job that replaces it."""
         rows = [[*self._columns(j.id, j.partition_key, j.enqueued_at), into] for j, into in merges]
         targets = {job.id: into for job, into in merges}
 
@@ -142,7 +142,7 @@ class RunningJobs:
         self.store.transact(write)
 
     def merged_into(self, ids: Sequence[str]) -> dict[str, str]:
-        """Map each id of a merged job to the id of the job that replaced it."""
+        """Map the ids of deleted duplicate unique jobs to the ids of their replacements."""
         found: dict[str, str] = {}
         for page in chunked(ids, CHUNK_SIZE):
             rows = self._merged.filter(id__in=page).values_list("id", "merged_into")

@@ -66,7 +66,7 @@ def _committed_anyway(queue: BaseQueue, lease: Lease) -> Outcome | None:
 
 
 def call_as_tenant(key: str, call: Callable[[], T]) -> T:
-    """Call a function inside the tenant's ``TENANT_SCOPE``, if there is one."""
+    """Call a function inside the ``TENANT_SCOPE`` of tenant ``key``, if there is one."""
     scope = get_settings().tenant_scope
     if scope is None or not key:
         return call()

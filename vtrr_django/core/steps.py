@@ -40,7 +40,7 @@ KEPT_WHEN_COMPLETED: Final = timedelta(days=1)
 
 @dataclass
 class StepRows:
-    """One queue's saved steps."""
+    """Stores the steps of one queue's resumable jobs, and decides when such a job yields."""
 
     queue: BaseQueue
 
@@ -56,7 +56,7 @@ class StepRows:
         return read_steps(self._store, job.queue, job.id, job.options or {})
 
     def load_one(self, job: LeasedJob, name: str) -> Saved | None:
-        """Return one row by name. It is for a queryset's saved keys, which :meth:`load` omits."""
+        """Return a job's saved record by name, such as a page of a queryset loop's row keys."""
         rows = self._rows().filter(id=job.id, name=name).values_list("state", flat=True)
         found = self._store.with_retries(lambda: list(rows.all()))
         return load_saved(found[0]) if found else None
@@ -99,9 +99,10 @@ class StepRows:
         return self.queue.engine.standings(keys)
 
     def take_turn(self, job: LeasedJob, runtime: float) -> bool | None:
-        """Decide whether a job that has used its ``TIME_SLICE`` must yield to another tenant.
+        """Decide whether a job must yield after running for its ``TIME_SLICE``.
 
-        Return True if so, False if it gets a new time slice, or None to check again later.
+        ``runtime`` is in seconds. Return True to yield to another tenant, False to run for another
+        ``TIME_SLICE``, or None to check again later.
         """
         engine, limiter = self.queue.engine, self.queue.limits.limiter
         if limiter is not None and limiter.add_status(QueueStats()).rate_limited:

@@ -19,7 +19,7 @@ from vtrr_django.tasks.using import TaskWithOptions
 
 @dataclass
 class Target:
-    """The call that a schedule, periodic task or batch callback enqueues, as an enqueue item."""
+    """The call that a schedule or batch callback enqueues. ``item`` has its task and arguments."""
 
     queue: str
     item: dict[str, Any]
@@ -32,7 +32,7 @@ class Target:
 def target_of(
     queue: BaseQueue, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> Target:
-    """Validate a task and its arguments, and return them as a ``Target``."""
+    """Validate a task and its arguments, and return a description of the call to enqueue later."""
     if not isinstance(args, list | tuple):
         raise ValidationError("args", f"Must be a list, not {describe_kind(args)}.")
     if not isinstance(kwargs, Mapping):

@@ -48,9 +48,9 @@ def compare_backlogs(
     limits: Mapping[str, int],
     parent: LeasedJob | None = None,
 ) -> list[QuotaExceeded]:
-    """Return an exception for each tenant that these jobs would take over its limit.
+    """Return an exception for each tenant that these jobs would take over its backlog limit.
 
-    ``parent`` is the running job that is enqueuing them.
+    ``parent`` is the running job that is enqueuing them. It may exceed the limit by one job.
     """
     if not limits:
         return []
@@ -75,7 +75,7 @@ def compare_backlogs(
 
 
 def _count_new(engine: Engine, jobs: Sequence[NewJob], index: JobIndex) -> Counter[str]:
-    """Count each tenant's jobs that duplicate no stored job, no pending job and not each other."""
+    """Count each tenant's jobs that duplicate no stored job, none in ``index``, nor each other."""
     new: Counter[str] = Counter()
     for job, stored in zip(jobs, duplicates(engine, jobs), strict=True):
         size = len(index)

@@ -35,7 +35,7 @@ class _LimitedQueue(Protocol):
 
 
 class QueueLimits:
-    """Controls when a queue's jobs start. A ``key`` of None stands for the whole queue."""
+    """Pauses, throttles and limits a queue's tenants. A ``key`` of None means the whole queue."""
 
     def __init__(self, queue: _LimitedQueue) -> None:
         self._queue = queue

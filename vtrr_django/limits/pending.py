@@ -47,9 +47,9 @@ class PendingEnqueue:
 
 
 def pending_jobs(queue: str) -> JobIndex:
-    """Index the transaction's pending jobs. Reusing the last index keeps the total cost linear.
+    """Index the jobs that will be stored on commit. Reusing the last index keeps the cost linear.
 
-    The caller may add jobs to the result. The next call removes them, unless they are pending.
+    The caller may add jobs to the result. The next call removes those that it did not enqueue.
     """
     index, unread = JobIndex(), []
     for callback in pending_callbacks(connections[DEFAULT_DB_ALIAS]):
@@ -70,7 +70,7 @@ def pending_jobs(queue: str) -> JobIndex:
 
 
 class JobIndex:
-    """The ids and ``msg_id`` values of pending jobs. ``tenants`` counts them by tenant."""
+    """Finds duplicates among jobs that await a commit. ``tenants`` counts the jobs by tenant."""
 
     def __init__(self) -> None:
         self.tenants: Counter[str] = Counter()
@@ -90,7 +90,7 @@ class JobIndex:
                 del self._by_msg_id[job.msg_id]
 
     def get_or_add(self, job: NewJob, stored: str | None) -> str:
-        """Return a pending or ``stored`` duplicate's id, or else add ``job`` and return its id."""
+        """Return the id of a duplicate, indexed or ``stored``. Or add ``job`` and return its id."""
         other = self._by_id.get(job.id)
         if other is not None:
             check_same_job(job, other.partition_key, other.task_name, other.payload)

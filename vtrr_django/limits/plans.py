@@ -25,7 +25,7 @@ RETRY_SECONDS = 10.0
 
 
 class Declared(NamedTuple):
-    """The shares and plans of an enqueue's tenants, by tenant."""
+    """The shares and ``plans`` (rates and concurrency limits) from the settings, by tenant."""
 
     shares: Mapping[str, float]
     plans: Mapping[str, Plan]
@@ -37,7 +37,7 @@ class Declared(NamedTuple):
 
 
 def read_declared(config: QueueConfig, keys: Collection[str]) -> Declared:
-    """Read the tenants' shares and plans. This may call the project's functions."""
+    """Read the tenants' shares, rates and concurrency limits, which may call project code."""
     plans = read_plans(config, keys) if config.has_plans else {}
     return Declared(declared_shares(config.shares, keys), plans)
 
@@ -54,7 +54,7 @@ def _check_rate(value: object, path: str) -> Rate | None:
 
 
 def update_plans(engine: Engine, keys: Collection[str]) -> list[str]:
-    """Store the tenants' current plans. Log and return the tenants whose plan was unreadable."""
+    """Store tenants' rate and concurrency settings. Log and return tenants with unreadable ones."""
     plans, errors = read_each(partial(read_plans, engine.config), keys)
     if first := next(iter(errors.values()), None):
         logger.error(
@@ -70,7 +70,7 @@ def update_plans(engine: Engine, keys: Collection[str]) -> list[str]:
 
 
 def look_up_plans(engine: Engine, keys: Collection[str]) -> None:
-    """Store the plans that the engine lacks, and throttle tenants whose plan is unreadable."""
+    """Store tenants' rate and concurrency settings. Briefly throttle those with unreadable ones."""
     for key in update_plans(engine, keys):
         engine.throttle(key, RETRY_SECONDS)
 

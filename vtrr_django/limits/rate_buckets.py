@@ -26,7 +26,7 @@ _SELECT = f"SELECT state FROM {BUCKET} WHERE name = %s"
 
 @dataclass
 class BucketRow:
-    """The database row of one token bucket."""
+    """Reads and changes the database row with the token bucket that enforces a ``RATE``."""
 
     name: str
     store: Store
@@ -51,7 +51,11 @@ class BucketRow:
         self._apply(change, "refund", leases=refund.leases, **_rate(refund))
 
     def claim_wakeup(self, seconds: float, own: int | None) -> tuple[int | None, float]:
-        """See :meth:`Wakeup.apply`, but the delays are in seconds."""
+        """Reserve the sending of a Celery trigger in ``seconds``, unless one will arrive in time.
+
+        Return its due time (None if not needed) and the seconds to wait. ``own`` is the running
+        trigger's due time. Due times are in microseconds.
+        """
         wakeup = Wakeup(round(seconds * SECOND), own)
         stamp, delay = self._apply(wakeup.apply, "wakeup", **wakeup._asdict())
         return stamp, delay / SECOND
@@ -64,7 +68,7 @@ class BucketRow:
         return self.change(change)
 
     def read(self) -> tuple[SharedBucket, int]:
-        """Return the bucket without locking it, and the database's time."""
+        """Return the token bucket without locking it, and the database's time in microseconds."""
         dialect = self.store.dialect
         [(now, state)] = self.store.read(
             f"SELECT {dialect.clock}, ({_SELECT})", [*dialect.clock_params(), self.name]
@@ -72,7 +76,7 @@ class BucketRow:
         return SharedBucket(**json.loads(state or "{}")), int(now)
 
     def change(self, change: Callable[[SharedBucket, int], T]) -> T:
-        """Call a function with the locked bucket and the database's time, and save its changes."""
+        """Call ``change(bucket, now)`` under a lock, and save it. ``now`` is in microseconds."""
 
         def work(cursor: Cursor) -> T:
             before, now = self._lock(cursor)
@@ -86,7 +90,7 @@ class BucketRow:
         return self.store.transact(work, durable=False)
 
     def _lock(self, cursor: Cursor) -> tuple[str, int]:
-        """Lock or create the row. Return its JSON, and the database's time after locking."""
+        """Lock or create the row. Return its JSON, and the time in microseconds after locking."""
         dialect = cursor.dialect
         clock = "NULL" if dialect.waited is None else f"{dialect.clock} + {dialect.waited}"
         select = f"SELECT state, {clock} FROM {BUCKET} WHERE name = %s{dialect.lock_wait}"

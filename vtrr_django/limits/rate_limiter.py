@@ -47,7 +47,7 @@ class Limiter:
         self._recent: deque[tuple[float, set[str]]] = deque(maxlen=_RECENT_LEASES)
 
     def exchange(self, request: LeaseRequest) -> LeaseReply:
-        """Call :meth:`Engine.exchange` with a count that the rate allows."""
+        """Save the request's outcomes, and lease as many of its jobs as the rate allows."""
         if not request.count:
             return LeaseReply(self.engine.finish(request.outcomes))
         try:
@@ -109,7 +109,7 @@ class Limiter:
         return replace(stats, **own) if is_later else stats
 
     def skip_wait(self) -> None:
-        """Fill the bucket. Tests use this instead of waiting."""
+        """Refill the rate's allowance, so that tests don't have to wait."""
         self._row.change(
             lambda bucket, now: vars(bucket).update(empty_at=None, waiting={}, active={})
         )

@@ -19,7 +19,7 @@ Exchange = Callable[[LeaseRequest], LeaseReply]
 
 
 class Reserve:
-    """Caches the total number of worker slots of one queue."""
+    """Adds a queue's total worker slots to lease requests, so the engine can apply ``RESERVE``."""
 
     def __init__(self) -> None:
         self._total = 0

@@ -38,11 +38,8 @@ def read_setting(
 ) -> dict[str, T | None]:
     """Return each tenant's value, or None, of a setting that is a constant, mapping or function.
 
-    A function may raise an exception for "", the key of jobs without a tenant.
-
-    Raises:
-        ConfigurationError: The function raised an exception.
-        ValidationError: ``check`` rejected the function's result.
+    ``check`` validates a result. If the function fails, raise a ConfigurationError that describes a
+    valid result as ``expected``. It may fail for "", the key of jobs without a tenant.
     """
     if isinstance(setting, Mapping) and not callable(setting):
         setting = setting.get

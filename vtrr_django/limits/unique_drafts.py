@@ -19,12 +19,10 @@ Settle = Callable[[Engine, Mapping[str, bool]], object]
 
 
 class Drafts:
-    """One queue's drafts, and the ``on_commit`` callback that merges them.
+    """An ``on_commit`` callback that merges the unique jobs stored under temporary keys.
 
-    Attributes:
-        name: The suffix of the drafts' keys.
-        ids: Whether each draft's id was returned to the caller.
-        repeats: How many of each tenant's drafts are duplicates, which its backlog doesn't count.
+    ``name`` is the suffix of those keys. ``ids`` maps each job's id to whether the caller got it.
+    ``repeats`` counts each tenant's duplicates among them, which its backlog limit ignores.
     """
 
     def __init__(self, engine: Engine, settle: Settle) -> None:
@@ -40,7 +38,7 @@ class Drafts:
 
 
 def needs_drafts(engine: Engine) -> bool:
-    """Return whether a unique key stored now would block other connections until the commit."""
+    """Return whether unique jobs need temporary keys, as real ones would block until the commit."""
     if engine.transaction_alias is None or not engine.merges_jobs:
         return False
     connection = connections[engine.transaction_alias]
@@ -49,7 +47,7 @@ def needs_drafts(engine: Engine) -> bool:
 
 
 def open_drafts(engine: Engine) -> Drafts | None:
-    """Return the transaction's drafts, if it has any."""
+    """Return the record of the unique jobs that this transaction gave temporary keys, if any."""
     alias = engine.transaction_alias
     return None if alias is None else cast("Drafts | None", named_callback(alias, engine))
 
@@ -57,7 +55,7 @@ def open_drafts(engine: Engine) -> Drafts | None:
 def duplicates(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
     """Return the id of each job's stored duplicate, or None.
 
-    Unlike :meth:`Engine.duplicates`, this finds drafts, and skips stopped or expired unique jobs.
+    This includes this transaction's unique jobs with temporary keys, but no stopped or expired one.
     """
     found, drafts = engine.duplicates(jobs), open_drafts(engine)
     choices: dict[int, list[str]] = {}

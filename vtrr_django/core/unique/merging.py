@@ -48,15 +48,14 @@ def apply(engine: Engine, plan: Callable[[], list[Change]]) -> bool:
 
 
 def set_options(engine: Engine, job_id: str, options: Mapping[str, object]) -> None:
-    """Change a live job's options, for its later leases."""
+    """Change the payload options of a waiting or running job, for its later leases."""
     apply(engine, lambda: [job.change(options) for job in engine.read_jobs([job_id])])
 
 
 def join(engine: Engine, requests: Mapping[str, Sequence[NewJob]]) -> dict[str, bool]:
-    """Add each list of enqueue requests to the existing job whose id is its key.
+    """Merge each list of new duplicates into the existing job whose id is its key.
 
-    Return the ids of the jobs that refused, each mapped to whether it is closed (stopped or
-    expired).
+    Return the ids of the jobs that refused, mapped to True if the job was stopped or has expired.
     """
     refused: dict[str, bool] = {}
     for ids in chunked(list(requests), PAGE_SIZE):
@@ -90,17 +89,17 @@ def _join(engine: Engine, requests: Mapping[str, Sequence[NewJob]]) -> dict[str,
 
 
 def settle(engine: Engine, drafts: Mapping[str, bool], *, starting: str = "") -> None:
-    """Give drafts their real keys, or merge them into the jobs that already have those keys.
+    """Give unique jobs with temporary keys their real keys, or merge them into jobs with those.
 
-    ``drafts`` maps each id to whether a caller was given it. Leased drafts are skipped, except
-    ``starting``, the id of the one that this worker is about to start.
+    ``drafts`` maps each such job's id to whether a caller was given it. Leased jobs are skipped,
+    except ``starting``, the id of the one that this worker is about to start.
     """
     for ids in chunked(list(drafts), PAGE_SIZE):
         apply(engine, partial(_settlements, engine, ids, drafts, starting))
 
 
 def settle_requeued(engine: Engine, jobs: Sequence[NewJob]) -> None:
-    """Merge the requeued unique jobs, which are drafts, after the commit."""
+    """After the commit, give requeued unique jobs their real keys, or merge duplicates."""
     if drafts := {job.id: True for job in jobs if is_draft(job.msg_id)}:
         alias = engine.transaction_alias if needs_drafts(engine) else None
         after_commit(alias, lambda: settle(engine, drafts))

@@ -36,7 +36,7 @@ _CHANGING: Final = ("expires", BATCH_OPTION, OWNERS_OPTION, STOP_OPTION)
 
 
 def start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
-    """Return the job with its current options if it may start, or else a SNOOZE outcome."""
+    """Return the job with its current options, or a snooze if an identical job is in its way."""
     return _start_unique(engine, job) if is_unique(job.msg_id) else job
 
 
@@ -54,13 +54,13 @@ def _start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
 
 
 def settle_postponed(engine: Engine, outcomes: Sequence[Outcome]) -> None:
-    """Merge the jobs that were snoozed for being drafts, which cannot be merged while leased."""
+    """Merge the unique jobs that were snoozed because they could not be merged while leased."""
     if drafts := {one.job_id: True for one in outcomes if one.cause is Cause.UNMERGED_DRAFT}:
         settle(engine, drafts)
 
 
 class _Start:
-    """An attempt to start. The job first holds its RUNNING or LIVE key, then checks the other."""
+    """Decides if a leased unique job may start. It takes its key, then checks for duplicates."""
 
     def __init__(self, engine: Engine, job: LeasedJob) -> None:
         self.engine, self.job = engine, job
@@ -71,7 +71,7 @@ class _Start:
         self.others: dict[str | None, StoredJob] = {}
 
     def read(self, *more: str) -> StoredJob | None:
-        """Load the job and its identical jobs. Return the job, or None if it is gone."""
+        """Load the job, identical jobs and ``more`` ids. Return the job, or None if it is gone."""
         jobs = self.engine.read_jobs([self.job.id, *more], [self.running, self.live])
         self.others = {job.msg_id: job for job in jobs if job.id != self.job.id}
         self.own = next((job for job in jobs if job.id == self.job.id), None)
@@ -104,7 +104,7 @@ class _Start:
         return self.engine.take_msg_id(self.job.id, self.job.token, self.running, spare)
 
     def _begin(self) -> bool:
-        """Take the RUNNING key, and merge in its previous holder if that is awaiting a retry."""
+        """Take a running job's ``msg_id``, or return False. Absorb a duplicate awaiting a retry."""
         previous = [self.others[self.running].id] if self.running in self.others else []
 
         def absorb() -> list[Change]:
@@ -127,13 +127,13 @@ class _Start:
         return True
 
     def _give_up_key(self) -> list[Change]:
-        """Release the RUNNING key, or this job and an ``until_finished`` one could deadlock."""
+        """Return the change that frees the job's key, to avoid deadlock with an identical job."""
         if (own := self.read()) is None or own.msg_id != self.running:
             return []
         return [own.change(msg_id=draft_key(self.running))]
 
     def _close(self) -> list[Change]:
-        """Keep requests from joining an expired job, unless one has just extended its deadline."""
+        """Return the change that bars merges into the job, if it is still past its expiry time."""
         own = self.read()
         self.has_expired = own is not None and own.has_expired
         return [own.change({EXPIRED_OPTION: True})] if own and self.has_expired else []

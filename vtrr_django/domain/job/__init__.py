@@ -50,7 +50,7 @@ class NewJob(NamedTuple):
 
 
 class MatchedId(str):
-    """The id of an existing job that was found by its ``msg_id``, with its tenant and task."""
+    """The id of an existing job with the same ``msg_id``. ``owner`` is its (tenant, task name)."""
 
     __slots__ = ("owner",)
 
@@ -177,7 +177,7 @@ class OutcomeKind(enum.Enum):
 
 
 class Cause(enum.Enum):
-    """Why a lease ended, for the cases that the queue handles differently."""
+    """A special reason for ending a lease. ``UNMERGED_DRAFT`` is a unique job awaiting a merge."""
 
     UNKNOWN_TASK = enum.auto()
     UNMERGED_DRAFT = enum.auto()
@@ -186,7 +186,7 @@ class Cause(enum.Enum):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Outcome:
-    """The result of one lease.
+    """How a lease ended: the job completed (ACK), failed, or was retried, snoozed or released.
 
     Attributes:
         delay: For RETRY and SNOOZE, the seconds until the job is due again.
@@ -235,13 +235,11 @@ class Outcome:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Renewal:
-    """A request to extend one lease.
+    """A request to extend one lease. ``delivery_count`` is set if the job was retried under it.
 
-    Attributes:
-        runtime: The seconds run so far. If None, the store measures from the start of the lease.
-        delivery_count: The new number of attempts, if the job was retried under this lease.
-        new_token: A replacement token of up to 64 printable ASCII characters, which invalidates the
-            old one. Repeating the same renewal after a lost reply succeeds.
+    ``runtime`` is the seconds run so far. If None, the store measures from the start of the lease.
+    ``new_token``, of up to 64 printable ASCII characters, replaces the lease's token. Repeating the
+    same renewal after a lost reply succeeds.
     """
 
     job_id: str
@@ -267,10 +265,9 @@ class Expiry:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Reclaimed:
-    """A job whose lease expired.
+    """A job whose lease expired. ``dead`` means it reached ``MAX_TIMEOUTS`` and failed.
 
-    ``timeouts`` includes this expiry, unless the worker was shutting down. ``dead`` means the job
-    reached ``MAX_TIMEOUTS`` and failed with ``reason``.
+    ``timeouts`` counts its expired leases, including this one unless the worker was shutting down.
     """
 
     job_id: str
@@ -285,7 +282,7 @@ class Reclaimed:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class JobInfo:
-    """A read-only snapshot of a live job.
+    """A read-only snapshot of a waiting or running job.
 
     ``payload`` is the JSON text ``{"args": [...], "kwargs": {...}}``, unless it is corrupt in
     Redis. ``ready_at`` is when the job became ready, or when a scheduled job is due. Timestamps can
@@ -313,10 +310,7 @@ class JobInfo:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class JobPage:
-    """A page of live jobs.
-
-    ``next`` is the next page's cursor, or None. Even a short or empty page can have a next page.
-    """
+    """A page of waiting or running jobs. It can be empty even if ``next``, a cursor, is set."""
 
     jobs: list[JobInfo]
     next: str | None = None
@@ -324,14 +318,12 @@ class JobPage:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class PartitionStats:
-    """The job counts and settings of one tenant.
+    """The job counts and effective settings of one tenant. A ``limit`` of None means no limit.
 
-    ``share`` and ``limit`` are the effective values, and a limit of None means no limit. ``lag`` is
-    how far the tenant's ``virtual_time`` is ahead of the queue's. It is 0 if the tenant is next.
-
-    ``rate`` is the effective rate as text. ``available_at`` is when it and any throttle allow the
-    next job, which can be in the past. ``rate_limited`` is whether they are holding jobs back.
-    ``throttled_until`` is only set during a throttle.
+    ``lag`` is how far its ``virtual_time`` is ahead of the queue's, or 0 if it is next.
+    ``candidate`` is whether it may run and has a ready job. ``available_at`` is when its ``rate``
+    and any throttle allow the next job, which can be in the past. ``rate_limited`` is whether they
+    are holding jobs back. ``throttled_until`` is only set during a throttle.
     """
 
     partition_key: str
@@ -357,18 +349,16 @@ class PartitionStats:
 
 
 def tenant_may_run(paused: object, rate_limited: object, limit: int | None, leased: int) -> bool:
-    """Compute ``PartitionStats.may_run`` before the object exists, because copying it is slow."""
+    """Return whether a tenant is not paused, rate limited or at its concurrency ``limit``."""
     return not (paused or rate_limited) and (limit is None or leased < limit)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Due:
-    """Why a queue's jobs are waiting.
+    """Why a queue's jobs are waiting. ``overdue`` means that a scheduled job is already due.
 
-    Attributes:
-        held: Jobs are ready, but all their tenants are paused, at their limit or rate limited.
-        overdue: A scheduled job is already due.
-        rate_limited: Jobs are ``held``, and some of them by a tenant's rate or throttle.
+    ``held`` means that jobs are ready, but all their tenants are paused, at their limit or rate
+    limited. ``rate_limited`` adds that a tenant's rate or throttle holds some of them.
     """
 
     held: bool = False
@@ -378,7 +368,7 @@ class Due:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class OrphanedJobs:
-    """The live jobs of a queue that is not configured to use their store.
+    """Counts the unfinished jobs of a queue that is not configured to use their store.
 
     ``place`` describes the store without its address, which may contain a password.
     """
@@ -397,9 +387,9 @@ Stray = OrphanedJobs  # The released name, which custom engines import.
 class QueueStats:
     """The job counts of one queue. ``Queue.stats()`` converts them to the documented dict.
 
-    ``outbox`` counts ended jobs that are not in the history yet, and ``outbox_since`` is when the
-    oldest one ended. Both are None for engines without an outbox. The last three fields are
-    as in ``PartitionStats``, but for the whole queue.
+    ``outbox`` counts ended jobs that Redis has not moved to the history yet, and ``outbox_since``
+    is when the oldest ended. ``available_at`` is when the queue's rate and throttle allow the next
+    job, and ``rate_limited`` is whether they are holding jobs back.
     """
 
     paused: bool = False

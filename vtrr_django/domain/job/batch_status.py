@@ -57,7 +57,7 @@ class BatchStatus:
 
 
 def batches_of(payload: str) -> list[str]:
-    """Return the ids of the batches from a payload that contains ``BATCH_MARK``."""
+    """Return the ids of a job's batches from its payload, which must name at least one."""
     if OWNERS_OPTION in payload:
         return list(filter(None, owners(load_options(payload))))
     return [payload.rpartition(BATCH_MARK)[2][:BATCH_ID_LENGTH]]
@@ -70,7 +70,7 @@ def owners(options: Mapping[str, Any] | None) -> list[str]:
 
 
 def owner_options(names: Iterable[str]) -> dict[str, Any]:
-    """Return the payload options for these :func:`owners`. An unneeded option is None."""
+    """Return the payload options (None if unneeded) for these batch ids. "" means no batch."""
     unique = list(dict.fromkeys(names))
     first = next(filter(None, unique), None)
     return {BATCH_OPTION: first, OWNERS_OPTION: unique if len(unique) > 1 else None}

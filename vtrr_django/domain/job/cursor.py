@@ -16,13 +16,13 @@ _MAX_INT64 = 2**63 - 1
 
 
 def write_cursor(listing: str, *values: Value) -> str:
-    """Encode a position in a listing as URL-safe text."""
+    """Encode a position, ``values``, in the list named ``listing`` as URL-safe text."""
     data = json.dumps([listing, *values], separators=(",", ":"))
     return base64.urlsafe_b64encode(data.encode()).decode().rstrip("=")
 
 
 def read_cursor(cursor: str, listing: str, *kinds: type[Value]) -> list[Any]:
-    """Decode a cursor. Raise ValidationError unless it has this listing and these value types."""
+    """Return a cursor's values. Raise ValidationError unless its list name and types match."""
     try:
         data = json.loads(base64.urlsafe_b64decode(cursor + "=" * (-len(cursor) % 4)))
     except (ValueError, TypeError, RecursionError):

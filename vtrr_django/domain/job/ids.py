@@ -73,7 +73,7 @@ at_fork(after_in_child=_generator.after_fork)
 
 
 def derived_job_id(at: datetime, seed: str) -> str:
-    """Return an id with this timestamp, which is always the same for the same arguments."""
+    """Return a job id with the timestamp ``at``. The same arguments always give the same id."""
     digest = hashlib.sha256(f"{at.timestamp()}\0{seed}".encode()).digest()
     bits = int.from_bytes(digest[:10], "big") >> 80 - _RANDOM_BITS
     return _format(int(at.timestamp() * 1000) << _RANDOM_BITS | bits)

@@ -32,7 +32,7 @@ class UniqueRequest(NamedTuple):
 
 @dataclass(frozen=True)
 class StoredJob:
-    """A live job, as it was at ``read_at`` by the store's clock."""
+    """A waiting or running job as it was at ``read_at`` (store time), to compute a change from."""
 
     id: str
     partition_key: str
@@ -53,7 +53,7 @@ class StoredJob:
 
     @property
     def is_closed(self) -> bool:
-        """Whether the job was stopped or marked as expired, so that no request may join it."""
+        """Whether the job was stopped or found expired, so no duplicate may be merged into it."""
         return EXPIRED_OPTION in self.options or has_stop_option(self.options, self.enqueued_at)
 
     @property
@@ -76,7 +76,7 @@ class StoredJob:
         return (deadline - now).total_seconds()
 
     def serving(self, requests: Sequence[UniqueRequest]) -> dict[str, Any]:
-        """Return the options (batches and expiry) to change when merging in these requests."""
+        """Return the options (batches and expiry) to change when merging in duplicate enqueues."""
         requests = [self.request, *requests]
         options = owner_options(owner for one in requests for owner in owners(one.options))
         if is_unique(self.msg_id):
@@ -87,7 +87,7 @@ class StoredJob:
         return {name: new for name, new in options.items() if new != self.options.get(name)}
 
     def covers(self, job: NewJob) -> bool:
-        """Return whether a new request could be merged into this job without changing it."""
+        """Return whether a new duplicate could be merged into this job without changing it."""
         return not self.serving([UniqueRequest(load_options(job.payload), self.read_at)])
 
     def change(
@@ -119,7 +119,7 @@ def has_yielded(job: JobInfo | None) -> bool:
 
 
 def revived(job: NewJob) -> NewJob:
-    """Prepare a failed job for requeueing. A unique job gets a temporary (draft) key."""
+    """Prepare a failed job for requeueing. A unique job gets a temporary ``msg_id``."""
     if not is_unique(job.msg_id):
         return job
     if EXPIRED_OPTION in load_options(job.payload):

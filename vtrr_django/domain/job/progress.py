@@ -46,7 +46,7 @@ class Progress:
 
 
 class ProgressReport(NamedTuple):
-    """Progress to save. ``token`` is None if the caller has just ended the lease itself."""
+    """A job's (done, total, text) to save. ``token`` is its lease's, or None if that just ended."""
 
     job_id: str
     token: str | None
@@ -56,7 +56,7 @@ class ProgressReport(NamedTuple):
 
 
 class ProgressReceiver(Protocol):
-    """Receives a running job's progress. ``execution.monitor`` describes the methods."""
+    """Collects running jobs' progress. ``report()`` also returns whether the job should stop."""
 
     def report(self, job: Any, values: Values | None) -> bool: ...
     def remember(self, job: Any, values: Values) -> None: ...

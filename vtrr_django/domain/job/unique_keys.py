@@ -31,29 +31,29 @@ def is_unique(msg_id: str | None) -> bool:
 
 
 def is_draft(msg_id: str | None) -> bool:
-    """Return whether a ``msg_id`` is the key of a draft."""
+    """Return whether a ``msg_id`` is a unique job's temporary key, used until it can be merged."""
     return msg_id is not None and msg_id.startswith(DRAFT)
 
 
 def request_key(msg_id: str) -> str:
-    """Return the WAITING or LIVE key that a new request for the same job would have."""
+    """Given any ``msg_id`` of a unique job, return the one that enqueuing it again would use."""
     if is_draft(msg_id):
         return PREFIX + msg_id.removeprefix(DRAFT).rpartition("/")[0]
     return WAITING + msg_id.removeprefix(RUNNING) if msg_id.startswith(RUNNING) else msg_id
 
 
 def draft_key(msg_id: str, name: str | None = None) -> str:
-    """Return a draft key for the same job, ending in ``name`` or else a random suffix."""
+    """Return a temporary ``msg_id`` for the same unique job, ending in ``name`` or random text."""
     return (
         f"{DRAFT}{request_key(msg_id).removeprefix(PREFIX)}/{uuid4().hex if name is None else name}"
     )
 
 
 def next_key(msg_id: str) -> str:
-    """Return the draft key that new requests use while a closed job has the real key."""
+    """Return the temporary ``msg_id`` to use while a stopped or expired job has the real one."""
     return draft_key(msg_id, "next")
 
 
 def digest_of(msg_id: str) -> str:
-    """Return the part of a key that all identical jobs share."""
+    """Return the hash in a unique job's ``msg_id``, which all identical jobs share."""
     return request_key(msg_id).removeprefix(PREFIX).partition("/")[2].partition("/")[0]

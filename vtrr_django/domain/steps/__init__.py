@@ -1,4 +1,1 @@
-"""Steps and loops, which let a job resume where it stopped.
-
-Each *run* of a job calls the task from the top, and skips the work that earlier runs have saved.
-"""
+"""Steps and loops. Each run of a job calls the task from the top, and skips the saved work."""

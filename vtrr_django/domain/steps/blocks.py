@@ -11,7 +11,7 @@ from vtrr_django.domain.steps.state import BATCH_PREFIX, Saved, internal_name
 
 
 class BlockRecord:
-    """The record of a ``with batch()`` block, named after the first step or loop inside it.
+    """Keeps a resumed job from enqueuing the same ``with batch()`` block twice.
 
     ``earlier_id`` is the batch that an earlier run has probably stored for this block.
     """
@@ -25,7 +25,7 @@ class BlockRecord:
         self.earlier_id = ""
 
     def open(self, steps: Steps | None) -> None:
-        """Guess ``earlier_id`` from the label, because the job may use the id before any step."""
+        """Guess the block's batch id from an earlier run, as the job may use it before any step."""
         self._entered = entered_scope()
         if steps is None:
             return
@@ -36,7 +36,7 @@ class BlockRecord:
                 return
 
     def reach(self, scope: Scope, name: str) -> None:
-        """Load the block's record, if ``name`` is its first step or loop."""
+        """Load what an earlier run saved for the block, if ``name`` is its first step or loop."""
         if self._place is None:
             key = internal_name(BATCH_PREFIX, name)
             self._place, self._saved = (scope, key), scope.saved.get(key)
@@ -49,7 +49,10 @@ class BlockRecord:
         return entered_scope() is not self._entered
 
     def close(self, calls: Iterable[str], *, has_new_work: bool) -> bool:
-        """Return whether an earlier run stored this batch. ``calls`` are its jobs outside steps."""
+        """Return whether an earlier run stored this batch, which ``has_new_work`` rules out.
+
+        ``calls`` describe the jobs that the block enqueued outside its steps.
+        """
         if self._place is not None:
             self._checksum = sum(map(digest, calls)) % 2**64
         if self._saved is None:

@@ -37,7 +37,7 @@ def container_kind(value: Any) -> str:
 
 
 class StepCodec:
-    """Converts values to text and back. A subclass can add types."""
+    """Converts values to JSON and back, keeping their exact types. A subclass can add types."""
 
     def dump(self, value: object) -> str:
         return json.dumps(self.encode(value), separators=(",", ":"))

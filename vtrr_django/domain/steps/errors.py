@@ -139,7 +139,7 @@ def _subclasses(base: type) -> Iterator[type]:
 
 
 class Raised:
-    """An exception that has ended a step or a loop in this run. ``saved`` is its record."""
+    """An exception that ended a step or loop, and its form for a later run to raise (``saved``)."""
 
     def __init__(self, name: str, error: BaseException, states: Snapshots) -> None:
         self.name, self.error, self._codec = name, error, _ErrorCodec(name)
@@ -186,7 +186,7 @@ def _only_numbers(value: object, names: Collection[str]) -> bool:
 
 
 def load_error(name: str, saved: Saved) -> Exception:
-    """Return the exception of an earlier run, or raise ValidationError."""
+    """Recreate the exception that step ``name`` raised earlier, or raise ValidationError."""
     try:
         error: Exception = _ErrorCodec(name).load(saved.value)
     except Exception:  # noqa: BLE001 - importing a class can raise anything

@@ -18,10 +18,9 @@ _IGNORED: Final = (*_POPS, *_JUMPS, "END_FOR", "END_ASYNC_FOR", "EXTENDED_ARG", 
 class Exit(Enum):
     """How a ``for`` statement was left before its last item.
 
-    Attributes:
-        BREAK: With ``break``, or a ``return`` that has the same effect.
-        RETURN: With another ``return``, or a ``break`` past an ``else`` block that always exits.
-        UNKNOWN: With an exception, or by code that is not the statement's own.
+    ``BREAK`` includes a ``return`` with the same effect. ``RETURN`` is any other ``return``, or a
+    ``break`` past an ``else`` block that always exits. ``UNKNOWN`` is an exception, or code that is
+    not the statement's own.
     """
 
     BREAK = auto()

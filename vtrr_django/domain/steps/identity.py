@@ -44,7 +44,7 @@ def _temporary_folder() -> re.Pattern[str]:
 
 
 def _describe(item: Any, depth: int, unknown: list[object] | None) -> str:
-    """Describe an item by its id. If ``unknown`` is a list, use all fields and collect failures."""
+    """Describe an item by its id, or by value if given a list for its ``unknown`` parts."""
     if type(item) in _PLAIN or (type(item) is list and _PLAIN.issuperset(map(type, item))):
         return repr(item)
     if isinstance(item, tuple) and hasattr(item, "_asdict"):
@@ -73,7 +73,7 @@ def _text_of(item: Any) -> object:
 
 
 def _fields_of(item: Any, *, only_key: bool) -> Mapping[Any, Any] | None:
-    """Return a mapping's or an object's fields, without running a property that may be slow."""
+    """Return an item's fields, or with ``only_key`` its id if it has one. Avoid slow properties."""
     is_record = True
     if isinstance(item, Mapping):
         fields = item

@@ -51,7 +51,7 @@ class ItemReader(ABC):
         return self._current[:]
 
     def watch(self, item: Scope) -> None:  # noqa: B027 - it is optional
-        """Remember the current item before the job can change it. Only called in a worker."""
+        """Remember the current item before the job can change it. ``item`` holds its steps."""
 
     @abstractmethod
     def finish(self) -> None:

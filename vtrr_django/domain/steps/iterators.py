@@ -57,7 +57,7 @@ def _resume(work: Awaiting[list[Any]], result: object) -> list[Any] | Awaitable[
 
 
 class Items(_Iterator):
-    """The items of ``iterate()``."""
+    """The iterator that ``iterate()`` returns. Requesting an item finishes the previous one."""
 
     def __iter__(self) -> Self:
         return self._iterator()
@@ -87,7 +87,7 @@ class Items(_Iterator):
 
 
 class AsyncItems(_Iterator):
-    """The items of ``aiterate()``."""
+    """The iterator that ``aiterate()`` returns. Requesting an item finishes the previous one."""
 
     def __aiter__(self) -> Self:
         return self._iterator()

@@ -26,7 +26,7 @@ class Keeper:
         """Raise the job's stop or yield exception again, in case the job has caught it."""
 
     def refuse(self, error: ValidationError) -> None:
-        """Start no more steps or items, because one could not be saved or resumed."""
+        """Fail the job with ``error``, even if it is caught, and start no more steps or items."""
 
     def reach(self, scope: Scope, name: str) -> None:
         """Notify the open ``with batch()`` block, if any, of a step or a loop inside it."""
@@ -38,7 +38,7 @@ class Keeper:
         """Raise an exception if a test interrupts the job after a step or a loop."""
 
     def extend_turn(self, seconds: float) -> None:
-        """Extend the job's time slice by the seconds that a loop took to find its position."""
+        """Let the job run longer before yielding, by the time a loop took to find its position."""
 
     def after_commit(self, callback: Callable[[], None]) -> None:
         """Call a function once the job's open transactions and batch have committed, if they do."""
@@ -48,10 +48,10 @@ class Keeper:
         """Save the job's steps, and wait until that is done."""
 
     def save_keys(self, pages: Mapping[str, Saved]) -> None:
-        """Save rows with a queryset's keys, which are not kept in memory."""
+        """Save pages of a queryset loop's row keys by name, without keeping them in memory."""
 
     def load_keys(self, name: str) -> Saved | None:
-        """Return a row that :meth:`save_keys` has saved."""
+        """Return a saved page of a queryset loop's row keys, or None."""
         return None
 
     def report(self, done: int, total: int | None, name: str) -> None:

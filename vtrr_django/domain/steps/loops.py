@@ -45,9 +45,8 @@ def _item_of(saved: Saved) -> object:
 class LoopConsumer:
     """A ``for`` statement, or other code that requests a loop's items.
 
-    Attributes:
-        is_direct: Whether only a ``for`` statement holds the iterator, so that leaving drops it.
-        fetched_at: The instruction that requested the last item.
+    ``is_direct`` is whether only a ``for`` statement holds the iterator, so that leaving drops it.
+    ``fetched_at`` is the instruction that requested the last item.
     """
 
     fetched_at: CodePosition
@@ -57,7 +56,7 @@ class LoopConsumer:
 
 
 class Loop:
-    """A loop's position and its current item, which may be a chunk."""
+    """Runs one ``iterate()`` call: provides its items, and records its position for resuming."""
 
     def __init__(self, steps: Steps, name: str, items: object, chunk: int | None) -> None:
         self._steps, self._keeper, self.name, self._chunk = steps, steps.keeper, name, chunk
@@ -108,7 +107,10 @@ class Loop:
         return []
 
     def _check_path(self, *, is_first: bool) -> None:
-        """If an earlier run used ``return`` at an item, fail if this run gets any other item."""
+        """Fail unless this run's first item is the one at which an earlier run used ``return``.
+
+        ``is_first`` is False once the loop moves past an item, which that run never did.
+        """
         if (loaded := self._loaded) is None or not loaded.details.get("returned"):
             return
         if not is_first or _item_of(self.reader.unfinished()) != _item_of(loaded):
@@ -119,7 +121,7 @@ class Loop:
             )
 
     def _change_consumer(self, consumer: LoopConsumer) -> None:
-        """Set the consumer. With two, a resumed run would give the first one all the items."""
+        """Note the code that reads the items. With two readers, the loop cannot be resumed."""
         if self._consumer is not None:
             problem = "The items are read in two places. Give them to one for statement."
             loaded = self._loaded

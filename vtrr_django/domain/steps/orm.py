@@ -12,10 +12,7 @@ Changes = dict[str, dict[str, tuple[int | None, str]]]
 
 
 class Arguments:
-    """The model instances among a step's arguments, as they were before the call.
-
-    ``keys`` has the model and primary key of each saved instance.
-    """
+    """Tracks how a step changes the model instances passed to it. ``keys`` names their rows."""
 
     keys: Sequence[str] = ()
 
@@ -45,7 +42,7 @@ class Orm:
         return result, ""
 
     def load_instances(self, result: Any, text: str) -> Any:
-        """Reverse :meth:`dump_instances`."""
+        """Put the model instances that ``text`` describes back into a step's saved result."""
         return result
 
 

@@ -23,7 +23,7 @@ MAX_LENGTH: Final = 100_000
 
 
 class Pages(ItemReader):
-    """A function that takes a cursor, and returns an item and the next cursor.
+    """Reads a loop's items from a function that maps a cursor to an item and the next cursor.
 
     A cursor may not give the same page twice, so an unfinished page that has steps is saved. If
     that is impossible, a checksum of its records is.

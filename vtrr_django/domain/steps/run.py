@@ -21,7 +21,7 @@ UNREACHED: Final = (
 
 
 class BegunLoop(Protocol):
-    """The methods of ``loops.Loop`` that ``Steps`` calls."""
+    """An ``iterate()`` loop in progress, as seen by the object that tracks a job's steps."""
 
     def can_resume(self) -> bool: ...
     def close(self) -> None: ...
@@ -29,13 +29,10 @@ class BegunLoop(Protocol):
 
 
 class Steps:
-    """The steps and loops of one run of a job.
+    """Tracks the steps and loops of one run of a job, and whether it can safely yield.
 
-    Attributes:
-        state: The job's outermost scope.
-        open_scopes: The running steps, and the running items with their loops.
-        left_loops: The loops that were left early since the last step or item.
-        raised: The exceptions that steps and loops have raised since then.
+    ``state`` holds the job's top-level steps, and ``open_scopes`` the running steps and loop items.
+    Since the last step or item, ``left_loops`` were left early and ``raised`` were raised.
     """
 
     def __init__(self, keeper: Keeper, state: JobScope) -> None:
@@ -54,7 +51,10 @@ class Steps:
             raise
 
     def current_scope(self, name: str) -> tuple[Scope, bool]:
-        """Return the caller's scope, and whether it is a guess for a thread without context."""
+        """Return the job, loop item or step that the caller is in, and whether that is a guess.
+
+        It guesses in a thread without the job's context variables. ``name`` is only for errors.
+        """
         scope = entered_scope()
         if scope is not None and scope.outer[-1] is self.state:
             return scope, False
@@ -78,13 +78,16 @@ class Steps:
         return [one for one in self.open_scopes.copy() if one.outer[0] is parent]
 
     def claim(self, name: str, *, is_loop: bool) -> tuple[Scope, bool, Saved | None]:
-        """Reserve a step's or loop's name. Return :meth:`current_scope` and its saved record."""
+        """Reserve a step's or loop's name in the caller's job, loop item or step.
+
+        Return that owner, whether it was guessed, and what an earlier run saved under the name.
+        """
         scope, is_adopted = self.current_scope(name)
         saved = scope.claim(name, is_loop=is_loop, is_adopted=is_adopted)
         return scope, is_adopted, saved
 
     def enter(self, scope: Scope, loop: BegunLoop | None, *, is_adopted: bool) -> None:
-        """Open the scope of a loop's item, or of a step if ``loop`` is None."""
+        """Start a loop's item, or a step. ``is_adopted`` means a thread without job context."""
         scope.is_adopted = scope.is_concurrent = is_adopted
         for other in self.scopes_in(scope.outer[0]) if self.open_scopes else ():
             scope.is_concurrent = other.is_concurrent = True
@@ -93,7 +96,7 @@ class Steps:
             ENTERED.set(scope)
 
     def exit(self, scope: Scope) -> None:
-        """Close the scope of an item or a step, and any loop that is still open inside it."""
+        """End a loop item or a step, and any loop that is still open inside it."""
         self.open_scopes.pop(scope, None)
         ENTERED.set(scope.entered_from)
         for other, loop in self.open_scopes.copy().items():
@@ -131,7 +134,7 @@ class Steps:
             self.keeper.after_commit(self.keeper.save)  # A crash must not change the path either.
 
     def is_idle(self, scope: Scope) -> bool:
-        """Return whether a yield in ``scope`` would interrupt no step, and only resumable items."""
+        """Return whether yielding here would interrupt no step, and only resumable loop items."""
         if not (scope.saved or scope is self.state):
             return False  # The item has saved nothing, so all of its code would run again.
         return all(

@@ -73,7 +73,10 @@ class Scope:
         return self.outer[0].item if self.step_name else self
 
     def claim(self, name: str, *, is_loop: bool, is_adopted: bool) -> Saved | None:
-        """Reserve a step's or loop's name, and return the record that an earlier run saved."""
+        """Reserve a step's or loop's name, and return the record that an earlier run saved.
+
+        ``is_adopted`` means that the calling thread lacks the job's context variables.
+        """
         if name in self.names:
             refuse(
                 name,
@@ -89,7 +92,7 @@ class Scope:
         return saved
 
     def _take_legacy(self, name: str, is_adopted: bool) -> Saved | None:
-        """Find a record where 0.2.0 saved it: beside the outer step, or in the job's scope."""
+        """Move here and return a record that 0.2.0 saved beside the outer step or at job level."""
         for scope in (self.item, self.chain[-1]) if is_adopted else (self.item,):
             saved = scope.saved.get(name)
             if saved is not None and saved.is_legacy and name not in scope.names:
@@ -126,14 +129,14 @@ class Scope:
                 variable.restore(states[variable.key])
 
     def begin_states(self, *, is_new_work: bool = True) -> Snapshots:
-        """Return snapshots of the ``state()`` values before a step or a loop."""
+        """Copy the ``state()`` values before a step or loop. New work gets the newest values."""
         return {
             variable.key: variable.begin_work() if is_new_work else variable.snapshot()
             for variable, _ in self._visible_variables()
         }
 
     def state_versions(self, earlier: Mapping[str, int]) -> dict[str, int]:
-        """Return each ``state()`` value's version. Fail if one is lower than in ``earlier``."""
+        """Count each ``state()`` value's changes so far. Fail if ``earlier`` counted more."""
         versions = {}
         for variable, _ in self._visible_variables():
             if variable.version < earlier.get(variable.key, 0):
@@ -145,7 +148,7 @@ class Scope:
         return versions
 
     def passed_states(self, states: Snapshots) -> Snapshots:
-        """Omit the snapshots that include work from later in the task, or from concurrent work."""
+        """Omit the ``state()`` copies with changes from later in the task, or concurrent work."""
         return {
             one.key: states[one.key]
             for one, is_shared in self._visible_variables()
@@ -153,9 +156,9 @@ class Scope:
         }
 
     def end_states(self, before: Snapshots, *, is_finished: bool, is_last: bool) -> Snapshots:
-        """Return the ``state()`` snapshots to save after a step or item that began with ``before``.
+        """Return the ``state()`` copies to save after a step or item that began with ``before``.
 
-        ``is_last`` is false for an item after which its loop continues.
+        ``is_finished`` is whether it succeeded. ``is_last`` is False if its loop continues.
         """
         states = {}
         for variable, is_shared in self._visible_variables():
@@ -176,7 +179,7 @@ class Scope:
 
 
 class JobScope(Scope):
-    """A job's outermost scope. Another thread may save it, and neither thread takes a lock."""
+    """Holds a job's top-level steps and loops. Another thread may save them, without a lock."""
 
     def __init__(self, saved: Mapping[str, Saved], max_bytes: int) -> None:
         super().__init__(None, saved)
@@ -191,7 +194,7 @@ class JobScope(Scope):
         self.saved[name], self._changed[name] = saved, None
 
     def dump_value(self, name: str, value: object, replaces: str = "") -> str:
-        """Return a step's result or a cursor as text, or raise ValidationError."""
+        """Encode a result or cursor, or raise ValidationError. ``replaces`` is its old text."""
         room = self._max_bytes - self._size - len(name) + len(replaces)
         try:
             text = encode_result(value, room)

@@ -42,10 +42,7 @@ def refuse(name: str, problem: str) -> NoReturn:
 
 @dataclass(slots=True, eq=False)
 class Snapshot:
-    """A copy of a ``state()`` value, converted to or from text on first use.
-
-    ``version`` is the number of finished steps and items that have changed the value.
-    """
+    """A copy of a ``state()`` value after ``version`` finished steps and items have changed it."""
 
     version: int
     _value: Any = None
@@ -68,7 +65,7 @@ Snapshots = Mapping[str, Snapshot]
 
 @dataclass(slots=True, eq=False)
 class Saved:
-    """The record of a step, or of a loop's position. It never changes once a scope has it.
+    """What is stored for a step, or for a loop's position. It never changes once it is recorded.
 
     Attributes:
         value: The step's result or the loop's cursor, in the format of a task's result.
@@ -110,7 +107,7 @@ _FIELDS: Final = ("value", "finished", "done", "total", "end", "item", "inner")
 
 
 def dump_saved(saved: Saved) -> str:
-    """Return a record as JSON text."""
+    """Return the record of a step or loop as JSON text."""
 
     def dump(one: Saved | Snapshot) -> object:
         if isinstance(one, Snapshot):
@@ -122,7 +119,7 @@ def dump_saved(saved: Saved) -> str:
 
 
 def load_saved(text: str) -> Saved:
-    """Reverse :func:`dump_saved`."""
+    """Parse the stored JSON text of a step's or loop's record."""
 
     def load(data: dict[str, Any]) -> Saved:
         inner = {name: load(one) for name, one in data["inner"].items()}
@@ -139,5 +136,5 @@ def load_saved(text: str) -> Saved:
 
 
 def load_value(text: str) -> Any:
-    """Decode :attr:`Saved.value` into a step's result or a cursor."""
+    """Decode the stored text of a step's result or a loop's cursor."""
     return unpack(load_result(text), "step")

@@ -29,7 +29,7 @@ from vtrr_django.exceptions import JobStopped, ValidationError, is_yield
 
 
 class Step:
-    """Runs or replays a step, whose result is saved under its name.
+    """Tracks one ``step()`` call: decides if its function must run, and saves or replays it.
 
     Each failed or unfinished call has a separate record, with its exception and inner steps.
     """
@@ -188,7 +188,7 @@ class Step:
         return self._steps.state.dump_value(self._name, value), details
 
     def _close_records(self) -> None:
-        """Finish the calls' records. Keep their exceptions, unless they were retries of this call.
+        """Mark the step's calls as finished. Keep their exceptions, unless this call retried them.
 
         Replaying those would make each later run wait between the attempts.
         """

@@ -30,12 +30,10 @@ _CHECK_RATIO: Final = 20
 
 
 class StateVariable:
-    """One call of ``state()``.
+    """Tracks the ``value`` that one ``state()`` call returned, to save and restore copies of it.
 
-    Attributes:
-        key: Its name in :attr:`Saved.states`.
-        value: The object that the job changes.
-        passed: The highest snapshot version that this run has restored or created.
+    ``key`` is its name in saved records. Each finished step or item that changes the value gives it
+    a new version number, and ``passed`` is the highest that this run has restored or created.
     """
 
     def __init__(
@@ -64,7 +62,7 @@ class StateVariable:
         raise ValidationError(self._path, problem) from None
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Restore a saved snapshot, unless this run has already passed a later version."""
+        """Restore a saved copy of the value, unless this run has already reached a newer one."""
         if snapshot.version >= self.passed:
             self._set(snapshot)
             self.passed = snapshot.version
@@ -78,7 +76,7 @@ class StateVariable:
         return self._last.version
 
     def begin_work(self) -> Snapshot:
-        """Return the snapshot for new work, switching to the newest to include all finished work.
+        """Switch to the newest saved value before a new step or loop, and return a copy of it.
 
         After a retry or a deployment, some finished work can come later in the task.
         """
@@ -90,12 +88,12 @@ class StateVariable:
         return self._detour[0]
 
     def end_work(self, begun_with: Snapshot) -> None:
-        """Undo the switch of :meth:`begin_work`, unless the work has changed the value."""
+        """Undo the switch to the newest saved value, unless the step or loop has changed it."""
         if self._detour and self._detour[0] is begun_with and self.passed < self.version:
             self._set(self._detour[1])
 
     def snapshot(self, *, measures: bool = True) -> Snapshot:
-        """Return the current value, or raise ValidationError if it cannot be saved."""
+        """Copy the value, or raise ValidationError. ``measures`` forces a check of its size."""
         try:
             self._last = last = Snapshot(self._last.version, _copy(self.value, self._last.value, 0))
         except Unsupported as error:
@@ -107,7 +105,7 @@ class StateVariable:
         return last
 
     def count_change(self, snapshot: Snapshot) -> None:
-        """Give the next version to a snapshot that has the changes of a finished step or item."""
+        """Increment the version of a copy that has the changes of a finished step or item."""
         if snapshot.version < self._newest.version:
             self.refuse(
                 "An item that failed earlier has changed it, but so have later steps or loops. "
