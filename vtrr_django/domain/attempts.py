@@ -21,7 +21,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Attempt:
-    """A run that did not end its job. ``error_class`` is empty if its lease expired."""
+    """A run of a job that was retried, or whose lease expired (``error_class`` is then empty)."""
 
     worker_id: str
     started_at: datetime
@@ -30,12 +30,12 @@ class Attempt:
 
 
 def encode_error(error_class: str, traceback: str) -> str:
-    """Return the error field of a log entry, as JSON."""
+    """Return an error as the JSON text that a job's log of earlier attempts stores."""
     return json.dumps([error_class, traceback])
 
 
 def append_attempt(log: str | None, started_at: int, worker_id: str | None, error: str) -> str:
-    """Return the log with a new entry, unless it is full."""
+    """Add an attempt to a job's log unless it is full. ``started_at`` is in Unix microseconds."""
     log = log or ""
     if len(log) >= MAX_LOG_LENGTH:
         return log
@@ -43,7 +43,7 @@ def append_attempt(log: str | None, started_at: int, worker_id: str | None, erro
 
 
 def read_attempts(log: str | None) -> tuple[Attempt, ...]:
-    """Decode a log. A corrupt one counts as empty, so that its job can still run."""
+    """Decode a job's attempt log. A corrupt one counts as empty, so that the job can still run."""
     if not log:
         return ()
     try:

@@ -148,7 +148,6 @@ def check_integer(value: object, path: str, minimum: int, maximum: int) -> int:
 
 
 def _check_name(value: object, path: str, max_length: int) -> str:
-    """Return a plain str of 1 to ``max_length`` characters, without control characters."""
     if not isinstance(value, str) or not 1 <= len(value) <= max_length:
         got = describe(value)
         if isinstance(value, str) and value:

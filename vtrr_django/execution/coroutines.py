@@ -168,8 +168,8 @@ def depth() -> int:
 def interrupt(ident: int, exception: type[BaseException], outer: int = 0) -> bool:
     """Raise an exception in another thread, or in the coroutine that it is waiting for.
 
-    ``ident`` is the thread, and ``outer`` its :func:`depth` when the job started. Return False if
-    raising isn't safe now.
+    ``ident`` is the thread, and ``outer`` the number of coroutines that it was waiting for when
+    the job started. Return False if raising isn't safe now.
     """
     thread = _threads.setdefault(ident, _CoroutineState())
     with _interrupting:
@@ -214,7 +214,7 @@ def _interrupt_coroutine(
 
 
 def _skip_join_at_exit() -> None:
-    """Keep a stuck coroutine from blocking the worker's exit.
+    """Keep a hung coroutine from blocking the worker's exit.
 
     Python joins the threads of a ``ThreadPoolExecutor`` at exit, even if they are daemon threads.
     """

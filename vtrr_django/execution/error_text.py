@@ -203,7 +203,6 @@ def _too_large_to_print(values: tuple[object, ...]) -> bool:
 
 
 def _job_frames(frames: TracebackType | None) -> TracebackType | None:
-    """Skip the frames of this package that lead to the job."""
     first = frames
     while first is not None:
         module = first.tb_frame.f_globals.get("__name__") or ""

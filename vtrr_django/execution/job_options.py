@@ -37,8 +37,7 @@ def check_expiry(lease: Lease) -> None:
 class RestoredContext:
     """Restores a job's ``CONTEXT`` values for one attempt, including the logging of its outcome.
 
-    Attributes:
-        raised: The exception that ended the attempt, if any.
+    ``raised`` is the exception that ended the attempt, if any.
     """
 
     def __init__(self, lease: Lease) -> None:

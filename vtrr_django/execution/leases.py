@@ -71,7 +71,7 @@ class Lease:
         committing: An atomic job is about to end its own lease.
         saved: The store already has the outcome.
         unanswered: A call with the outcome got no reply, so the store may have it.
-        dropped_as: The reason given to :meth:`LeaseTracker.drop`.
+        dropped_as: Why the worker stopped renewing it without an outcome, such as "died".
         prefetch: A marker object shared by the jobs that one slot runs one after another.
         in_transaction: ``TENANT_SCOPE`` has opened a transaction around the job.
         steps: Set once the job has called ``step()``, ``iterate()`` or ``state()``.
@@ -103,7 +103,7 @@ class Lease:
         return job_extra(self.job, self.tracker.worker_id)
 
     def ended_by_own_call(self) -> bool:
-        """Return whether the lease has not expired, so our unanswered call must have ended it."""
+        """Return whether a save whose reply was lost must have ended this unexpired lease."""
         age = time.monotonic() - self.renewed_at
         return self.unanswered and not self.lost and age < self.tracker.config.lease_seconds
 
@@ -168,7 +168,7 @@ class LeaseTracker:
     ) -> list[Lease]:
         """Save the outcomes of ``finished`` and lease jobs in one call.
 
-        ``prefetches`` has the number of jobs to lease for each free slot (see ``assign_slots()``).
+        ``prefetches`` has the number of jobs to lease for each free slot. Return the new leases.
         Pass ``stale`` if this thread's connections have been idle and need a check.
         """
         if self._pending:
@@ -269,7 +269,7 @@ class LeaseTracker:
         self.source.report_slots(self.worker_id, self.slots or len(self.held()))
 
     def save_now(self, lease: Lease, outcome: Outcome) -> None:
-        """Save one job's outcome now. If that fails, it is saved with the rest of its prefetch."""
+        """Save one job's outcome now. If that fails, the worker's next call to the store does."""
         if lease.saved:
             return
         lease.outcome = outcome
@@ -289,7 +289,7 @@ class LeaseTracker:
         results: Sequence[bool],
         new: Sequence[Lease] = (),
     ) -> None:
-        """Record whether the store accepted each outcome, and track the ``new`` leases."""
+        """Stop tracking ``finished`` and track ``new``. ``results`` says which were saved."""
         rejected = []
         with self._lock:
             self._held.difference_update(finished)
@@ -312,7 +312,7 @@ class LeaseTracker:
             lease.lost = True
 
     def _save_problems(self) -> None:
-        """Save each problem outcome in a separate call. Raise an exception only in an outage."""
+        """Save outcomes that may have made a call fail, one per call. Only raise in an outage."""
         if time.monotonic() < self._problems_due:
             return
         self._problems_due = time.monotonic() + PROBLEM_PAUSE
@@ -354,7 +354,6 @@ class LeaseTracker:
             )
 
     def defer(self, finished: Iterable[Lease]) -> None:
-        """Keep these leases' outcomes pending until the next call to the store."""
         self._pending.extend(finished)
 
     @property
@@ -406,7 +405,6 @@ class LeaseTracker:
             return True
 
     def held(self) -> list[Lease]:
-        """Return the leases that need to be renewed."""
         with self._lock:
             return list(self._held)
 

@@ -42,7 +42,7 @@ def job_label(job_id: str, task_name: str | None, partition_key: str | None) -> 
 
 
 def label(job: LeasedJob) -> str:
-    """Return the :func:`job_label` of a leased job."""
+    """Return a leased job's id, task and tenant for a log message."""
     return job_label(job.id, job.task_name, job.partition_key)
 
 

@@ -66,7 +66,7 @@ BEAT_INTERVAL: Final = 60.0
 
 @dataclass
 class MaintenanceStep:
-    """One maintenance step for one queue. ``due`` is a ``time.monotonic()`` timestamp."""
+    """A queue's periodic action, run every ``interval`` seconds and next at monotonic ``due``."""
 
     action: Callable[[], object]
     interval: float
@@ -108,15 +108,11 @@ def create_steps(
     tracker: LeaseTracker | None = None,
     hooks: WorkerHooks | None = None,
 ) -> dict[str, MaintenanceStep]:
-    """Return a queue's steps by name, in order. A remote queue has none.
+    """Return a queue's maintenance steps by name, in order. A remote queue has none.
 
-    Args:
-        source: The queue.
-        worker_id: The worker to record as alive.
-        beat: Whether Celery beat runs the steps.
-        run: Wraps steps that make jobs ready, so the worker can run them without Celery triggers.
-        tracker: The worker's leases on the queue.
-        hooks: Prepare the connections for each step.
+    ``worker_id`` is recorded as alive, and ``tracker`` has that worker's leases. ``beat`` is
+    whether Celery beat runs the steps. ``hooks`` prepare the connections for each step. ``run``
+    wraps steps that make jobs ready, so that the worker can run those without Celery triggers.
     """
     if (queue := source.maintained) is None:
         return {}
@@ -171,9 +167,8 @@ def create_steps(
 class MaintenanceThread(BackgroundThread):
     """Runs the maintenance steps of one store's queues when they are due.
 
-    Attributes:
-        final_steps: The steps to run once more when the thread stops.
-        ready: Set after the step ``ready_after`` has first run for every queue.
+    It sets the event ``ready`` once the step ``ready_after`` has run for every queue, and runs
+    ``final_steps`` once more when it stops.
     """
 
     def __init__(self, trackers: Sequence[LeaseTracker], run: RunStep | None = None) -> None:

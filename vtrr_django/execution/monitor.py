@@ -33,7 +33,7 @@ MAX_WAIT: Final = 0.5
 
 @dataclass(slots=True)
 class JobWatch:
-    """A running job's latest and last saved progress, and whether it has noticed a stop request."""
+    """A job's latest (``values``) and ``saved`` progress, and if it ``noticed`` a stop request."""
 
     job: LeasedJob
     values: Values | None = None
@@ -75,7 +75,7 @@ class Monitor(BackgroundThread):
         self._calls: SimpleQueue[tuple[Callable[[], Any], SimpleQueue[Any]]] = SimpleQueue()
 
     def begin(self, job: LeasedJob) -> None:
-        """Raise JobStopped if the job has a stop request, or else watch a batch member."""
+        """Raise JobStopped if a starting job should stop. Poll for stops if it is in a batch."""
         if self.should_stop(job) or has_stop_option(job.options or {}, job.enqueued_at):
             raise JobStopped
         if job.batch_id is not None:
@@ -141,7 +141,6 @@ class Monitor(BackgroundThread):
         return self.watches.setdefault(job.token, JobWatch(job))
 
     def should_stop(self, job: LeasedJob) -> bool:
-        """Return whether this process has received a request to stop a job."""
         enqueued_at = self.requests.get(job.id)
         return enqueued_at is not None and enqueued_at >= job.enqueued_at
 
@@ -151,7 +150,7 @@ class Monitor(BackgroundThread):
         return watch is not None and watch.noticed
 
     def end(self, job: LeasedJob, token: str | None, connections: Callable[[], Any]) -> None:
-        """Stop watching a job and save its last progress. Pass no token if it ended its lease."""
+        """Save a job's last progress in ``connections()``. ``token`` is None if its lease ended."""
         watch = self.watches.pop(job.token, None)
         if watch is None or (values := watch.values) is None:
             return

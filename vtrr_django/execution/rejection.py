@@ -10,7 +10,7 @@ from vtrr_django.execution import error_text
 
 
 def fallback_outcome(outcome: Outcome, error: BaseException) -> Outcome:
-    """Return an outcome without the result or traceback. A completed job becomes a failed one."""
+    """Strip the result and traceback from an outcome that can't be saved. A success then fails."""
     if outcome.kind is OutcomeKind.ACK:
         cause = error.problem if isinstance(error, DataRejected) else error_text.reason(error)
         reason = f"The job ran, but its result could not be saved. {cause}"

@@ -26,10 +26,8 @@ RENEWALS_PER_CALL = 500
 class LeaseRenewer(BackgroundThread):
     """The thread that renews a process's leases on one store, and records its shutdown on them.
 
-    Attributes:
-        is_shutting_down: A function to poll for a shutdown, if the process gets no signal.
-        also: Extra work for each tick, which returns when it is next due. By default, it saves the
-            outcomes that are pending after an outage.
+    It polls ``is_shutting_down`` if the process gets no signal. Each round calls ``also``, which
+    returns when it is next due, and by default saves the outcomes that an outage left pending.
     """
 
     def __init__(self, trackers: Sequence[LeaseTracker]) -> None:
@@ -94,13 +92,11 @@ class LeaseRenewer(BackgroundThread):
 
 
 class RenewalSchedule:
-    """Renews a tracker's leases every third of ``LEASE_SECONDS``.
+    """Renews one worker's leases on a queue every third of ``LEASE_SECONDS``.
 
     It skips leases that are younger than half of that interval, so short jobs are never renewed.
-    Every lease is still renewed by the time half of it has elapsed.
-
-    Attributes:
-        late_at: When another thread should call :meth:`renew`, unless a renewal succeeds first.
+    Every lease is still renewed by the time half of it has elapsed. If no renewal has succeeded by
+    ``late_at``, another thread should call :meth:`renew`.
     """
 
     def __init__(self, tracker: LeaseTracker) -> None:

@@ -140,11 +140,10 @@ class Runner:
         return None
 
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
-        """Return the task's ``self`` for one attempt."""
         return TaskContext(runnable, lease.job, lease.tracker.worker_id)
 
     def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> Outcome | None:
-        """Call the task in its scope. Return its outcome, or None after the hard time limit."""
+        """Run the task in ``TENANT_SCOPE``. Return its outcome, or None past the hard limit."""
 
         def complete() -> Outcome | None:
             value = self._return_value(lease, runnable, context)
@@ -316,7 +315,6 @@ def _start(lease: Lease, runnable: Runnable, context: TaskContext) -> None:
 
 
 def _ended(lease: Lease, runnable: Runnable, outcome: Outcome | None) -> Outcome | None:
-    """Pass an outcome to the task's ``ended()`` hook, whose exceptions are only logged."""
     if outcome is None:
         return None
     try:
@@ -340,7 +338,6 @@ def _is_interruption(exc: BaseException | None) -> bool:
 
 
 def _requested_outcome(lease: Lease, exc: Any, runnable: Runnable) -> Outcome | None:
-    """Return the outcome that an exception such as ``Retry`` or ``Snooze`` requests, or None."""
     match exc:
         case Snooze():
             delay = check_delay(exc.delay, "Snooze.delay")

@@ -18,7 +18,7 @@ CHECK_SECONDS = 0.25
 
 
 class ShutdownMarks:
-    """Records a shutdown on a tracker's leases, except for jobs past their hard time limit."""
+    """Records a shutdown on a worker's leases, so their expiry doesn't use up ``MAX_TIMEOUTS``."""
 
     def __init__(self, tracker: LeaseTracker) -> None:
         self._tracker = tracker
@@ -27,7 +27,10 @@ class ShutdownMarks:
         self._outage = Outage(activity, tracker.log_extra, logging.WARNING)
 
     def update(self, *dropped: Lease) -> float:
-        """Mark new and ``dropped`` leases, unmark overdue ones, and return when to repeat this."""
+        """Record the shutdown on held and ``dropped`` leases, and return when to repeat this.
+
+        The record is removed from jobs that have exceeded their hard time limit.
+        """
         wanted = {
             one for one in (*self._marked, *self._tracker.held(), *dropped) if not one.overdue
         }
@@ -54,7 +57,7 @@ class ShutdownMarks:
 
 @contextmanager
 def uncounted_wait(lease: Lease) -> Iterator[None]:
-    """Mark a last attempt's lease while it waits to run alone, so another crash can't fail it."""
+    """Keep a crash from failing a job on its last attempt, while it waits to run alone."""
     tracker, job = lease.tracker, lease.job
 
     def mark(stopping: bool) -> None:

@@ -60,11 +60,8 @@ class JobSource(ABC):
     """A worker's interface to a queue. The defaults suit a remote queue, which a server maintains.
 
     The methods are called from several threads. The worker treats any exception as an outage, and
-    repeats the call later.
-
-    Attributes:
-        maintained: The queue to maintain, or None if this process has no direct access to it.
-        contact: When this process last reached that store.
+    repeats the call later. ``maintained`` is the queue to maintain, or None if this process has no
+    direct access to it. ``contact`` tracks when this process last reached its store.
     """
 
     name: str
@@ -123,12 +120,15 @@ class JobSource(ABC):
         """Map ids to ``enqueued_at`` for the jobs that should stop. Other jobs may be included."""
 
     def with_grace(self, operation: Callable[[float], T]) -> T:
-        """Call an operation that may reclaim leases, first granting grace after an outage."""
+        """Call ``operation(deadline)`` to reclaim. After an outage, first let workers renew."""
         contact = self.contact
         return operation(math.inf) if contact is None else contact.call(self.config, operation)
 
     def reclaim_before(self, deadline: float, *, dispatch: bool = False) -> int:
-        """Reclaim expired leases and return their number. ``dispatch`` sends Celery triggers."""
+        """Reclaim expired leases and return their number. ``dispatch`` sends Celery triggers.
+
+        ``deadline`` is the ``time.monotonic()`` after which a local queue reclaims no more.
+        """
         if (queue := self.maintained) is None:
             return 0
         return queue.reclaim_and_dispatch() if dispatch else queue.reclaim()

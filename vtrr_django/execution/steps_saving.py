@@ -20,7 +20,7 @@ MAX_INTERVAL: Final = 0.5
 
 
 class StepStore(Protocol):
-    """Stores resumable jobs' state. ``core.steps.StepRows`` describes the methods."""
+    """Saves and loads resumable jobs' state, and reads which tenants are paused or waiting."""
 
     def load(self, job: LeasedJob) -> dict[str, Saved]: ...
     def load_one(self, job: LeasedJob, name: str) -> Saved | None: ...
@@ -33,7 +33,7 @@ class StepStore(Protocol):
 
 @dataclass(eq=False)
 class ResumableRun:
-    """A resumable job in this process."""
+    """A running resumable job, whether it has saved any steps, and whether it lost its lease."""
 
     job: LeasedJob
     steps: Steps
@@ -42,12 +42,11 @@ class ResumableRun:
 
 
 class Slices:
-    """One queue's resumable jobs in this worker. Only the monitor's thread saves and polls.
+    """Saves the state of one queue's running resumable jobs, and polls for reasons to yield.
 
-    Attributes:
-        running: The running jobs, by lease token.
-        latest, previous: The paused and waiting tenants that the last two polls found.
-        due: The ``time.monotonic()`` of the next :meth:`tick`, or 0 after a pause.
+    ``running`` has the jobs by lease token. ``latest`` and ``previous`` are the paused and waiting
+    tenants of the last two polls. Only the monitor's thread calls :meth:`tick`, at the
+    ``time.monotonic()`` in ``due``, which is 0 after a pause.
     """
 
     def __init__(self, store: StepStore, time_slice: float | None) -> None:
@@ -66,7 +65,6 @@ class Slices:
         return self.running.setdefault(run.job.token, run)
 
     def tick(self) -> None:
-        """Save the running jobs' state, and poll for paused and waiting tenants."""
         self.due = time.monotonic() + self.interval
         if runs := list(self.running.values()):
             self.save(runs)

@@ -59,7 +59,10 @@ def _open_blocks() -> list[Callable[[Callable[[], None]], None]]:
 
 
 class Slice(Keeper):
-    """One run of a resumable job. It takes no lock, because a time limit can interrupt it."""
+    """Decides when one run of a resumable job saves and yields.
+
+    It takes no lock, because a time limit can interrupt it.
+    """
 
     saves = True
 
@@ -86,7 +89,7 @@ class Slice(Keeper):
         return self._slices.add(self._run).steps
 
     def _call(self, function: Callable[[], T]) -> T:
-        """Call a function outside the job's transactions and scope, in the monitor's thread."""
+        """Call a function outside the job's transactions and ``TENANT_SCOPE``."""
         if self._monitor.enabled:
             return self._monitor.call(function)
         with self._slices.store.outside_scope():
@@ -136,7 +139,7 @@ class Slice(Keeper):
             callback()
 
     def report(self, done: int, total: int | None, name: str) -> None:
-        """Report a loop's progress, unless the job has reported its own since the loop began."""
+        """Report ``done`` of ``total`` items of loop ``name``, unless the job reports its own."""
         if not done or self._reported in (None, self._monitor.values(self._job)):
             self._reported = done, total, name
             self._monitor.remember(self._job, self._reported)
@@ -211,7 +214,6 @@ class Slice(Keeper):
         return all(one.rivals(self._job.partition_key) for one in polls)
 
     def _loses_turn(self, now: float) -> bool:
-        """Return whether the job must give its slot to a waiting tenant."""
         slices = self._slices
         self._not_before = now + slices.interval
         ends = self._call(partial(slices.store.take_turn, self._job, now - self._started_at))

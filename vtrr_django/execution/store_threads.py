@@ -27,11 +27,8 @@ def group_by_store(trackers: Iterable[LeaseTracker]) -> list[list[LeaseTracker]]
 class StoreThreads:
     """Creates, starts and stops the background threads for the queues of one store.
 
-    Args:
-        trackers: One group from :func:`group_by_store`.
-        maintenance: Replaces the default maintenance thread.
-        on_jobs: Called with the names of queues that may have new jobs, if the store reports them.
-        is_shutting_down: See :class:`LeaseRenewer`.
+    ``maintenance`` replaces the default maintenance thread. ``on_jobs`` gets the names of queues
+    that may have new jobs. ``is_shutting_down`` is polled if the process gets no shutdown signal.
     """
 
     def __init__(

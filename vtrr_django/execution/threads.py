@@ -27,11 +27,9 @@ class StoreThread(threading.Thread):
 
 
 class BackgroundThread(StoreThread, ABC):
-    """Calls :meth:`tick` whenever work is due, until it is stopped.
+    """A thread that calls :meth:`tick` inside the context manager ``guard`` whenever work is due.
 
-    Attributes:
-        busy_since: When the current tick began, or infinity. The heartbeat file checks this.
-        guard: A context manager that surrounds each tick.
+    ``busy_since`` is when the current tick began, or infinity. The heartbeat file checks it.
     """
 
     def __init__(self, name: str, hooks: WorkerHooks, worker_id: str) -> None:

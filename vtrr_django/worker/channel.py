@@ -17,7 +17,7 @@ class Death(NamedTuple):
         prefix: The start of its lease tokens.
         traceback: The stack of the thread that crashed, if it is known.
         interrupted: Maps each running job's token to a failure reason, or "" if it may be innocent.
-        ended: The run times of its last finished jobs by token, from ``Ledger.ended()``.
+        ended: The run times of its last finished jobs by token, or -1 if the outcome is unknown.
     """
 
     prefix: str
@@ -38,8 +38,8 @@ class Assignment:
         job: A pickled job to run alone, instead of leasing jobs.
         stopped: The process runs no jobs, and only ends the leases of dead processes.
         on_hold: The process leases no jobs until it receives "begin".
-        may_drain: The parent understands the message "draining".
-        may_pause: The parent understands the message "suspect".
+        may_drain: The parent accepts "draining", which reports that the process needs replacing.
+        may_pause: The parent accepts "suspect", a request to isolate a job with expired leases.
         exclusive: ``job`` waits until the worker's other jobs have ended.
     """
 

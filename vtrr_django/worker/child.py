@@ -63,7 +63,7 @@ EXIT_SECONDS = 10.0
 
 
 class Recovery(Protocol):
-    """Operations on the leases of other processes. ``QueueRecovery`` describes them."""
+    """Ends or renews other processes' leases, and moves a job's lease to a process of its own."""
 
     def end_leases(self, death: Death) -> None: ...
     def renew(self, renewal: Renewal) -> None: ...
@@ -259,7 +259,7 @@ def _wait_for_recoveries() -> None:
 
 
 class _RecordingRunner(Runner):
-    """A runner that records each job's start, deadline and end in the ledger for the parent."""
+    """Runs jobs, and records each start, deadline and end in memory shared with the parent."""
 
     def __init__(self, link: ParentLink, watchdog: Watchdog) -> None:
         super().__init__(watchdog)

@@ -32,7 +32,7 @@ A long job that is prefetched and released keeps its turn, so a new tenant would
 
 
 class ParentLink(Protocol):
-    """A worker process's link to its parent. ``prefix`` starts the process's lease tokens."""
+    """A worker process's link to its parent, which can pause it. ``prefix`` starts its tokens."""
 
     prefix: str
     is_paused: bool
@@ -214,7 +214,7 @@ class Executor(threading.Thread):
         return running is not None and running.overdue
 
     def take_prefetch(self) -> list[Lease]:
-        """Remove and return the prefetch's finished and unstarted jobs, for the caller to save.
+        """Remove and return this thread's finished and unstarted leases, for the caller to save.
 
         They all belong to one queue, because an executor saves its outcomes before changing queues.
         """

@@ -44,10 +44,12 @@ MIN_WAKE_GAP, MAX_WAKE_GAP = 0.005, 0.2
 
 @dataclass(slots=True, eq=False)
 class PollState:
-    """The polling state of one queue, guarded by the fetcher's lock.
+    """When a worker next polls one queue. The fetcher's lock guards it, and times are monotonic.
 
-    ``wake_at`` is separate from ``poll_at``, so that a call under way cannot postpone a wake-up.
-    Until ``closed_until``, the queue's rate or throttle lets no job start.
+    A queue is ``active`` while leasing finds jobs, and is otherwise polled at ``poll_at``. A
+    notification sets ``wake_at`` instead, so that a call under way cannot postpone it. Until
+    ``closed_until``, a rate or throttle lets no job start. ``version`` counts changes, and
+    ``executors`` the threads that are serving the queue.
     """
 
     tracker: LeaseTracker
@@ -71,13 +73,13 @@ class PollState:
         return min(self.poll_at, self.wake_at)
 
     def wake_after(self, at: float) -> None:
-        """Schedule a wake-up for ``at``, or later if recent wake-ups found no jobs."""
+        """Schedule an early poll for ``at``, or later if recent ones found no jobs."""
         self.wake_at = min(self.wake_at, max(at, self.woken_at + self.wake_gap))
 
 
 @dataclass(slots=True, eq=False)
 class ExecutorState:
-    """An executor's state for the fetcher. The executor itself sets the last three fields."""
+    """Which queue a job thread serves, since when, and how many jobs it wants from each queue."""
 
     queue: PollState | None = None
     since: float = 0.0
@@ -89,15 +91,15 @@ class ExecutorState:
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """Permission for an executor to make one call to a queue.
+    """Permission for an executor (a thread that runs jobs) to make one call to a queue.
 
     Attributes:
         count: The number of jobs to lease. With 0, the call only saves outcomes.
         stale: The executor has been idle, so its connections need a check.
         conclusive: An empty result means that the queue is idle.
         is_poll: This is the only poll of an idle queue.
-        version: The queue's change counter at the start. If it is outdated, no backoff follows.
-        epoch: The fetcher's epoch at the start. It increases whenever jobs may have been enqueued.
+        version: The queue's change counter at the start. If it changes, no backoff follows.
+        epoch: The value at the start of a counter that grows whenever jobs may have been enqueued.
     """
 
     queue: PollState
@@ -110,7 +112,7 @@ class Turn:
 
 
 class Fetcher:
-    """Tells each executor thread when to lease from which queue. ``Worker`` has the arguments."""
+    """Tells each of a worker's job threads when to lease from which queue, and how many jobs."""
 
     def __init__(
         self,
@@ -248,7 +250,8 @@ class Fetcher:
     def alone(self, *, released: int) -> Iterator[bool]:
         """Let one job run alone: stop leasing during the block, and first wait for other jobs.
 
-        Yield False if another executor is doing this, or if the worker is stopping.
+        Yield False if another thread is doing this, or if the worker is stopping. ``released``
+        is the number of jobs that the caller has put back, which don't count for ``max_jobs``.
         """
         deadline = time.monotonic() + ALONE_SECONDS
         with self._changed:

@@ -21,7 +21,7 @@ PAUSE_SECONDS: Final = 0.5
 
 
 class Isolation:
-    """Tracks the process that runs an unexplained suspect, and pauses the others if needed."""
+    """Runs jobs that may have killed a whole worker one at a time, pausing others if needed."""
 
     def __init__(self) -> None:
         self._interrupted: deque[str] = deque(maxlen=MAX_JOBS)
@@ -41,13 +41,13 @@ class Isolation:
         self._is_waiting = process.assignment.exclusive
 
     def on_exit(self, process: WatchedProcess) -> None:
-        """Record the jobs that an exited process left unfinished, which are now explained."""
+        """Record an exited process's unfinished jobs, which evidently didn't kill the parent."""
         self._interrupted.extend(job.job_id for job in process.ledger.running())
         if process is self._process:
             self._process, self._is_waiting = None, False
 
     def update(self, processes: Collection[WatchedProcess]) -> None:
-        """Pause the other processes for a last attempt, and begin it once their jobs have ended."""
+        """Pause ``processes`` for a crashing job's last attempt, and begin it once they're idle."""
         own, elapsed = self._process, time.monotonic() - self._started_at
         pauses = own is not None and own.assignment.exclusive and elapsed < LONG_JOB_SECONDS
         for process in processes:

@@ -42,7 +42,7 @@ def become_parent(options: ParentOptions, *, verbose: bool) -> NoReturn:
 
 
 def inherited_files() -> list[int]:
-    """Return the file descriptors of the channel and ledger, or [] if there is no parent."""
+    """Return the descriptors of the socket and memory shared with the parent, or [] without one."""
     return [int(file) for file in os.environ.pop(_CHILD, "").split()]
 
 

@@ -22,7 +22,11 @@ _MAX_TRACEBACK = 32 * 1024
 
 
 class Running(NamedTuple):
-    """A job that has started and not ended. ``deadline`` is 0 without a hard time limit."""
+    """A running job, as its process records it in shared memory for the parent.
+
+    ``slot`` is its thread's index and ``thread`` the native id. ``group`` is a hash of its queue,
+    tenant and task. ``deadline`` is the ``time.monotonic()`` of its hard time limit, or 0.
+    """
 
     slot: int
     token: str
@@ -33,14 +37,12 @@ class Running(NamedTuple):
 
 
 class Ledger:
-    """Holds each thread's running job, and a ring buffer of the most recently ended jobs.
+    """Shared memory where a process records its running and recently ended jobs for the parent.
 
-    Records are never removed from the ring, because the store ignores tokens that are outdated.
-
-    Attributes:
-        times: Each thread's deadline, followed by the last time that the process ran Python code.
-        started: The number of jobs that each thread has started. The parent cannot read it.
-        file: The mapped file. ``faulthandler`` appends the stack of a crashing thread to it.
+    Ended jobs are only overwritten, never removed, because the store ignores ended leases' tokens.
+    ``times`` has each thread's deadline, followed by when the process last ran Python code.
+    ``started`` counts each thread's jobs, and is not shared. ``faulthandler`` appends the stack of
+    a crashing thread to the mapped ``file``.
     """
 
     def __init__(self, threads: int, file: int | None = None) -> None:

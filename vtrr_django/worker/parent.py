@@ -279,7 +279,7 @@ class Parent:
     def _on_suspect(
         self, process: WatchedProcess, job: bytes, alone: tuple[str, int], prefix: str, last: bool
     ) -> None:
-        """Isolate a job whose leases have expired, possibly in another worker."""
+        """Isolate a pickled job whose leases have expired. ``last`` is true on its last attempt."""
         unexplained = self._isolation.is_unexplained(alone[0])
         self._on_isolate(
             process, job, alone, prefix, unexplained=unexplained, exclusive=unexplained and last
@@ -295,7 +295,11 @@ class Parent:
         unexplained: bool = False,
         exclusive: bool = False,
     ) -> None:
-        """Start a process for one job, or reply with a delay. ``alone`` is its id and group."""
+        """Start a process for one pickled job, or reply with a delay.
+
+        ``alone`` is its id and ``group_of()`` hash. ``unexplained`` jobs may have killed a whole
+        worker, so they run one at a time. An ``exclusive`` job also pauses the other processes.
+        """
         now, delay, started = time.monotonic(), 0.0, None
         groups = [other.alone[1] for other in self._processes.values() if other.alone]
         has_room = alone[1] not in groups and len(groups) <= len(self._places)
@@ -350,7 +354,7 @@ class Parent:
             self._replace(process, status, len(death.interrupted) - len(process.stuck))
 
     def _replace(self, process: WatchedProcess, status: int, running: int) -> None:
-        """Replace a process that died, or stop if the command itself has failed."""
+        """Replace a process that died with ``running`` jobs, or stop if the command has failed."""
         place = self._vacate(process)
         self._counts.update(jobs=running, died=running)
         if not process.ready and self._loaded and not self._stopping:

@@ -23,11 +23,10 @@ CRASHING = f"A worker process has crashed {MAX_CRASHES} times in a row. See the 
 
 @dataclass
 class Place:
-    """A position for one worker process. While it is empty, the next starts at ``start_at``.
+    """One of the ``--processes`` positions. If it is empty, a process starts at ``start_at``.
 
-    Attributes:
-        overlaps: This is the only place, and its process started while older ones were running.
-            They may have held something that it needs, such as a port.
+    ``crashes`` counts early crashes in a row. ``overlaps`` means that this is the only position,
+    and that its process started beside older ones, which may hold something it needs, like a port.
     """
 
     number: int

@@ -41,7 +41,7 @@ at_fork(after_in_child=_reset_sigterm)
 def replace_process(environment: Mapping[str, str] | None = None) -> NoReturn:
     """Restart this process with the same command line, pid and, by default, environment.
 
-    Pass it as ``Worker(replace=...)``. It ends stuck threads and closes Python's files and sockets.
+    Pass it as ``Worker(replace=...)``. It ends hung threads and closes Python's files and sockets.
     """
     if not sys.executable or not sys.orig_argv:
         raise WorkerError(

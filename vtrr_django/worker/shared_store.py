@@ -38,7 +38,7 @@ class _ExecutorCall:
 
 
 class SharedStore:
-    """A small pool of connections through which executors call one store. Jobs never use it."""
+    """A few connections through which a worker leases and finishes jobs. Tasks never use them."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -49,7 +49,7 @@ class SharedStore:
     def finish_and_lease(
         self, tracker: LeaseTracker, finished: list[Lease], count: int
     ) -> list[Lease]:
-        """Call :meth:`LeaseTracker.finish_and_lease`, possibly together with other executors."""
+        """Save ``finished`` and lease up to ``count`` jobs, in one call with waiting threads."""
         prepare_thread()
         request = _ExecutorCall(tracker, finished, count)
         if shared := self._acquire(request):

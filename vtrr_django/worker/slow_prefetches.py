@@ -14,7 +14,7 @@ from vtrr_django.worker.fetcher import Fetcher
 
 
 class SlowPrefetches:
-    """Saves the finished jobs of slow prefetches and releases the rest, in the renewer's thread."""
+    """Keeps a slow job from delaying those leased with it, by saving or releasing them."""
 
     def __init__(
         self, threads: StoreThreads, fetcher: Fetcher, executors: Sequence[Executor]
@@ -26,7 +26,7 @@ class SlowPrefetches:
         threads.renewer.also = self._tick
 
     def watch_prefetch(self, tracker: LeaseTracker) -> None:
-        """Wake the renewer, if necessary, so that it sees the deadline of a new prefetch."""
+        """Wake the lease renewer, if necessary, to time the jobs that a thread has just leased."""
         if not self._watching and tracker in self._trackers:
             self._renewer.wake()
 

@@ -46,10 +46,9 @@ class SupervisorMessage(enum.Enum):
 class Supervisor:
     """Manages the threads of one ``Worker.run()`` call.
 
-    Attributes:
-        mailbox: Receives messages. Unlike a lock or an Event, it is safe in a signal handler.
-        aborted: The run ended without waiting for its jobs.
-        needs_restart: A job exceeded its hard time limit, and no stop was requested.
+    Messages arrive in ``mailbox``, which unlike a lock or an Event is safe in a signal handler.
+    ``aborted`` means that the run ended without waiting for its jobs, and ``needs_restart`` that a
+    job exceeded its hard time limit and no stop was requested.
     """
 
     def __init__(

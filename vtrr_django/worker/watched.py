@@ -41,14 +41,14 @@ class WatchedProcess:
         ready: It has loaded the project, and may hold leases.
         draining: It has reached --max-memory or --max-jobs, and is finishing its running jobs.
         replaced: It was told that another process writes its heartbeat file.
-        paused: It was told to lease no jobs, because a suspect needs the whole worker.
+        paused: It was told to lease no jobs, so that a job that may cause crashes can run alone.
         done: Its worker has stopped in an orderly way.
         abandoned_at: When it stopped without waiting for all of its jobs, or infinity.
         stop_level: 1 if it was told to stop, and 2 if it was told to abort.
         lease_seconds: The shortest lease of its queues.
         stuck: The tokens of jobs that it has reported as past their hard time limit.
         deaths: The dead processes whose leases it was asked to end, until it confirms that.
-        alone: The id and group of the job that it runs alone.
+        alone: The id and ``group_of()`` hash of the job that it runs alone.
     """
 
     def __init__(self, assignment: Assignment, threads: int, launch: Launch) -> None:
@@ -135,7 +135,7 @@ class WatchedProcess:
                 self.kill()
 
     def renewals(self) -> list[Renewal]:
-        """Return the renewals that are due if the process is frozen and runs one job at a time."""
+        """Return the lease renewals that are due if the process's only job blocks Python code."""
         now = time.monotonic()
         if self._is_shared or not self.is_frozen or now < self._renewed_at + self.lease_seconds / 3:
             return []
@@ -145,7 +145,7 @@ class WatchedProcess:
     def post_mortem(self, status: int, *, stopped: bool) -> tuple[Death, list[Running]]:
         """Return a report for ending this dead process's leases, and the jobs that may be to blame.
 
-        A job can only fail if it ran alone, or if the process itself found it stuck. If the
+        A job can only fail if it ran alone, or was reported past its hard time limit. If the
         process was ``stopped`` from outside, its jobs are released.
         """
         running, traceback = self.ledger.running(), self.ledger.traceback()

@@ -19,7 +19,7 @@ ALL_TENANTS: Any = _AllTenants()
 
 
 def or_all(key: str | None) -> Key:
-    """Return ``key``, or ``ALL_TENANTS`` for None, which avoids the warning about None."""
+    """Return ``key``, or ``ALL_TENANTS`` for None, as passing None for a tenant logs a warning."""
     return ALL_TENANTS if key is None else key
 
 

@@ -29,7 +29,7 @@ KINDS: dict[type, str] = {
 
 @dataclass(frozen=True, slots=True)
 class Codec:
-    """Converts the values of one annotation.
+    """Converts the values of one type annotation to and from JSON types.
 
     Attributes:
         expected: A description of the type for error messages.
@@ -64,7 +64,7 @@ def encode_value(codec: Codec, value: Any, path: Path) -> Any:
 
 
 def decode_value(codec: Codec, value: Any, path: Path, unknown: OnUnknown) -> Any:
-    """Reverse :func:`encode_value`. Raise ValidationError if the value is invalid."""
+    """Convert JSON to the codec's type, or raise ValidationError. ``unknown`` gets extra keys."""
     if kind_of(value) not in codec.kinds or (codec.plain and not codec.accepts(value)):
         raise _undecodable(codec, value, path)
     try:

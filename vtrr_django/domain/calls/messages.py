@@ -143,12 +143,12 @@ def _stored_values(schema: _Schema, message: object) -> list[Any]:
 
 
 def refuse_unknown(path: str) -> NoReturn:
-    """Reject an unknown key. The HTTP API passes this to :func:`decode`."""
+    """Raise ValidationError for a key at ``path`` that is not a field of the message's class."""
     raise ValidationError(path, "The message has no field with this name.")
 
 
 def decode(cls: type[T], data: Any, *, on_unknown: OnUnknown = lambda path: None) -> T:
-    """Reverse :func:`encode`, or raise ValidationError.
+    """Build a message of class ``cls`` from JSON data, or raise ValidationError.
 
     ``on_unknown`` is called with the path of each key that is not a field of the class.
     """
@@ -256,7 +256,6 @@ _TypeAlias: Any = getattr(typing, "TypeAliasType", ())
 
 
 def _unwrap(hint: Any) -> Any:
-    """Return the underlying type of a NewType or a ``type X = ...`` alias."""
     while True:
         if isinstance(hint, typing.NewType):
             hint = hint.__supertype__

@@ -62,13 +62,10 @@ def celery_hint(names: Collection[str]) -> str:
 
 
 class Parameters:
-    """The parameters of a task, without ``self``.
+    """Checks a job's arguments against ``signature``, which omits the task's ``self``.
 
-    Args:
-        name: The task's name.
-        signature: Its signature, without ``self``.
-        options: The names that ``enqueue()`` uses itself and doesn't pass to the task.
-        bind: Whether the function also takes ``self``.
+    ``name`` is the task's name, and ``bind`` is whether its function takes ``self``. ``options``
+    are the names that ``enqueue()`` uses itself and doesn't pass to the task.
     """
 
     def __init__(
@@ -118,11 +115,8 @@ class Parameters:
     def warn_shadowed(self, items: Iterable[Mapping[str, Any]], **shared: object) -> None:
         """Warn about options that may have been meant for a parameter of the same name.
 
-        Call this directly from the public method, so that the warning points at its caller.
-
-        Args:
-            items: The jobs, each with its ``args``, ``kwargs`` and options.
-            shared: Options of all the jobs. None means that the option was not passed.
+        ``items`` are the jobs, and ``shared`` the options of all of them (None if not passed). Call
+        this directly from the public method, so that the warning points at its caller.
         """
         if not self._shadowed:
             return

@@ -14,7 +14,7 @@ Unique: TypeAlias = Literal["until_started", "until_finished", False]
 
 
 def check_unique(value: object, path: str) -> str:
-    """Return the kind of uniqueness, or "" for None and False."""
+    """Validate the ``unique`` option and return it, or "" for None and False."""
     if value is None or value is False:
         return ""
     if not (isinstance(value, str) and value in PREFIXES):
@@ -25,7 +25,7 @@ def check_unique(value: object, path: str) -> str:
 
 
 def check_unique_on(value: object, path: str, signature: Signature | None) -> tuple[str, ...]:
-    """Return the names of the parameters that identify a job."""
+    """Validate and return ``unique_on``, the parameters whose values identify a unique job."""
     names = [value] if isinstance(value, str) else value
     if not (isinstance(names, Sequence | Set) and all(isinstance(name, str) for name in names)):
         raise ValidationError(path, f"Must be a list of parameter names, not {describe(value)}.")

@@ -17,6 +17,7 @@ class OpenBatch(Protocol):
     """Collects the jobs that are enqueued in a batch's ``with`` block.
 
     ``left_out`` names tasks that couldn't join. ``others`` has Django tasks of other backends.
+    ``on_saved`` runs once the batch is saved. ``record`` tracks a resumable job's steps in it.
     """
 
     is_open: bool

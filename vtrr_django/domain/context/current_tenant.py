@@ -14,7 +14,7 @@ class Switches(Protocol):
     """Another library's tenant switching. The innermost switch or ``tenant()`` block applies."""
 
     def mark(self) -> Any:
-        """Return the library's state at the start of a block."""
+        """Return the library's state when a ``tenant()`` block or job starts, to compare later."""
 
     def has_switched(self, mark: Any) -> bool:
         """Return whether the library has switched since ``mark``, which is None outside a block."""
@@ -93,7 +93,7 @@ def set_job_tenant(key: str) -> None:
 
 
 def task_tenant(partition_key: Key, hint: str = "") -> Key:
-    """Resolve the ``partition_key`` of a task, which must have a tenant."""
+    """Return the given key or the current tenant, or raise TypeError with ``hint`` appended."""
     if partition_key is not CURRENT:
         return partition_key
     if (key := new_job_tenant()) is None:
@@ -105,7 +105,7 @@ def task_tenant(partition_key: Key, hint: str = "") -> Key:
 
 
 def message_tenant(partition_key: Key) -> Key:
-    """Resolve the ``partition_key`` of a message.
+    """Return a message's given key, or else the current tenant or "".
 
     Only a :func:`tenant` block supplies one. Programs rely on messages not inheriting a job's.
     """

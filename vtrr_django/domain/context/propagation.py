@@ -106,7 +106,7 @@ def enter(stack: ExitStack, manager: AbstractContextManager[Any]) -> Any:
 def capturing(
     propagators: Sequence[Propagator], queue: str, task: str, count: int
 ) -> Iterator[dict[str, Any]]:
-    """Surround an enqueue, and yield the values to store by name."""
+    """Surround the enqueue of ``count`` jobs, and yield each ``CONTEXT`` value by its name."""
     with ExitStack() as stack:
         values = {
             propagator.name: enter(stack, propagator.enqueuing(queue, task, count))

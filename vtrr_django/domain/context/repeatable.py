@@ -18,7 +18,7 @@ is_repeatable = _repeatable.get
 
 @contextmanager
 def repeatable(value: bool = True) -> Iterator[None]:
-    """Mark a block's store calls as safe to abandon. Pass False around the project's code."""
+    """Let a block's store calls give up on a silent connection. Pass False around project code."""
     token = _repeatable.set(value)
     try:
         yield

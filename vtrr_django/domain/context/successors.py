@@ -33,7 +33,7 @@ def _key(job: LeasedJob) -> object:
 
 
 def is_successor(parent: LeasedJob | None, ids: list[str]) -> bool:
-    """Return whether ``parent`` may enqueue the jobs ``ids`` beyond a limit, and record it."""
+    """Return whether ``ids`` is the one job ``parent`` may add to a full backlog, and record it."""
     if parent is None or FAN_OUT_OPTION in (parent.options or {}):
         return False
     used = _granted.get(_key(parent))
@@ -50,6 +50,6 @@ def is_successor(parent: LeasedJob | None, ids: list[str]) -> bool:
 
 
 def is_fan_out(job: LeasedJob, *, has_snoozed: bool) -> bool:
-    """Return whether a job's later attempts lose their exemption from the backlog limit."""
+    """Return whether a job added to a full backlog and then snoozed or tried to add more jobs."""
     used = _granted.get(_key(job))
     return used is not None and used.token == job.token and (used.is_fan_out or has_snoozed)

@@ -38,7 +38,7 @@ def current_trace() -> Resume:
 
 
 def _loaded(module: str, name: str) -> Any:
-    """Return None if a module is not loaded, is still being imported, or is too old."""
+    """Return a module's attribute, or None if it is not imported yet or is too old to have it."""
     return getattr(sys.modules.get(module), name, None)
 
 

@@ -22,7 +22,7 @@ _COMMON_WORDS = re.compile(
 
 
 def weakness(secret: str) -> str | None:
-    """Return a phrase that completes "The secret ...", or None. It never quotes the secret."""
+    """Return why a secret is weak, to follow "The secret ...", or None. It never quotes it."""
     if secret != secret.strip():
         return "starts or ends with whitespace, which some clients remove"
     if len(secret) < _REQUIRED_LENGTH:

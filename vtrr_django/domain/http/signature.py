@@ -63,7 +63,7 @@ def verify(signature: bytes, accepted: Sequence[str], message: bytes) -> bool:
 
 
 def is_fresh(timestamp: bytes, now: float) -> bool:
-    """Return whether a timestamp is well-formed and within the window."""
+    """Return whether a signed request's timestamp is well-formed and close enough to ``now``."""
     return bool(_TIMESTAMP.fullmatch(timestamp)) and abs(now - int(timestamp)) <= WINDOW
 
 

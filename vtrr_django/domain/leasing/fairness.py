@@ -37,7 +37,7 @@ MAX_LEAD_RUNS, MAX_LEAD_SECONDS = 4, 60.0
 
 
 class Contender(NamedTuple):
-    """An eligible partition, with the slots that it holds and whether its last job was short."""
+    """A tenant competing for a slot. It has ``held`` slots. ``quick``: its last job was short."""
 
     held: int
     share: float
@@ -45,14 +45,14 @@ class Contender(NamedTuple):
 
 
 def choose(waiting: Iterable[Contender], *, reserved: bool) -> int | None:
-    """Return the index of the partition that gets a free slot, or None to keep it free.
+    """Return the index of the tenant that gets a free slot, or None to keep it free.
 
-    ``waiting`` is sorted by tag. A partition is skipped if another, even with this slot, would hold
-    no more slots per share. The first partition without a slot is never skipped, so later ones are
-    not read. A ``reserved`` slot (see ``RESERVE``) only goes to a partition without a slot.
+    ``waiting`` is sorted by virtual time. A tenant is skipped if another, even with this slot,
+    would hold no more slots per share. The first without a slot is never skipped, so later ones are
+    not read. A ``reserved`` slot (see ``RESERVE``) only goes to a tenant without a slot.
 
-    Short jobs spend much of a slot's time on being leased, and soon free it. Their partition may
-    therefore hold one extra slot, but not at the expense of a partition that has none.
+    Short jobs spend much of a slot's time on being leased, and soon free it. Their tenant may
+    therefore hold one extra slot, but not at the expense of a tenant that has none.
     """
     front = []
     for one in waiting:
@@ -72,17 +72,17 @@ def choose(waiting: Iterable[Contender], *, reserved: bool) -> int | None:
 
 
 def prefetch_kind(key: str, *, quick: bool, crowded: bool) -> object:
-    """Return a value that is equal for partitions whose jobs may share one slot's prefetch.
+    """Return a value that is equal for tenants whose jobs may be leased together for one slot.
 
-    A job that waits behind a long one counts as holding the slot, so a partition that isn't
-    ``quick`` gets its own prefetch. The exception is a ``crowded`` queue, with more waiting
-    partitions than a lease has jobs: thousands of new tenants would be leased one at a time.
+    A job that waits behind a long one counts as holding the slot, so only tenants whose last job
+    was short (``quick``) share one. In a ``crowded`` queue, with more waiting tenants than a lease
+    has jobs, the others share too, or thousands of new tenants would be leased one at a time.
     """
     return quick if quick or crowded else key
 
 
 def after_lease(tag: float, cost: float, share: float) -> float:
-    """Return the partition's virtual time after a job of ``cost`` was leased at ``tag``."""
+    """Return a tenant's virtual time, which was ``tag``, after leasing a job of ``cost``."""
     return tag + cost / share
 
 
@@ -103,10 +103,10 @@ def overhead(payload_bytes: int) -> float:
 def after_charge(
     virtual_time: float, seconds: float, runtime: float, share: float, current: float
 ) -> float:
-    """Return a partition's virtual time after a charge for a job that has run for ``runtime``.
+    """Return a tenant's virtual time after charging ``seconds`` of a job's ``runtime`` so far.
 
-    A charge stops a few such jobs ahead of ``current``, the queue's virtual time. Otherwise a
-    partition that keeps getting slots because it holds few would build up an endless debt.
+    The result is at most a few such jobs ahead of ``current``, the queue's virtual time. Otherwise
+    a tenant that keeps getting slots because it holds few would build up an endless debt.
     """
     start = max(virtual_time, current)
     most = current + (MAX_LEAD_RUNS * runtime + MAX_LEAD_SECONDS) / share

@@ -20,10 +20,11 @@ SLACK = SECOND // 4
 
 @dataclass(slots=True)
 class TenantLimits:
-    """A tenant's limits from an operator and from its plan (``declared_*``), and its token bucket.
+    """A tenant's stored concurrency limit, rate and throttle. Times are in Unix microseconds.
 
-    Attributes:
-        declared_rate: The plan's rate. It is "" if there is none, and None if the plan is unknown.
+    An operator sets ``in_flight_limit`` and ``rate``. They override ``declared_*``, the tenant's
+    ``PARTITION_LIMIT`` and ``PARTITION_RATE``. ``declared_rate`` is "" for no rate, and None until
+    those are looked up. ``empty_at`` is when the rate's token bucket was empty.
     """
 
     in_flight_limit: int | None = None
@@ -55,16 +56,16 @@ class TenantLimits:
         return bool(has_limit) or self.blocked_until(config, now) is not None
 
     def available_at(self, config: QueueConfig) -> int:
-        """Return when the rate and the throttle let the next job start. That can be in the past."""
+        """Return when the rate and throttle let a job start, in Unix microseconds, maybe past."""
         rate = self.effective_rate(config)
         return max(self.throttled_until or 0, rate.available_at(self.empty_at) if rate else 0)
 
     def needs_plan(self, config: QueueConfig, now: int) -> bool:
-        """Return whether the tenant's jobs are waiting for a worker to look up its plan."""
+        """Return whether jobs wait for a lookup of the tenant's ``PARTITION_`` rate and limit."""
         return config.has_plans and self.declared_rate is None and self.available_at(config) <= now
 
     def blocked_until(self, config: QueueConfig, now: int) -> int | None:
-        """Return None if a job may start, or else when to check again."""
+        """Return None if a job may start, or else when to check again, in Unix microseconds."""
         if (available_at := self.available_at(config)) > now:
             return min(available_at, now + MAX_WAIT)
         return now if self.needs_plan(config, now) else None
@@ -90,7 +91,7 @@ class TenantLimits:
 
 
 def availability(available_at: int, throttled_until: int | None, now: int) -> dict[str, Any]:
-    """Return the fields of a queue's or tenant's statistics that say when a job may start."""
+    """Return the statistics that say when a job may start, given times in Unix microseconds."""
     if not (available_at := max(available_at, throttled_until or 0)):
         return {}
     fields = {"available_at": _datetime(available_at), "rate_limited": now < available_at + SLACK}

@@ -10,13 +10,10 @@ NOTIFY_INTERVAL = 0.01
 
 
 class Listener(Protocol):
-    """A connection that watches some queues of one store. It is used by a single thread.
+    """A connection that reports new jobs in some queues of one store, used by a single thread.
 
-    Its notifications may be wrong or missing, so workers also poll.
-
-    Attributes:
-        interval: The longest time between calls to :meth:`read`, in seconds.
-        throttled: Whether producers leave out notifications, as ``NOTIFY_INTERVAL`` describes.
+    Notifications may be wrong or missing, so workers also poll. Call :meth:`read` at least every
+    ``interval`` seconds. If ``throttled``, producers skip some, as ``NOTIFY_INTERVAL`` describes.
     """
 
     interval: float

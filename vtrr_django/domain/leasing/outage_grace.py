@@ -35,11 +35,11 @@ class Contact:
         self._failed = False
 
     def assume(self) -> None:
-        """Record a contact now, so that no grace period is granted for an earlier outage."""
+        """Treat the store as just reached, so that an earlier outage doesn't delay reclaiming."""
         self._reached_at, self._failed = time.monotonic(), False
 
     def begin(self) -> None:
-        """Record a contact now if there is none yet, for a lease that bypassed :meth:`call`."""
+        """Treat the store as just reached, unless this process has already tried to reach it."""
         if self._reached_at is None:
             self.assume()
 

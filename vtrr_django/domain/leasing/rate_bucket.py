@@ -34,11 +34,12 @@ WAKEUP_PRECISION: Final = SECOND // 100
 
 @dataclass
 class SharedBucket:
-    """A token bucket's stored state. Its fields must remain JSON-serializable.
+    """The JSON-serializable token bucket of a queue's ``RATE``. Times are in Unix microseconds.
 
     Attributes:
+        empty_at: When the bucket was empty. It has gained tokens at the rate since then.
         reserved: The number of tokens and the expiry of each reservation.
-        tags: The virtual time of each queue that shares the rate with others.
+        virtual_time, tags: The virtual time of the bucket, and of each queue that shares it.
         waiting: For each queue that was denied a token, when its turn expires.
         active: The same for queues that got tokens and may have more jobs. They may have no free
             worker, so only half of the burst is kept for them.
@@ -56,7 +57,7 @@ class SharedBucket:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Reservation:
-    """One lease's request for tokens. ``share`` is None if no other queue has the rate."""
+    """A request for ``wanted`` rate tokens. ``share`` is None if no other queue has the rate."""
 
     id: str
     queue: str
@@ -65,7 +66,7 @@ class Reservation:
     share: float | None
 
     def reserve(self, bucket: SharedBucket, now: int) -> tuple[int, int]:
-        """Return the number of reserved tokens and, if there are none, how long to wait."""
+        """Reserve tokens. Return their number and, if there are none, the microseconds to wait."""
         for other, (count, expires) in list(bucket.reserved.items()):
             if expires <= now:
                 del bucket.reserved[other]
@@ -80,7 +81,7 @@ class Reservation:
         return count, 0
 
     def settle(self, bucket: SharedBucket, now: int, used: int) -> int | None:
-        """Spend ``used`` tokens and free the rest. If that empties the bucket, return the wait."""
+        """Spend ``used`` tokens, free the rest, and return microseconds to wait if none remain."""
         reserved, _ = bucket.reserved.pop(self.id, (0, 0))
         if used < reserved:
             bucket.active.pop(self.queue, None)
@@ -123,28 +124,28 @@ class Reservation:
 
 
 class Refund(NamedTuple):
-    """Tokens to put back. ``leases`` has (time since spent, token count) pairs."""
+    """Rate tokens to put back. ``leases`` has (microseconds since spent, token count) pairs."""
 
     rate: Rate
     leases: list[tuple[int, int]]
 
     def apply(self, bucket: SharedBucket, waited: int) -> None:
-        """Refund the tokens. ``waited`` is how long it took to get the bucket's lock."""
+        """Refund the tokens. ``waited`` is the microseconds it took to get the bucket's lock."""
         for held, count in self.leases:
             if bucket.empty_at is not None:
                 bucket.empty_at = self.rate.refund(bucket.empty_at, held + waited, count)
 
 
 class Wakeup(NamedTuple):
-    """A request for a Celery trigger after ``delay``. ``own`` is the running trigger's due time."""
+    """Requests a Celery trigger in ``delay`` microseconds. The running one was due at ``own``."""
 
     delay: int
     own: int | None
 
     def apply(self, bucket: SharedBucket, now: int) -> tuple[int | None, int]:
-        """Return a new trigger's due time (None if a pending one arrives in time), and the delay.
+        """Return a new trigger's due time (None if a pending one suffices), and the delay.
 
-        The running trigger doesn't count, although a host's clock can make it arrive early.
+        Both are in microseconds. The running trigger doesn't count, even if it arrived early.
         """
         at, sent = now + self.delay, bucket.wakeup_at
         if sent != self.own and now < sent <= at + WAKEUP_PRECISION:

@@ -21,7 +21,7 @@ Result = tuple[list[bool], list[LeasedJob]]
 
 @dataclass(slots=True)
 class Demand:
-    """The released form of ``prefetches`` (``batches``), ``capacity`` and ``busy_slots``."""
+    """For custom engines: jobs wanted per free slot (``batches``), all slots, and busy slots."""
 
     batches: tuple[int, ...] = ()
     capacity: int = 0
@@ -41,7 +41,7 @@ DEMAND: ContextVar[Demand] = ContextVar("vtrr_demand", default=Demand())  # noqa
 
 @contextmanager
 def in_context(request: LeaseRequest) -> Iterator[Demand]:
-    """Put a request's values in the context variables while a released method runs."""
+    """Expose a request in context variables, for engine methods that lack those parameters."""
     demand = Demand(request.prefetches, request.capacity)
     prefix, deadline = (
         PREFIX.set(request.token_prefix),
@@ -90,7 +90,7 @@ class _JobsWithWait(list[LeasedJob]):
 
 
 def with_wait(jobs: list[LeasedJob], wait: Wait | None) -> list[LeasedJob]:
-    """Attach a wait, if there is one, to the jobs that a released method returns."""
+    """Return ``jobs`` with the time until a limit lets more start, if any, as ``.wait``."""
     if wait is None:
         return jobs
     limited = _JobsWithWait(jobs)

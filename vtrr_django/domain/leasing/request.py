@@ -79,7 +79,7 @@ class LeaseReply:
 
 
 def assign_slots(prefetches: Sequence[int], n: int) -> list[int]:
-    """Return the slot of each of ``n`` jobs. Every slot gets one job before any gets a second."""
+    """Deal ``n`` jobs in turn to slots that want ``prefetches`` jobs. Return each job's slot."""
     if len(prefetches) == 1 and n <= prefetches[0]:
         return [0] * n
     rounds = range(min(n, max(prefetches, default=0)))

@@ -21,7 +21,11 @@ TIE: Final = 0.01
 
 
 class Standing(NamedTuple):
-    """A tenant's virtual time (``tag``), share, slots (``held``) and next job's id, if any."""
+    """A tenant's position in the competition for slots.
+
+    ``tag`` is its virtual time, ``held`` the number of slots that it holds, ``quick`` whether its
+    last job was short, and ``head_id`` its next job's id, if any.
+    """
 
     key: str
     tag: float
@@ -32,13 +36,11 @@ class Standing(NamedTuple):
 
 
 class Standings(NamedTuple):
-    """A snapshot of a queue, from which running jobs decide whether to yield.
+    """The paused and waiting tenants of a queue, from which running jobs decide whether to yield.
 
-    Attributes:
-        paused: The running jobs' tenants that are paused, or all of them if the queue is.
-        waiting: The first tenants that could start a job now.
-        own, charged: If read for one job, its tenant and the seconds already charged for it.
-        virtual_time: The queue's virtual time. Like ``Standing.held``, it is only read for one job.
+    ``paused`` has the running jobs' tenants that are paused, or whose queue is. ``waiting`` has the
+    first tenants that could start a job now. The rest is only read for a single job: its tenant
+    (``own``), the seconds already ``charged`` for it, the queue's virtual time and the held slots.
     """
 
     paused: Collection[str] = ()
@@ -48,7 +50,6 @@ class Standings(NamedTuple):
     virtual_time: float = 0.0
 
     def rivals(self, key: str) -> list[Standing]:
-        """Return the waiting tenants, except the tenant ``key``."""
         return [one for one in self.waiting if one.key != key]
 
 
@@ -62,7 +63,7 @@ class YieldDecision(NamedTuple):
 def next_turn(
     standings: Standings, config: QueueConfig, weight: int, runtime: float
 ) -> YieldDecision | None:
-    """Decide whether a running job should yield. Return None if no other tenant is waiting."""
+    """Decide whether a job yields after ``runtime`` seconds, or return None if no tenant waits."""
     own, current = standings.own, standings.virtual_time
     if own is None or not (rivals := standings.rivals(own.key)):
         return None

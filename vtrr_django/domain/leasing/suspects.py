@@ -29,7 +29,7 @@ SPACING, MAX_DELAY = 0.5, 30.0
 
 
 def is_suspect(job: LeasedJob, config: QueueConfig) -> bool:
-    """Return whether a job must run alone in a process, where a crash harms no other job.
+    """Return whether a job may have crashed workers, and must run alone in a process.
 
     One expired lease may be due to a lost host, unless the next one would fail the job.
     """
@@ -66,7 +66,7 @@ class Suspects:
         self._groups: dict[int, _Group] = {}
 
     def names(self, now: float) -> frozenset[str | int]:
-        """Return the job ids and groups that must run alone."""
+        """Return the job ids, and the hashes of (queue, tenant, task), that must run alone."""
         self._groups = {
             key: group
             for key, group in self._groups.items()
@@ -76,7 +76,7 @@ class Suspects:
         return frozenset([*self._jobs, *quarantined])
 
     def crashed(self, jobs: Sequence[tuple[str, int]], now: float) -> None:
-        """Record that one of ``jobs``, given as (id, group) pairs, has crashed its process."""
+        """Record that one of ``jobs``, given as (id, ``group_of()`` hash), crashed its process."""
         self._jobs = dict([*self._jobs.items(), *jobs][-MAX_JOBS:])
         if len(jobs) == 1:
             [(job_id, key)] = jobs
@@ -95,7 +95,7 @@ class Suspects:
                 group.crashed.clear()
 
     def postpone(self, key: int, now: float) -> float:
-        """Return the delay in seconds for a job of group ``key`` that got no process of its own."""
+        """Return the seconds to delay a job that can't run alone yet. ``key`` is its group hash."""
         group = self._groups.setdefault(key, _Group())
         group.postponed_until = min(max(now, group.postponed_until) + SPACING, now + MAX_DELAY)
         return group.postponed_until - now

@@ -163,7 +163,7 @@ def with_arguments(payload: str, args: list[Any]) -> str:
 
 
 def dump_result(value: object, *, max_bytes: int) -> str:
-    """Return a task's return value as JSON text, by the rules of :func:`dump_payload`."""
+    """Return a task's return value as JSON text. Raise ValidationError if it can't be stored."""
     if (text := encode_result(value, max_bytes)) is None:
         _raise_too_large(_RESULT, max_bytes)
     if value is not None and (size := len(text.encode())) > max_bytes:
@@ -172,7 +172,7 @@ def dump_result(value: object, *, max_bytes: int) -> str:
 
 
 def encode_result(value: object, max_bytes: int) -> str | None:
-    """Like :func:`dump_result`, but only estimate the size, and return None if it is too large."""
+    """Return a task's return value as JSON text, or None if its estimated size is too large."""
     if value is None:
         return "null"
     meter = Meter()
@@ -186,7 +186,7 @@ def encode_result(value: object, max_bytes: int) -> str | None:
 
 
 def load_result(text: str) -> dict[str, Any]:
-    """Convert the text from :func:`dump_result` to ``{"value": ...}``, with ``types`` if needed."""
+    """Parse a task's stored return value into ``{"value": ...}``, with ``types`` if needed."""
     body = json.loads(text)
     return dict(body["\0"]) if text.startswith(_TYPED_RESULT) else {"value": body}
 
@@ -207,7 +207,7 @@ def check_arguments(
 ) -> None:
     """Reject arguments that are too large or too deep, before they are converted to JSON types.
 
-    ``name`` is the path of an error about the depth.
+    ``contents`` returns what a non-JSON value is stored as. ``name`` is the path of a depth error.
     """
     meter = Meter(contents)
     if meter.subtract((args, kwargs), max_bytes, -1) < 0:
@@ -217,7 +217,7 @@ def check_arguments(
 
 
 def check_result(value: object, contents: Contents, *, max_bytes: int) -> None:
-    """Like :func:`check_arguments`, for a return value."""
+    """Reject a too large or deep result. ``contents`` gives a non-JSON value's stored form."""
     meter = Meter(contents)
     if _subtract_result(meter, value, max_bytes) < 0:
         if meter.too_deep:
@@ -272,7 +272,6 @@ def _encode_plain(body: object) -> str | None:
 
 
 def _inspect(args: object, kwargs: object, path: str) -> dict[str, Any]:
-    """Return the payload as JSON types, or raise ValidationError for its first invalid value."""
     args_path, kwargs_path = child_path(path, "args"), child_path(path, "kwargs")
     if not isinstance(args, (list, tuple)):
         raise ValidationError(args_path, f"Must be a list or a tuple, not {describe(args)}.")

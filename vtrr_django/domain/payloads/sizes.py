@@ -38,9 +38,8 @@ def json_contents(value: object) -> str | int | Iterable[Any] | None:
 class Meter:
     """Finds a lower bound for the size of values as JSON, and stops at a limit.
 
-    Attributes:
-        plain: Whether all values so far had exact JSON types, and no integer was huge.
-        too_deep: Whether it stopped because of ``MAX_DEPTH``.
+    ``plain`` is whether all values so far had exact JSON types, and no integer was huge.
+    ``too_deep`` is whether it stopped because of ``MAX_DEPTH``.
     """
 
     __slots__ = ("_contents", "_sizes", "plain", "too_deep")

@@ -50,7 +50,7 @@ _TYPES: Final[dict[str, tuple[type, Callable[[Any], str], Callable[[str], Any]]]
 
 
 class TypedText(str):
-    """A value's text, which remembers the value's type until :func:`types_of` collects it."""
+    """The string form of a non-JSON value, such as a date, with the name of its ``type``."""
 
     __slots__ = ("type",)
 
@@ -74,7 +74,7 @@ def _zone_of(value: datetime | time) -> str:
 
 
 def types_of(value: object) -> Any:
-    """Return the types of the :class:`TypedText` in a value, or None if there is none."""
+    """Return the type names of a value's non-JSON parts, nested by key or index, or None."""
     if isinstance(value, TypedText):
         return value.type
     if not isinstance(value, (list, dict)):

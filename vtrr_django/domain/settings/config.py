@@ -80,7 +80,10 @@ class QueueConfig:
         return (self.engine, *(where if any(where) else [self.database]))
 
     def effective_limit(self, own: int | None, declared: int | None = None) -> int | None:
-        """Return a tenant's concurrency limit, from an operator's (``own``) or its plan's limit."""
+        """Return a tenant's concurrency limit: an operator's (``own``), or else the settings'.
+
+        ``declared`` is its ``PARTITION_LIMIT``, if that varies by tenant. ``RESERVE`` caps both.
+        """
         default = self.partition_limit
         if default is not None and not isinstance(default, int):
             default = declared

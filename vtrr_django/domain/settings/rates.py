@@ -48,7 +48,7 @@ _RATE = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Rate:
-    """At most ``burst`` jobs at once, and then one per ``interval``. ``text`` is its short form."""
+    """A rate such as "5/s": ``burst`` jobs at once, then one per ``interval`` microseconds."""
 
     text: str
     interval: int
@@ -62,22 +62,22 @@ class Rate:
         return self.burst * self.interval
 
     def tokens(self, empty_at: int | None, now: int) -> int:
-        """Return the number of jobs that may start now."""
+        """Return how many jobs may start if the bucket was empty at ``empty_at`` (microseconds)."""
         return max(0, (now - self.spend(empty_at, now, 0)) // self.interval)
 
     def spend(self, empty_at: int | None, now: int, count: int) -> int:
-        """Return the bucket's new ``empty_at`` after ``count`` jobs have started."""
+        """Return when the token bucket counts as empty, in microseconds, after ``count`` starts."""
         return max(empty_at or 0, now - self.refill) + count * self.interval
 
     def refund(self, empty_at: int, held: int, count: int) -> int:
-        """Return the new ``empty_at`` after refunding ``count`` tokens spent ``held`` ago.
+        """Return when the bucket counts as empty after getting ``count`` tokens back.
 
-        The time ``held`` is not refunded, because the bucket could have been full meanwhile.
+        The ``held`` microseconds since they were spent are not refunded, as it may have been full.
         """
         return empty_at - max(0, count * self.interval - held)
 
     def available_at(self, empty_at: int | None) -> int:
-        """Return when the next job may start. That can be in the past."""
+        """Return when a job may start, in Unix microseconds, given when the bucket was empty."""
         return 0 if empty_at is None else empty_at + self.interval
 
 

@@ -39,7 +39,7 @@ class Estimate:
 
 
 def add_finishes(text: str, slot: int, jobs: int) -> str:
-    """Return the comma-separated counts in ``text``, with ``jobs`` added at index ``slot``."""
+    """Add ``jobs`` to the 10-second interval ``slot`` of comma-separated finished job counts."""
     if not jobs:
         return text
     counts = text.split(",")
@@ -52,7 +52,7 @@ def add_finishes(text: str, slot: int, jobs: int) -> str:
 class Finishes:
     """When a tenant's jobs finished, and how long they ran on average.
 
-    ``samples`` has each sample's start in microseconds, and its counts.
+    Each sample is a start in Unix microseconds, and comma-separated job counts per 10 seconds.
     """
 
     samples: list[tuple[int, str]] = field(default_factory=list)
@@ -161,7 +161,7 @@ class Forecast:
 
 
 def _newest_first(finishes: Finishes) -> Iterator[tuple[int, int]]:
-    """Yield each slot that has finished jobs, and their number."""
+    """Yield (Unix time // 10 seconds, number of finished jobs) for intervals that have any."""
     for start, text in sorted(finishes.samples, reverse=True):
         counts = enumerate(text.split(","), _slot(start / 1_000_000))
         yield from reversed([(slot, int(count)) for slot, count in counts if count])
