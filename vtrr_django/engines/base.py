@@ -147,8 +147,8 @@ class Engine(ABC):
     def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
         """Replace a leased job's ``msg_id``. Return False if another leased job has the new one.
 
-        If a waiting job has it, that job's ``msg_id`` becomes ``spare`` plus its own id. An
-        outdated lease ``token`` also returns False.
+        If a waiting job has it, that job's ``msg_id`` becomes ``spare`` plus its own id. It also
+        returns False if ``token`` no longer holds the lease.
         """
         self._unsupported("unique jobs")
 
@@ -161,10 +161,11 @@ class Engine(ABC):
         return []
 
     def change_jobs(self, changes: Sequence[Change]) -> list[bool]:
-        """Apply each merge atomically, without waiting for locks. No job is in two ``changes``.
+        """Atomically apply each change: update a unique job, and delete the duplicates it absorbs.
 
-        Return False for a change if one of its jobs is locked or differs from what was read, or
-        another job has its new ``msg_id``. In batches, the changed job replaces those it absorbs.
+        No job is in two ``changes``. Return False for a change if a job is locked (don't wait) or
+        differs from what was read, or another job has its new ``msg_id``. In batches, the changed
+        job replaces those it absorbs.
         """
         self._unsupported("merging jobs")
 
@@ -194,7 +195,7 @@ class Engine(ABC):
 
     @abstractmethod
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        """End leases. Return False for each outdated token, and still apply the other outcomes."""
+        """End leases as the outcomes specify. Return False for each lost lease; apply the rest."""
 
     def finish_and_lease(
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
@@ -210,7 +211,7 @@ class Engine(ABC):
 
     @abstractmethod
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
-        """Extend leases to ``lease_seconds`` from now. Return False for each outdated token.
+        """Extend leases to ``lease_seconds`` from now. Return False for each lost lease.
 
         An expired lease can be renewed until it is reclaimed.
         """
@@ -218,8 +219,8 @@ class Engine(ABC):
     def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:  # noqa: B027
         """Record whether the worker of ``leases``, a map of tokens to job ids, is shutting down.
 
-        If a marked lease expires, its job keeps its position and counts no timeout. A mark belongs
-        to one token. It doesn't extend the lease, and :meth:`expire` ignores it.
+        If such a lease expires, its job keeps its position and counts no timeout. This applies to
+        one token only. It doesn't extend the lease, and :meth:`expire` ignores it.
         """
 
     def grant_grace(self, seconds: float, gap: float) -> None:  # noqa: B027 - it is optional
@@ -265,7 +266,7 @@ class Engine(ABC):
         self._unsupported("resumable jobs")
 
     def reset_timeouts(self, job_id: str, token: str) -> None:
-        """Set a leased job's count of expired leases to 0, unless the token is outdated."""
+        """Set a leased job's count of expired leases to 0, if ``token`` still holds the lease."""
         self._unsupported("resumable jobs")
 
     def fail_ready(self, job_id: str, reason: str, error_class: str) -> bool:
@@ -276,7 +277,7 @@ class Engine(ABC):
         return False
 
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
-        """Reclaim these leases now, and skip those with outdated tokens.
+        """Reclaim these leases now, except those that have already ended.
 
         A job without a ``reason`` keeps its position in the backlog and never fails. Any other job
         is treated as in :meth:`reclaim`, but fails with the given reason and traceback.
@@ -286,7 +287,7 @@ class Engine(ABC):
         return []
 
     def archive(self, limit: int = 1000) -> int:
-        """Move about ``limit`` jobs from the outbox, if any, to the history. Return how many."""
+        """Move about ``limit`` finished jobs from the store to the SQL history. Return how many."""
         return 0
 
     @abstractmethod
@@ -389,7 +390,7 @@ class Engine(ABC):
 
     @abstractmethod
     def due(self, depth: QueueStats) -> Due:
-        """Find out why jobs are waiting, given a recent result of :meth:`depth`."""
+        """Return whether ready jobs are blocked or scheduled ones overdue, given :meth:`depth`."""
 
     @classmethod
     def dues(cls, engines: Sequence[Engine], depths: Sequence[QueueStats]) -> list[Due]:
@@ -488,17 +489,11 @@ class Engine(ABC):
         """Return failed jobs in the order of ``ids``, or the oldest ``limit`` if that is None."""
 
     def live_ids(self, ids: Sequence[str]) -> set[str]:
-        """Return the ids that belong to ready, scheduled or running jobs.
-
-        The default reads one job at a time. Override it to read them in chunks.
-        """
+        """Return the ids of waiting or running jobs. Override it to avoid one query for each."""
         return {job_id for job_id in ids if self.job(job_id) is not None}
 
     def failed_job_ids(self, partition_key: str) -> list[str]:
-        """Return the ids of one tenant's failed jobs, oldest first.
-
-        The default reads all of the queue's failed jobs. Override it to use an index.
-        """
+        """Return one tenant's failed job ids, oldest first. The default reads every failed job."""
         limit = 1000
         while len(jobs := self.dead_letters(limit=limit)) >= limit:
             limit *= 10

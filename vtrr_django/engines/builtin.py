@@ -18,11 +18,11 @@ class BuiltinEngine(Engine):
 
     @abstractmethod
     def _exchange(self, request: LeaseRequest) -> LeaseReply:
-        """Implement :meth:`exchange`."""
+        """Save the request's outcomes, and then lease the jobs that it asks for."""
 
     @abstractmethod
     def _reclaim(self, limit: int, deadline: float) -> list[Reclaimed]:
-        """Implement :meth:`reclaim_before`."""
+        """Reclaim up to ``limit`` expired leases, but none after the monotonic ``deadline``."""
 
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         kind, ours = type(self), BuiltinEngine

@@ -1,7 +1,6 @@
 """List live jobs page by page.
 
-This uses plain commands, so that no script has to scan a queue. The reads are not atomic, and jobs
-that disappear between them are skipped.
+Plain commands spare the scripts a scan. Reads are not atomic, and skip jobs that disappear.
 """
 
 from __future__ import annotations
@@ -79,9 +78,9 @@ class Browser:
     def _read_ready(
         self, key: str | None, after: bytes, block: bytes, count: int
     ) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
-        """Return the next ready jobs, and each block's first and last member.
+        """Return ``count`` ready jobs as sorted set members, and each block's first and last.
 
-        ``after`` and ``block`` come from the cursor, and are empty for the first page.
+        A block packs many jobs. ``after`` and ``block`` come from the cursor, or are empty.
         """
         backlog = self._keys["backlog"]
         lowest, highest = b"-", b"+"
@@ -131,7 +130,7 @@ class Browser:
         )
 
     def _slice(self, zset: str, position: Sequence[Any] | None, count: int) -> list[JobRef]:
-        """Return the jobs after a position. Ranks can shift, so the read starts earlier."""
+        """Return ``count`` jobs after a (score, id). Ranks can shift, so the read starts early."""
         if position is None:
             return self._pairs(zset, 0, count)
         after = (position[0], position[1])
@@ -185,7 +184,7 @@ class Browser:
 
 
 def _ready_cursor(member: bytes, spans: Sequence[tuple[bytes, bytes]]) -> str:
-    """Encode a page's last member and the start of the earliest partly read block."""
+    """Return a page cursor: the last job, and the start of the first partly read block of jobs."""
     # Two blocks can overlap if a bulk enqueue split one between the reads. See backlog.lua.
     unfinished = [first for first, last in spans if first <= member < last]
     block = min(unfinished, default=b"")[len(_prefix(member)) :]
@@ -221,7 +220,7 @@ def _range(key: str, start: bytes, end: bytes, count: int) -> tuple[Any, ...]:
 
 
 def _entries(blocks: Iterable[bytes], spans: list[tuple[bytes, bytes]]) -> Iterator[bytes]:
-    """Yield the members of possibly overlapping blocks in order, and record each block's span."""
+    """Yield jobs packed in ``blocks`` in order. Add each block's first and last to ``spans``."""
     waiting: list[bytes] = []
     for block in blocks:
         entries = _unpack(block)

@@ -1,7 +1,6 @@
 """Enqueues that need several scripts: stage the chunks, commit, then store each chunk.
 
-After the commit, any process can store the chunks. If the enqueuing process dies, the next reclaim
-does it in :meth:`BulkEnqueuer.recover`.
+After the commit, any process can store the chunks. If the enqueuing one dies, a reclaim does.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ _ABANDONED_SECONDS: Final = 3600.0
 
 
 class BulkEnqueuer:
-    """Stores one queue's bulk enqueues."""
+    """Stores large enqueues in Redis, all or nothing. ``rerun`` allows finished jobs' ids."""
 
     def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool = False) -> None:
         self._commands = commands
@@ -33,7 +32,7 @@ class BulkEnqueuer:
         self._rerun = rerun
 
     def append(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
-        """Atomically store jobs that pass ``codec.is_packable()``, and return their ids.
+        """Atomically store similar jobs in compact blocks, and return their ids.
 
         The script consumes a reservation, so it has no effect if the client repeats it.
         """
@@ -54,7 +53,7 @@ class BulkEnqueuer:
     ) -> list[list[codec.Match] | None]:
         """Store all chunks or none, and return each chunk's duplicates, which were skipped.
 
-        The entry is None for a chunk that another process stored.
+        An entry is None if another process stored the chunk. ``packable`` selects compact blocks.
         """
         name = uuid.uuid4().hex
         stage = self._stage_packed if packable else self._stage_jobs
@@ -104,7 +103,7 @@ class BulkEnqueuer:
             tick += len(chunk)
 
     def _abort(self, name: str) -> bool:
-        """Delete the staged chunks unless they are committed. Return whether they are.
+        """Delete the uploaded chunks of enqueue ``name``, or return True if it has committed.
 
         If Redis is unavailable, :meth:`recover` deletes them later.
         """
@@ -139,7 +138,7 @@ class BulkEnqueuer:
         )
 
     def recover(self) -> None:
-        """Store committed chunks and delete abandoned ones."""
+        """Finish interrupted bulk enqueues that have committed, and delete abandoned ones."""
         staged = self._commands.keys["staged"]
         if not int(self._commands.call("HLEN", staged)):
             return

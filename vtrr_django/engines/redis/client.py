@@ -47,11 +47,9 @@ _clients: dict[tuple[str, str], Client] = {}
 def connect(options: Mapping[str, Any], queue: str = "...") -> Client:
     """Return the client for a queue's ``CACHE`` or ``URL``, or raise ConfigurationError.
 
-    The client is shared between threads and is safe to use after a fork. Only a cache's cluster
-    client connects immediately.
-
-    A ``URL`` client never retries, because a command whose reply was lost may have run, and a
-    second ack would be rejected. Closed connections are replaced before a command is sent.
+    The client is shared between threads and is safe after a fork. Only a cache's cluster client
+    connects immediately. A ``URL`` client never retries, because a command whose reply was lost may
+    have run, and a second ack would be rejected. Closed connections are replaced before use.
     """
     path = f"VTRR['QUEUES'][{queue!r}]"
     given = [(key, str(options[key])) for key in ("CACHE", "URL") if options.get(key)]

@@ -68,7 +68,7 @@ def task_json(task_name: str, payload: str) -> str:
 def split_task(task: str) -> tuple[str, str]:
     """Split :func:`task_json`'s or vtrr-queue's JSON into the task name and the payload.
 
-    A corrupt value is returned unchanged with an empty name, so that it can't block the outbox.
+    A corrupt value is returned unchanged with an empty name, so that it can't block archiving.
     """
     prefix = '{"task_name":'
     try:
@@ -109,7 +109,7 @@ def encode_jobs(jobs: Iterable[NewJob]) -> str:
 
 
 def encode_shares(shares: Mapping[str, float]) -> str:
-    """Encode declared shares for ``insert.lua``."""
+    """Encode tenants' ``SHARES`` values for ``insert.lua``."""
     return "".join(f"{key}{_FIELD}{share:.17g}{_ITEM}" for key, share in shares.items())
 
 
@@ -119,7 +119,7 @@ def encode_ids(ids: Iterable[str]) -> str:
 
 
 def chunks(jobs: Sequence[NewJob], packable: bool | None = None) -> Iterator[list[NewJob]]:
-    """Split jobs into chunks that fit in one script. Pass ``packable`` if it is already known."""
+    """Split jobs into chunks for one script each. ``packable`` is ``is_packable()``, if known."""
     size = (
         PACKED_CHUNK_JOBS if (is_packable(jobs) if packable is None else packable) else CHUNK_JOBS
     )
@@ -133,7 +133,7 @@ def chunks(jobs: Sequence[NewJob], packable: bool | None = None) -> Iterator[lis
 
 
 def is_plain(job: NewJob) -> bool:
-    """Return whether a job is ready immediately and needs no ``details`` record."""
+    """Return whether a job is ready now, with no caller-given id, msg_id, parent or retries."""
     return not job.delay and job.due_at is None and _has_no_details(job)
 
 
@@ -144,10 +144,7 @@ def _has_no_details(job: NewJob) -> bool:
 
 
 def is_packable(jobs: Sequence[NewJob]) -> bool:
-    """Return whether the jobs can be stored in compact blocks, like most bulk enqueues.
-
-    That takes many plain jobs of one task and partition, with priority 0 and generated UUIDs.
-    """
+    """Return whether these are many simple jobs of one task and tenant, fit for compact blocks."""
     if len(jobs) < _MIN_PACKED_JOBS:
         return False
     key, name = jobs[0].partition_key, jobs[0].task_name
@@ -175,7 +172,7 @@ def encode_plain(job: NewJob, share: float | None) -> tuple[object, ...]:
 
 
 class PackedChunk(NamedTuple):
-    """Job ids, HSET arguments for ``task`` and ``meta``, and the value for ``packed_chunk.lua``."""
+    """Jobs encoded for Redis: HSET arguments for two hashes, and ``packed`` backlog entries."""
 
     ids: list[str]
     tasks: list[str]
@@ -184,7 +181,7 @@ class PackedChunk(NamedTuple):
 
 
 def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) -> PackedChunk:
-    """Encode packable jobs at the positions reserved by ``bulk_reserve.lua``."""
+    """Encode similar jobs as compact blocks, at backlog positions from ``first_tick`` onward."""
     key = jobs[0].partition_key
     tasks: list[str] = []
     metas: list[str] = []
@@ -202,7 +199,7 @@ def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) 
 
 
 def encode_slots(request: LeaseRequest, n: int, config: QueueConfig) -> str:
-    """Encode the unreserved slot count and the slot of each of ``n`` jobs for ``lease.lua``."""
+    """Encode how many worker slots are outside ``RESERVE``, and the slot of each of ``n`` jobs."""
     unreserved, sizes = request.unreserved(config), request.prefetches
     slots = assign_slots(sizes, n) if len(sizes) < min(n, sum(sizes)) else ()
     return " ".join(map(str, (-1 if unreserved is None else unreserved, *slots)))
@@ -251,7 +248,7 @@ def decode_reclaimed(reply: Sequence[Any]) -> list[Reclaimed]:
 def decode_leased(
     queue: str, reply: Sequence[Any], expires: int
 ) -> tuple[list[LeasedJob], list[Outcome]]:
-    """Decode the reply of ``lease()`` into jobs, and failures for those with corrupt payloads."""
+    """Decode jobs leased until ``expires`` (microseconds), and failures for the corrupt ones."""
     jobs: list[LeasedJob] = []
     failures: list[Outcome] = []
     expires_at = from_microseconds(expires)
@@ -324,7 +321,7 @@ def read_details(details: str) -> tuple[int, str | None, str | None]:
 
 
 def decode_entry(fields: Sequence[Any] | Mapping[Any, Any]) -> EndedJob:
-    """Decode an outbox entry written by ``send_to_history()`` in ``finish.lua``."""
+    """Decode the Redis stream entry of a finished job that is waiting to enter the history."""
     if isinstance(fields, Mapping):
         entry = {text(name): text(value) for name, value in fields.items()}
     else:
@@ -368,7 +365,7 @@ def decode_entry(fields: Sequence[Any] | Mapping[Any, Any]) -> EndedJob:
 class Match(NamedTuple):
     """An existing job with the id or msg_id of the job at ``position`` in a script's arguments.
 
-    ``value`` is a live job's task JSON, or the time of an ended job's outbox entry in seconds.
+    ``value`` is a live job's task JSON, or when an ended job's stream entry was added, in seconds.
     """
 
     position: int

@@ -265,7 +265,7 @@ def _send_many(node: Any, commands: Sequence[Command], *, transaction: bool = Fa
 
 
 def _rules(config: QueueConfig) -> str:
-    """Encode the queue's settings as ``ARGV[1]``. See ``clock.lua``."""
+    """Encode the queue's settings as the first argument of every Lua script."""
     outbox_size = config.completed_retention and max(config.completed_retention, MIN_OUTBOX_SIZE)
     measured = int(config.cost == "runtime")
     limit = "?" if varies(config.partition_limit) else config.partition_limit

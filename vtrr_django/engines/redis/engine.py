@@ -150,7 +150,7 @@ class RedisEngine(BuiltinEngine):
 
     @contextmanager
     def _report_errors(self) -> Iterator[None]:
-        """Pass an outage to ``on_left_undone``, so that the caller still gets earlier results."""
+        """Report StoreUnavailable instead of raising it, so the caller gets earlier results."""
         try:
             yield
         except StoreUnavailable as error:

@@ -15,7 +15,7 @@ from vtrr_django.exceptions import StoreUnavailable
 
 
 class Enqueuer:
-    """Stores one queue's new and requeued jobs."""
+    """Stores one queue's new and requeued jobs in Redis. ``rerun`` allows finished jobs' ids."""
 
     def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool) -> None:
         self._commands = commands
@@ -43,7 +43,7 @@ class Enqueuer:
         return ids
 
     def known(self, jobs: Sequence[NewJob], *, rerun: bool = False) -> list[str | None]:
-        """Return each job's existing id or None. Redis goes first, as jobs move to the history."""
+        """Return each job's duplicate's id, or None. With ``rerun``, finished ids don't count."""
         known: list[str | None] = [None] * len(jobs)
         lookups = []
         for i, job in enumerate(jobs):

@@ -14,7 +14,7 @@ from vtrr_django.engines.sql.erase import erase_history
 def erase_tenant(
     commands: Commands, outbox: Outbox, store: Store, key: str
 ) -> Iterator[dict[str, int]]:
-    """Delete a tenant's data, and yield each chunk's counts."""
+    """Delete tenant ``key``'s finished jobs and records. Yield each chunk's counts by kind."""
 
     def release_ids(jobs: list[Row]) -> None:
         commands.run("erase_ids", *(value or "" for job in jobs for value in job))

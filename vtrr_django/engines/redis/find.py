@@ -1,7 +1,4 @@
-"""Find a job in any state. Jobs move from the queue to the outbox and then to the database.
-
-Reading in the same order cannot miss a job that is moving.
-"""
+"""Find a job in the queue, outbox or history. Jobs move in that order, so none is missed."""
 
 from __future__ import annotations
 
@@ -23,7 +20,7 @@ from vtrr_django.engines.sql.history import EndedJob
 
 @dataclass
 class Finder:
-    """Finds one queue's jobs. It writes nothing, so it also works inside a transaction."""
+    """Finds a job's status in Redis or the history. It only reads, so it works in a transaction."""
 
     commands: Commands
     outbox: Outbox

@@ -23,7 +23,7 @@ _VALUES_PER_PARTITION = 11
 
 
 def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
-    """Count live jobs. With ``count_ended``, count the outbox as completed and failed jobs."""
+    """Count live jobs. ``count_ended`` adds the finished jobs that are not in the history yet."""
     values = map(text, commands.run("stats"))
     paused, ready, scheduled, leased, waiting, since, now, throttled_until, *outbox = values
     completed, failed, *entry_ids = outbox
@@ -44,7 +44,7 @@ def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
 
 
 def due(commands: Commands, depth: QueueStats) -> Due:
-    """Return why the queue's jobs are waiting, given a recent ``depth``."""
+    """Return whether ready jobs are blocked or scheduled ones overdue, given recent statistics."""
     keys = commands.keys
     now = 0 if depth.now is None else to_microseconds(depth.now)
     candidates, overdue, blocked, unblocked = commands.read(
@@ -77,7 +77,7 @@ def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
 
 
 def standings(commands: Commands, keys: Collection[str], job: LeasedJob | None) -> Standings:
-    """Return which tenants are paused and which are waiting."""
+    """Return which of ``keys`` are paused, who is served next, and a running ``job``'s charges."""
     lease = ("", "") if job is None else (job.id, job.token)
     paused, waiting, *details = commands.run("standings", MAX_WAITING, *lease, *keys)
     found = Standings(set(map(text, paused)), list(map(_standing, chunked(waiting, 6))))

@@ -48,7 +48,7 @@ def read_jobs(commands: Commands, state: State, found: Sequence[JobRef]) -> list
 def decode_job(
     queue: str, state: State, found: JobRef, task: bytes, records: Sequence[bytes | None]
 ) -> JobInfo:
-    """Decode a job's task and its records from ``_HASHES``."""
+    """Build a JobInfo from a job's task JSON and its meta, details, timeouts and lease records."""
     meta, details, timeouts, lease = map(as_text, records)
     task_name, payload = codec.split_task(as_text(task))
     key, weight, priority, created, joined = _read_meta(meta, found.partition_key)

@@ -43,7 +43,7 @@ def _meta_keys(commands: Commands) -> Iterator[str]:
 
 
 def _count_jobs(declared: Commands, key: str) -> OrphanedJobs | None:
-    """Return None if the key doesn't belong to a queue, or the queue is empty."""
+    """Count the live jobs of the queue that owns a Redis ``key``. Return None if there are none."""
     match = _META.fullmatch(key)
     if match is None or bool(match[1]) != bool(match[3]):
         return None

@@ -40,7 +40,7 @@ _TABLES = (COMPLETED, FAILED)
 
 
 class Outbox:
-    """One queue's streams of completed jobs, completed jobs with results, and failed jobs."""
+    """The Redis streams that hold a queue's finished jobs until they move to the SQL history."""
 
     def __init__(self, commands: Commands, history: History, store: Store) -> None:
         self._commands = commands
@@ -50,7 +50,7 @@ class Outbox:
         self._streams = {kind: commands.keys[f"outbox_{kind}"] for kind in kinds}
 
     def archive(self, limit: float = math.inf) -> int:
-        """Move about ``limit`` jobs to the database, and return how many were moved.
+        """Move about ``limit`` finished jobs from Redis to the SQL history, and return how many.
 
         This does nothing inside the caller's transaction, where a rollback would lose the jobs.
         """
@@ -73,7 +73,7 @@ class Outbox:
         return moved
 
     def drain(self) -> Iterator[None]:
-        """Archive every job that has already ended, and yield between the chunks."""
+        """Move all finished jobs from Redis to the SQL history, and yield between the chunks."""
         lengths = self._commands.read(*(("XLEN", key) for key in self._streams.values()))
         for number in range(math.ceil(max(lengths) / ARCHIVE_CHUNK)):
             if number:
@@ -87,7 +87,7 @@ class Outbox:
         current_period(cursor, self._commands.queue, cursor.dialect.lock_wait)
 
     def _copy(self, cursor: Cursor, *, reduce: bool = False) -> dict[str, list[bytes]]:
-        """Copy one chunk from each stream to the history, and return the entry ids."""
+        """Copy a chunk of each stream to SQL; return entry ids. ``reduce`` drops oversized data."""
         self._lock(cursor)
         copied = {}
         for kind, key in self._streams.items():
@@ -101,7 +101,7 @@ class Outbox:
         return copied
 
     def expire_ids(self) -> None:
-        """Expire old ids and msg_ids, including those of jobs trimmed from a full outbox."""
+        """Delete the ids and msg_ids that Redis keeps for a while after their jobs have ended."""
         while (
             int(self._commands.run("trim_outbox", "completed", ID_RETENTION_SECONDS))
             == _EXPIRE_CHUNK
@@ -113,8 +113,8 @@ class Outbox:
     ) -> list[str | None]:
         """Return the id of the ended job that matches each job, or raise DuplicateJobError.
 
-        ``ended`` maps the ids found by ``find_jobs.lua`` to the times of their entries. It covers
-        all matches that are still in the outbox. With ``rerun``, jobs match only by msg_id.
+        ``ended`` maps the ids of all matches that are still in Redis to the times of their stream
+        entries. With ``rerun``, jobs match only by msg_id.
         """
         if not jobs or (rerun and all(job.msg_id is None for job in jobs)):
             return [None] * len(jobs)
@@ -127,7 +127,7 @@ class Outbox:
         return [known.match(job) for job in jobs]
 
     def kept(self, ended: Mapping[str, str]) -> set[str]:
-        """Return the ids in ``ended`` whose jobs are still in the outbox or the history."""
+        """Return the keys of ``ended`` (job ids) whose finished jobs are still in Redis or SQL."""
         ids = {job.id for job in self.unarchived(ended)}
         for table in _TABLES:
             rows = self._store.call(partial(self._history.find, table=table, ids=sorted(ended)))
@@ -135,7 +135,7 @@ class Outbox:
         return ids
 
     def unarchived(self, ended: Mapping[str, str]) -> list[EndedJob]:
-        """Return the jobs of ``ended``, a map of ids to entry times, that are still in the outbox.
+        """Return the jobs of ``ended``, a map of ids to entry times, that are still in Redis.
 
         Call this before querying the history, or a job that is being archived could be missed.
         """
@@ -159,7 +159,7 @@ class Outbox:
         return [job for job in found if job.id in ended]
 
     def scan_completed(self, job_id: str) -> list[EndedJob]:
-        """Scan the outbox of completed jobs without results for the runs of one job."""
+        """Return a job's runs that completed without a result and are still in Redis, by a scan."""
         jobs = (codec.decode_entry(fields) for _, fields in self._entries("completed"))
         return [job for job in jobs if job.id == job_id]
 
@@ -199,7 +199,7 @@ class Outbox:
         return list(requeued.values()), found
 
     def discard(self, ids: Sequence[str]) -> list[str]:
-        """Delete failed jobs, including those in the outbox, and return their ids.
+        """Delete failed jobs, including those still in Redis, and return their ids.
 
         Their ids can stay in Redis, where they only count while the history has the job.
         """
@@ -225,7 +225,7 @@ class Outbox:
         }
 
     def _reconcile(self, cursor: Cursor, failed: dict[int, NewJob]) -> list[NewJob]:
-        """Delete the outbox entries of ``failed``. Return the jobs that have not failed again."""
+        """Delete Redis's copies of ``failed`` rows. Return the jobs that have not failed again."""
         seqs = {job.id: seq for seq, job in failed.items()}
         archived = []
         for entry_id, fields in self._entries("failed") if failed else ():

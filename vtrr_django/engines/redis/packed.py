@@ -1,7 +1,4 @@
-"""Send a script call whose digest and keys were encoded in advance.
-
-A script has up to 25 keys. Encoding them for each call takes redis-py longer than the round trip.
-"""
+"""Send script calls with their keys encoded in advance, as encoding outlasts the round trip."""
 
 from __future__ import annotations
 

@@ -12,12 +12,12 @@ _RECORD = re.compile(rf"{_RATE}\|({_RATE})\|(\d+)?\|(\d+)?\|(\d+)?")
 
 
 def encode_rate(rate: Rate | None, missing: str = "") -> str:
-    """Encode a partition's own or declared rate."""
+    """Encode a tenant's rate for the Lua scripts. None becomes ``missing``."""
     return missing if rate is None else f"{rate.interval},{rate.burst},{rate.text}"
 
 
 def decode_limits(record: str, limit: str = "-") -> TenantLimits:
-    """Decode a ``limits`` record and the limit from ``settings``. Corrupt values become None."""
+    """Decode a tenant's rates, throttle and concurrency ``limit``. Corrupt values become None."""
     own = None if limit == "-" else int(limit)
     if (match := _RECORD.fullmatch(record)) is None:
         return TenantLimits(in_flight_limit=own)

@@ -31,14 +31,11 @@ _LOCATION_SECONDS: Final = 1.0
 class Router:
     """The connection to one queue's server.
 
-    A cluster client is only used to locate the queue's node. Commands go directly to that node,
-    because the cluster client would repeat them after a lost reply, and can't send ``WAIT`` on
-    the same connection as a write.
+    A cluster client only locates the queue's node. Commands go directly to it, because that client
+    would repeat them after a lost reply, and can't send ``WAIT`` on a write's connection.
 
-    Attributes:
-        client: The configured client, or None if it is a cluster client that could not connect.
-        hash_tag: Whether the queue's keys share a cluster slot.
-        absent_key: A key with the queue's prefix that never exists.
+    ``client`` is None if a cluster client could not connect. ``hash_tag`` is whether the keys share
+    a cluster slot, and ``absent_key`` is a key with the queue's prefix that never exists.
     """
 
     def __init__(self, queue: str, options: Mapping[str, Any], client: Client | None = None):

@@ -32,7 +32,7 @@ def read_jobs(commands: Commands, ids: Sequence[str], msg_ids: Sequence[str]) ->
 
 
 def change_jobs(commands: Commands, members: Members, changes: Sequence[Change]) -> list[bool]:
-    """Merge jobs, and return whether each change was applied. Only batch members need SQL."""
+    """Update unique jobs and delete the duplicates they absorb. Return which changes applied."""
     if not any(BATCH_MARK in job.payload for change in changes for job in change.absorbs):
         return _change(commands, changes)
     done: list[bool] = []

@@ -44,15 +44,15 @@ _UP_TO_DATE = Lookup(
 
 @dataclass(slots=True)
 class Arrivals:
-    """The state of a queue just before a lease.
+    """A queue's state before a lease, with the new jobs that partition rows don't reflect yet.
 
     Attributes:
         paused: Whether the queue is paused or throttled.
         has_due, has_expired: Whether a scheduled job is due, and whether a lease has expired.
-        jobs: The partition key of each marked (new) job, by its ``seq``.
-        outdated: Those jobs' partitions that are inactive, or whose next job has changed.
+        jobs: The partition key of each new job, by its primary key.
+        outdated: Those jobs' partitions whose rows don't show that job as ready or next.
         missing: Those jobs' partitions that have no row.
-        can_wait: Whether the marked jobs were left out, because none of them can be leased yet.
+        can_wait: Whether the new jobs were left out, because none of them can be leased yet.
         unblocked: The partitions whose rate may let a job start again.
         throttled_for: The microseconds until the queue's throttle ends, or 0.
         blocked_for: The microseconds until a rate-limited partition may run, or None.
@@ -83,7 +83,7 @@ class Arrivals:
 
 
 class _Statements(NamedTuple):
-    """SQL for the queue state's columns, the marked jobs' FROM clause, and a query for both."""
+    """SQL for the queue's ``state`` columns, new jobs' FROM clause (``marked``), and both."""
 
     state: str
     marked: str
@@ -131,7 +131,7 @@ def _statements(dialect: Dialect, limit: int) -> _Statements:
 
 
 def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arrivals:
-    """Read the queue's state and its marked (not yet activated) jobs, without locking.
+    """Read the queue's state and the new jobs that no lease has seen yet, without locking.
 
     Omit those jobs if at least ``unless_behind`` partitions are ahead of them. 0 never omits them.
     """
@@ -175,7 +175,7 @@ def _queue_state(
 
 
 def marked_keys(cursor: Cursor, queue: str) -> set[str]:
-    """Return the partition keys of the new jobs that the next lease will activate."""
+    """Return the partition keys of the new jobs that no lease has seen yet."""
     source = _statements(cursor.dialect, MAX_ARRIVALS).marked
     return {key for (key,) in cursor.rows(f"SELECT partition_key {source} {MAX_ARRIVALS}", [queue])}
 
@@ -192,7 +192,7 @@ def read_unblocked(store: Store, queue: str) -> tuple[set[str], int | None]:
 
 
 def clear_marks(cursor: Cursor, seqs: Collection[int]) -> None:
-    """Clear the ``NOT_ACTIVATED`` mark of jobs, except those locked by another transaction."""
+    """Record that a lease has seen the new jobs with these primary keys. Skip locked rows."""
     dialect = cursor.dialect
     marked = f" AND lease_expires_at + 0 = {NOT_ACTIVATED}"
     if seqs and not dialect.serial:

@@ -163,7 +163,7 @@ class Browser:
         return [((due, seq), jobs.get(seq)) for due, seq in chosen]
 
     def _precedences(self, key: str) -> list[int]:
-        """Return the precedences of a partition's scheduled jobs, with one index lookup for each.
+        """Return the negated priorities of a partition's scheduled jobs, by one index lookup each.
 
         DISTINCT would scan all the jobs, and so would each step of a recursive query on MariaDB.
         """

@@ -56,7 +56,11 @@ class ReadyJob(NamedTuple):
 
 @dataclass(slots=True)
 class Candidate(PartitionRow):
-    """A locked partition with its next jobs. If it is ``outdated``, its row must be saved."""
+    """A locked partition that a lease may take its next ``jobs`` from.
+
+    ``outdated`` means that its row must be saved, and ``has_more`` that it may have unread jobs.
+    Its limit and rate allow ``capacity`` more jobs, of which this lease has ``taken`` some.
+    """
 
     eligible: bool = True
     outdated: bool = False
@@ -75,10 +79,10 @@ def lock_candidates(
     *,
     busy: Collection[str] = (),
 ) -> tuple[list[Candidate], int]:
-    """Lock the ``outdated`` partitions and the next ``n`` eligible ones. Also return the period.
+    """Lock the next ``n`` runnable partitions, and the ``outdated`` ones, whose rows are stale.
 
-    Partitions locked by other transactions are skipped, unless there are no others. ``busy`` ones
-    (which hold worker slots) don't count toward ``n``, because the lease may pass them over.
+    Also return the counter of virtual time resets. Rows locked elsewhere are skipped if there are
+    others. ``busy`` partitions hold slots and may be passed over, so they don't count in ``n``.
     """
     by_id: dict[int, Candidate] = {}
     period, current, has_eligible = 0, 0.0, True
@@ -114,7 +118,7 @@ def lock_candidates(
 
 
 def _front(cursor: Cursor, queue: str, n: int, busy: Collection[str]) -> list[Row]:
-    """Lock eligible partitions in order, until ``n`` of them are not ``busy``."""
+    """Lock runnable partitions in fair order, until ``n`` are not ``busy`` (holding slots)."""
     rows = _eligible(cursor, queue, n, cursor.dialect.lock_skip)
     if not busy or len(rows) < n or not any(row[_KEY] in busy for row in rows):
         return rows
@@ -124,10 +128,10 @@ def _front(cursor: Cursor, queue: str, n: int, busy: Collection[str]) -> list[Ro
 
 
 def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
-    """Lock partitions by key.
+    """Lock and return the rows of these partitions, except paused or already locked ones.
 
-    To save two queries, each row starts with the queue's period, its virtual time, and whether it
-    has an eligible partition.
+    To save queries, each row starts with the queue's reset counter, its virtual time, and whether
+    any partition can run a job.
     """
     using = cursor.dialect.using
     columns = (

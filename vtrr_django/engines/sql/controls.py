@@ -23,7 +23,7 @@ _THROTTLE = "throttled_until = CASE WHEN throttled_until > %s THEN throttled_unt
 
 @dataclass
 class Controls:
-    """Changes one queue's settings. A key of None means the queue itself."""
+    """Pauses, throttles and configures one queue and its tenants. A key of None means the queue."""
 
     name: str
     store: Store

@@ -64,7 +64,7 @@ def find_existing(
 
 
 def keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[str]]:
-    """Return the "id" and "msg_id" values to look up in ``table`` to find duplicates of jobs."""
+    """Return the "id" and "msg_id" values to seek in ``table``. ``rerun`` omits finished ids."""
     is_live = table == JOB
     msg_ids = [job.msg_id for job in jobs if job.msg_id is not None]
     return {
@@ -74,7 +74,7 @@ def keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[s
 
 
 def with_unique_msg_ids(jobs: Sequence[NewJob], taken: Iterable[str]) -> list[NewJob]:
-    """Return the jobs without msg_ids that are ``taken`` or repeated, as in imported failures."""
+    """Return all the jobs, but clear each msg_id that is ``taken`` or repeats an earlier one."""
     seen: set[str | None] = set(taken)
     unique = []
     for job in jobs:

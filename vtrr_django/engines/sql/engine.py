@@ -131,7 +131,7 @@ class SQLEngine(BuiltinEngine):
 
     @contextlib.contextmanager
     def _report_errors(self, done: bool) -> Iterator[None]:
-        """Pass errors to ``on_left_undone`` instead of raising them, if work is already ``done``.
+        """Report the block's errors instead of raising them, if earlier work is ``done``.
 
         The caller must learn which jobs it leased or finished, and the next reclaim does the rest.
         Inside the caller's transaction nothing is committed yet, so errors are raised.

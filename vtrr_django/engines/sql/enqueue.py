@@ -70,7 +70,7 @@ _CONFLICT = "Another transaction added a job with the same id or msg_id to queue
 
 
 class _Inserted(NamedTuple):
-    """Inserted jobs. ``changed`` has the partitions to refresh, or None if that wasn't checked."""
+    """New jobs. The next lease updates partitions if ``marked``; ``changed`` ones need it now."""
 
     jobs: Sequence[NewJob]
     marked: bool = False
@@ -293,7 +293,7 @@ class Enqueuer:
 def _precedences(
     jobs: Sequence[NewJob], shares: Mapping[str, float], *, marked: bool
 ) -> dict[str, int | None]:
-    """Map partitions to the lowest precedence of their new ready jobs, or None if none are."""
+    """Map partitions to their new ready jobs' lowest negated priority. ``marked`` ignores jobs."""
     precedences: dict[str, int | None] = {}
     for job in jobs:
         key = job.partition_key
@@ -310,7 +310,7 @@ def _has_keys(jobs: Sequence[NewJob]) -> bool:
 
 
 def _can_mark(job: NewJob) -> bool:
-    """Return whether activating the job's partition can be left to the next lease.
+    """Return whether updating the job's partition row can be left to the next lease.
 
     The job must be small, because a lease locks hundreds of them and InnoDB reads their payloads.
     """

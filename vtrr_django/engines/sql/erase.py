@@ -1,7 +1,4 @@
-"""Delete a tenant's finished jobs and its partition.
-
-Rows are found without locks and deleted by primary key, so other tenants' rows are never locked.
-"""
+"""Delete a tenant's data. Rows are deleted by primary key, so other tenants' are never locked."""
 
 from __future__ import annotations
 

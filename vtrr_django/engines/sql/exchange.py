@@ -47,11 +47,10 @@ class _Transaction(NamedTuple):
 
 @dataclass
 class Exchange:
-    """Implements :meth:`Engine.exchange` for one queue.
+    """Saves how a queue's leases ended and leases its next jobs, in one transaction.
 
-    Attributes:
-        reclaim: Reclaims up to the given number of expired leases, before the given deadline.
-        report_errors: A context manager that, given True, reports errors instead of raising them.
+    ``reclaim(limit, deadline)`` reclaims expired leases. ``report_errors(True)`` is a context
+    manager that reports errors instead of raising them.
     """
 
     finisher: Finisher
@@ -102,7 +101,7 @@ class Exchange:
         return self.partitions.uses_procedures and not self.finisher.queue_lock.is_stuck
 
     def _step(self, request: LeaseRequest, arrivals: Arrivals | None) -> _Transaction:
-        """Finish and lease in one transaction. Without ``arrivals``, prepare the lease first."""
+        """Finish and lease in one transaction. Without ``arrivals``, look for new jobs first."""
         has_waited = False
         if self._uses_procedures:
             try:
@@ -117,7 +116,7 @@ class Exchange:
         return self._transact(request, arrivals or self._prepare(request), has_waited)
 
     def _call(self, request: LeaseRequest, arrivals: Arrivals | None) -> _Transaction | None:
-        """Call the stored procedure. Return None if it needs :meth:`_prepare` to run first."""
+        """Finish and lease by stored procedure. Return None if due or new jobs need work first."""
         data = calls.encode_exchange(self.config, request, arrivals)
         reply = self.partitions.procedures.call("finish_and_lease", data, gives_up=True)
         if reply is None:

@@ -39,7 +39,7 @@ class SwappedTokens(Exception):
 
 @dataclass(slots=True)
 class FinishResult:
-    """The effects of saving outcomes. ``done`` says whether each one was accepted.
+    """The effects of ending leases. ``done`` says whether each outcome was accepted.
 
     ``freed`` has the partitions in which a lease ended, and ``returned`` those that got a ready job
     or a rate token back. ``ended`` has the accepted jobs, and ``unstarted`` those whose rate token
@@ -65,7 +65,7 @@ class Finisher:
     queue_lock: QueueLock
 
     def finish(self, cursor: Cursor, outcomes: Sequence[Outcome]) -> FinishResult:
-        """Apply outcomes to the jobs' rows. :meth:`settle` then updates their partitions."""
+        """Complete, fail or reschedule leased jobs. The caller must update their partitions."""
         result = FinishResult(done=[False] * len(outcomes))
         accepted: dict[int, EndedJob] = {}
         if final := {i: o for i, o in enumerate(outcomes) if o.kind in _FINAL}:
@@ -91,7 +91,7 @@ class Finisher:
             finished.returned |= self._refund(cursor, finished.unstarted)
 
     def settle_for_lease(self, cursor: Cursor, finished: FinishResult) -> Charges:
-        """Like :meth:`settle`, but return the charges for a lease, which locks partitions too."""
+        """Refund unstarted jobs' rate tokens. Return run time charges for the lease to apply."""
         charges = Charges(Front(), ())
         if finished.ended and self.config.cost == "runtime":
             charges = Charges(self.queue_lock.acquire_for_charge(cursor), finished.ended)

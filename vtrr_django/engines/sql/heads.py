@@ -44,7 +44,7 @@ def first_jobs(
 
 
 class Head(NamedTuple):
-    """The earliest ``scheduled_at`` of a partition's jobs with one priority."""
+    """When a partition's first job of one priority is due. ``precedence`` is minus the priority."""
 
     partition_key: str
     precedence: int
@@ -59,7 +59,7 @@ class HeadScan:
         self._start = ""
 
     def next(self, cursor: Cursor) -> list[Head]:
-        """Return the next page of heads in key order. Its last partition starts the next page."""
+        """Return the first job of each partition and priority, for the next page of partitions."""
         heads = sorted(map(Head._make, cursor.rows(*self._statement(cursor))))
         self._start = heads[-1].partition_key if len(heads) >= SCAN_SIZE else ""
         return heads

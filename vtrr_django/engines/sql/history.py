@@ -63,8 +63,9 @@ class Failure(NamedTuple):
 class EndedJob:
     """A job at the end of its lease, with the store's time and the result.
 
-    The fields before ``ended_at`` are the job's columns. Timestamps are microseconds since the
-    epoch. Redis doesn't set seq, token or charged.
+    Timestamps are in epoch microseconds. ``precedence`` is the negated priority, ``seq`` the
+    primary key, ``attempts`` the log of earlier attempts, and ``charged`` the seconds of
+    ``runtime`` already added to the tenant's virtual time. Redis doesn't set seq, token or charged.
     """
 
     id: str
@@ -160,7 +161,7 @@ def _delete(cursor: Cursor, table: str, seqs: Sequence[int]) -> int:
 
 @dataclass
 class History:
-    """The completed and failed jobs of one queue."""
+    """Records, reads and prunes one queue's completed jobs, failed jobs and results in SQL."""
 
     name: str
     config: QueueConfig
@@ -227,7 +228,7 @@ class History:
     def _drop_earlier_runs(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> list[EndedJob]:
         """Delete the history of these jobs' earlier runs. Return the jobs without a later run.
 
-        Redis has separate outboxes for completed and failed jobs, so runs can arrive out of order.
+        Redis has separate streams for completed and failed jobs, so runs can arrive out of order.
         """
         latest = {job.id: job for job in jobs}
         for table in (COMPLETED, RESULT, FAILED):

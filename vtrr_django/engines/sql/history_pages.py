@@ -21,7 +21,7 @@ _LATEST: Final = 200_000_000_000_000_000
 
 @dataclass(frozen=True)
 class HistoryPages:
-    """The finished jobs of one tenant, or of the whole queue if ``key`` is None."""
+    """Lists the finished jobs of tenant ``key``, or of the whole queue if None, newest first."""
 
     store: Store
     queue: str

@@ -211,7 +211,7 @@ def _is_configured(row: PartitionRow, now: int) -> bool:
 
 
 def _queue_state(store: Store, queue: str, most: int) -> tuple[int, float, int, int]:
-    """Return the busy period, virtual time, clock time and partition count (up to ``most``)."""
+    """Return the reset counter, virtual time, microsecond clock and tenant count (to ``most``)."""
     period = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
     [(number, tag, now, stored)] = store.read(
         f"SELECT {period}, (SELECT leased_tag FROM {PARTITION} WHERE queue = %s "

@@ -51,7 +51,7 @@ def _columns(dialect: Dialect) -> str:
 
 
 class _Advance(NamedTuple):
-    """The partition columns that most leases change. SQLite rewrites every set column's index."""
+    """The columns that most leases change: a partition's next job (head) and its virtual times."""
 
     head_id: str
     head_precedence: int
@@ -62,10 +62,12 @@ class _Advance(NamedTuple):
 
 @dataclass(slots=True)
 class LeaseResult:
-    """The jobs that one transaction leased, and the keys of the partitions it locked.
+    """The jobs that one transaction leased, and what it found in the partitions that it locked.
 
-    ``waits`` has the microseconds for which a rate or throttle blocks each partition.
-    ``contended`` means that other transactions had locked the eligible partitions.
+    Partitions are *active* if they can run a job. ``waits`` has the microseconds for which a rate
+    or throttle blocks each, and ``unknown_plans`` those whose rate and limit must be looked up.
+    ``period`` counts the resets of virtual time. ``contended`` means that other transactions had
+    locked the active partitions, and ``kept_reserve`` that ``RESERVE`` kept a slot free.
     """
 
     jobs: list[LeasedJob] = field(default_factory=list)
@@ -83,7 +85,7 @@ class LeaseResult:
 
 @dataclass
 class Leaser:
-    """Leases one queue's jobs inside the caller's transaction."""
+    """Leases one queue's jobs in fair order, inside the caller's transaction."""
 
     name: str
     config: QueueConfig
@@ -92,7 +94,7 @@ class Leaser:
     def lease(
         self, cursor: Cursor, request: LeaseRequest, arrivals: Arrivals, charges: Charges
     ) -> LeaseResult:
-        """Apply run time charges, lease jobs, and activate the partitions that have new jobs."""
+        """Apply run time charges, lease jobs, and update the partitions that have new jobs."""
         n, measured = request.count, self.config.cost == "runtime"
         reserves = request.unreserved(self.config) is not None
         held = read_held(cursor, self.name) if measured or reserves else None

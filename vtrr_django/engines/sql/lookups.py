@@ -34,10 +34,8 @@ _INDEXES = {
 class Lookup(NamedTuple):
     """A query for one queue's rows that have given values in an indexed column.
 
-    Attributes:
-        where: More conditions, starting with AND. They have no parameters.
-        group: Whether ``columns`` aggregates the rows of each value.
-        lock: A locking clause. Rows are locked in the order of their values.
+    It selects ``columns``, which with ``group`` aggregate each value's rows. ``where`` adds "AND"
+    conditions without parameters. ``lock`` is a locking clause, applied in the values' order.
     """
 
     table: str
@@ -140,7 +138,7 @@ def _update(dialect: Dialect, assignments: str, listed: str) -> str:
 
 
 def delete_jobs(cursor: Cursor, seqs: Sequence[int]) -> None:
-    """Delete locked jobs."""
+    """Delete jobs by primary key. The caller must have locked them."""
     dialect = cursor.dialect
     if dialect.serial:
         cursor.run_each(f"DELETE FROM {JOB} WHERE seq = %s", [(seq,) for seq in seqs])

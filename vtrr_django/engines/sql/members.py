@@ -24,14 +24,14 @@ _BATCHES = Lookup(MEMBER, "job_id", "job_id, batch")
 
 
 def _absorbed_members(changes: Sequence[Change]) -> dict[str, str]:
-    """Map the ids of batch members that are merged away to the ids of the jobs they merge into."""
+    """Map the ids of batch members deleted as duplicates to the ids of the jobs that remain."""
     pairs = ((job, change.job) for change in changes for job in change.absorbs)
     return {job.id: target.id for job, target in pairs if BATCH_MARK in job.payload}
 
 
 @dataclass
 class Members:
-    """Updates one queue's batch members. ``changed`` is :attr:`Engine.changed_batches`."""
+    """Updates one queue's batch members in database ``alias``. Adds batch ids to ``changed``."""
 
     queue: str
     alias: str
@@ -65,7 +65,7 @@ class Members:
         cursor.run_each(f"UPDATE {MEMBER} SET state = {PENDING} WHERE id = %s", rows)
 
     def move(self, cursor: Cursor, changes: Sequence[Change]) -> None:
-        """Replace batch members that were merged away with the jobs that they merged into."""
+        """Replace batch members that were deleted as duplicates with the jobs that absorb them."""
         targets = _absorbed_members(changes)
         rows = self.lock_absorbed(cursor, changes)
         present = set(_BATCHES.rows(cursor, self.queue, targets.values()))

@@ -19,7 +19,12 @@ from vtrr_django.models.tables import JOB, LEASED, PARTITION, QUEUE
 
 
 class PartitionUpdate(NamedTuple):
-    """The partition columns that leasing changes, and the row's id."""
+    """The new values of the partition columns that leasing changes, for the row ``id``.
+
+    ``eligible`` means that it can run a job, and ``head_`` describes its next one. ``period``
+    counts resets of virtual time, ``leased_tag`` is the virtual time at its last lease,
+    ``empty_at`` tracks its rate's token bucket, and ``quick`` means that its last job was short.
+    """
 
     eligible: bool
     at_limit: bool
@@ -36,7 +41,12 @@ class PartitionUpdate(NamedTuple):
 
 @dataclass(slots=True)
 class PartitionRow(TenantLimits):
-    """A row of the partition table. The defaults are those of a new partition."""
+    """A tenant's row in the partition table. The defaults are those of a new one.
+
+    An operator's ``share`` overrides the ``declared_share`` from ``SHARES``. ``leased_tag`` is the
+    virtual time at its last lease. Virtual times only count while ``period`` equals the queue's
+    reset counter. ``quick`` means that its last job was short, and ``eligible`` that it can run.
+    """
 
     id: int = 0
     partition_key: str = ""
@@ -56,10 +66,10 @@ class PartitionRow(TenantLimits):
     def update(
         self, head: tuple[str, int] | None, full: bool, period: int, blocked: int | None = None
     ) -> PartitionUpdate:
-        """Return the values for :func:`save_partitions`.
+        """Return the column values to save, without saving them.
 
-        ``head`` is the next job's id and precedence, ``full`` is whether the partition is at its
-        limit, and ``blocked`` is the result of :meth:`blocked_until`.
+        ``head`` is the next job's id and negated priority, ``full`` whether it is at its limit,
+        ``period`` the queue's reset counter, and ``blocked`` when to check its rate again.
         """
         head_id, head_precedence = head or ("", 0)
         full = full or blocked is not None
@@ -95,7 +105,7 @@ _NEW = Table(
 
 
 def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
-    """Return the number of the busy period, creating the queue's row if it is missing."""
+    """Return the counter that grows when an idle queue resets virtual times. It starts at 1."""
     sql = f"SELECT period FROM {QUEUE} WHERE queue = %s{lock}"
     rows = cursor.rows(sql, [queue])
     if not rows:
@@ -109,7 +119,7 @@ def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
 
 
 def current_virtual_time(cursor: Cursor, queue: str, period: int) -> float:
-    """Return the queue's virtual time: the largest ``leased_tag`` of a busy period."""
+    """Return the queue's virtual time: the highest at any lease since reset number ``period``."""
     rows = cursor.rows(
         f"SELECT leased_tag FROM {PARTITION}{cursor.dialect.using('vtrr_partition_tag')} "
         "WHERE queue = %s AND period = %s ORDER BY leased_tag DESC LIMIT 1",
@@ -157,7 +167,7 @@ def _update(names: tuple[str, ...]) -> str:
 def save_or_create(
     cursor: Cursor, queue: str, rows: Sequence[PartitionRow], updates: Sequence[PartitionUpdate]
 ) -> None:
-    """Like :func:`save_partitions`, but insert the partitions whose id is 0."""
+    """Save each partition's update, and insert the rows whose id is 0."""
     saved, new = [], []
     for row, update in zip(rows, updates, strict=True):
         if row.id:

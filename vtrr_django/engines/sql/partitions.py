@@ -80,7 +80,10 @@ _FLAGS = Lookup(
 
 @dataclass(slots=True)
 class _Changes:
-    """The keys of the partitions that one transaction changed, and the busy period it saw."""
+    """Partitions that a transaction created, made runnable or not, or found blocked by a rate.
+
+    ``unknown_plans`` need their rate and limit looked up. ``period`` counts virtual time resets.
+    """
 
     period: int
     created: list[str] = field(default_factory=list)
@@ -91,7 +94,7 @@ class _Changes:
 
 
 class _Refreshed(NamedTuple):
-    """The keys of the partitions that need more work after a refresh has committed."""
+    """Partitions that still need a share lookup, another refresh, or a rate and limit lookup."""
 
     created: Sequence[str]
     outdated: Sequence[str]
@@ -131,7 +134,7 @@ class Partitions:
         shares: Mapping[str, float] | None = None,
         refunds: Mapping[str, int] | None = None,
     ) -> None:
-        """Recompute the eligibility of partitions from their jobs and settings."""
+        """Recompute whether partitions can run a job. ``refunds`` has job weights to give back."""
         shares, refunds = dict(shares or {}), dict(refunds or {})
         pending = sorted(set(keys))
         while pending:
@@ -144,7 +147,7 @@ class Partitions:
     ) -> list[str]:
         """Return the partitions whose next job or share an enqueue changed, without locking.
 
-        ``precedences`` has the lowest precedence of each partition's new ready jobs, or None.
+        ``precedences`` has the lowest negated priority of each partition's new ready jobs, or None.
         """
         rows = self.store.call(lambda cursor: _HEADS.rows(cursor, self.name, precedences))
         by_key = {key: values for key, *values in rows}
@@ -195,7 +198,7 @@ class Partitions:
         values: Sequence[Any],
         shares: Mapping[str, float],
     ) -> None:
-        """Update partitions' settings and eligibility in one transaction."""
+        """Apply SQL ``assignments`` to partitions, and recompute whether they can run a job."""
 
         def work(cursor: Cursor) -> _Changes:
             rows, changes = self._lock(cursor, keys, shares, wait=True)
@@ -213,14 +216,14 @@ class Partitions:
             self.refresh(self._recheck(changes))
 
     def before_lease(self, cursor: Cursor, finished: FinishResult) -> None:
-        """Activate partitions that this transaction brought below their limit or gave jobs."""
+        """Make partitions runnable if ``finished`` freed their limit or gave them ready jobs."""
         inactive = _INACTIVE.rows(cursor, self.name, finished.freed) if self.seen_limit else []
         full = {key for key, at_limit in inactive if at_limit}
         if changed := sorted(full | finished.returned):
             self._refresh_locked(cursor, changed, {}, finished.refunds)
 
     def after_finish(self, freed: set[str], *, still_busy: bool = False) -> None:
-        """After the commit, activate partitions now below their limit, or end the busy period."""
+        """Unblock partitions whose leases ended. If the queue is idle, reset virtual times."""
         if not freed:
             return
         if inactive := self.store.call(lambda cursor: _INACTIVE.rows(cursor, self.name, freed)):
@@ -323,7 +326,7 @@ class Partitions:
         return {key: (job_id, precedence) for key, job_id, precedence in rows}
 
     def _recheck(self, changes: _Changes) -> list[str]:
-        """After the commit, return the partitions that concurrent transactions made outdated."""
+        """Wake workers, and return the partitions that concurrent transactions made stale."""
         # A lease in a test's transaction must not leave on_commit() callbacks. Enqueues get here
         # after their commit, and polling covers the rest.
         if (changes.activated or changes.blocked) and not self.store.in_transaction:
@@ -331,27 +334,27 @@ class Partitions:
         return self.stranded(changes.deactivated) + self.stale(changes.activated, changes.period)
 
     def stale(self, activated: list[str], period: int) -> list[str]:
-        """After the commit, return the activated partitions if their busy period has ended."""
+        """Return the partitions just made runnable if virtual times were reset after ``period``."""
         if not activated or self.store.dialect.serial:
             return []
         rows = self.store.read(f"SELECT period FROM {QUEUE} WHERE queue = %s", [self.name])
         return activated if rows and rows[0][0] > period else []
 
     def stranded(self, deactivated: list[str]) -> list[str]:
-        """After the commit, return the deactivated partitions that can run a job after all."""
+        """Return the partitions just recorded as unable to run a job that can run one after all."""
         if not deactivated or self.store.dialect.serial:
             return []
         return self.outdated(self.store.call(lambda cursor: self._heads(cursor, deactivated)))
 
     def outdated(self, keys: Collection[str]) -> list[str]:
-        """Return the partitions that are wrongly inactive or have an earlier period's virtual time.
+        """Return partitions wrongly saved as unable to run, or whose virtual time wasn't reset.
 
         All of ``keys`` must have ready jobs. Nothing is locked.
         """
         return self.store.call(partial(self.outdated_in, keys=keys)) if keys else []
 
     def outdated_in(self, cursor: Cursor, keys: Collection[str]) -> list[str]:
-        """Like :meth:`outdated`, but with the caller's cursor."""
+        """Of ``keys`` with ready jobs, return those saved as unable to run or not yet reset."""
         outdated, limits = set(keys), {}
         for key, eligible, held, *own, stale in _FLAGS.rows(cursor, self.name, keys, [self.name]):
             if held or (eligible and not stale):
@@ -387,7 +390,7 @@ class Partitions:
         return period if period and cursor.run(sql, [self.name, period]) else None
 
     def _idle_period(self, cursor: Cursor, lock: str = "") -> int | None:
-        """Return the number of the busy period, or None if jobs are ready or leased."""
+        """Return the counter of virtual time resets, or None if jobs are ready or leased."""
         using = cursor.dialect.using
         rows = cursor.rows(
             f"SELECT period FROM {QUEUE} WHERE queue = %s "

@@ -35,7 +35,7 @@ class Pick(NamedTuple):
 
 @dataclass(slots=True)
 class _Prefetch:
-    """The payload bytes of the jobs chosen for one slot, and their ``prefetch_kind()``."""
+    """The payload bytes of the jobs chosen for one slot, and the ``kind`` that they must share."""
 
     size: int = 0
     kind: object = None

@@ -1,7 +1,6 @@
 """Reclaim expired leases, promote due jobs, and reactivate partitions after a crash.
 
-Reclaimed jobs go to the end of their partition's backlog, one microsecond apart so that they keep
-their order.
+Reclaimed jobs go to the end of their partition's backlog, a microsecond apart to stay in order.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from vtrr_django.models.tables import CLEAR_LEASE, JOB, LEASED, NOT_ACTIVATED, R
 
 @dataclass
 class Reclaimer:
-    """Makes due jobs, expired leases and wrongly inactive partitions available to workers."""
+    """Makes due jobs and expired leases ready, and repairs partitions that leases wrongly skip."""
 
     name: str
     config: QueueConfig
@@ -64,7 +63,7 @@ class Reclaimer:
         return self._time_out(cursor, [(EndedJob(*row[1:]), None) for row in rows], now, stopping)
 
     def grant_grace(self, cursor: Cursor, seconds: float, since: float) -> None:
-        """See :meth:`Engine.grant_grace`. ``since`` is the outage's start, in monotonic time."""
+        """Make leases last ``seconds`` from now, unless they expired before monotonic ``since``."""
         now = cursor.now()
         start, until = now - round((time.monotonic() - since) * 1e6), now + round(seconds * 1e6)
         rows = cursor.rows(
@@ -140,10 +139,7 @@ class Reclaimer:
         ]
 
     def sweep(self) -> list[str]:
-        """Repair and return partitions that are wrongly inactive or have an outdated period.
-
-        Each call checks the next chunk of partitions with ready jobs, using one index lookup each.
-        """
+        """Check the next chunk of partitions with ready jobs. Repair and return the stale ones."""
         heads = self.store.call(self._ready.next)
         keys = self.partitions.outdated({head.partition_key for head in heads})
         self.partitions.refresh(keys)

@@ -43,7 +43,7 @@ class StuckPartitions:
 
     @contextmanager
     def waiting_for(self, keys: Collection[str]) -> Iterator[None]:
-        """Mark ``keys`` as stuck if the block hits a lock timeout. The store then retries it."""
+        """Stop waiting for ``keys`` if the block hits a lock timeout. The store retries it."""
         try:
             yield
         except OperationalError as error:
@@ -53,9 +53,9 @@ class StuckPartitions:
 
     @contextmanager
     def creating(self, keys: Collection[str]) -> Iterator[None]:
-        """Like :meth:`waiting_for`, for rows that another transaction may be inserting too.
+        """Remember ``keys`` if inserting their partitions in the block hits a lock timeout.
 
-        An INSERT cannot skip them. They are tried one at a time, and then only occasionally.
+        An INSERT cannot skip locks, so they are tried one at a time, and then only occasionally.
         """
         try:
             yield
@@ -66,7 +66,7 @@ class StuckPartitions:
             raise
 
     def lock(self, cursor: Cursor, keys: Sequence[str]) -> tuple[list[PartitionRow], set[str]]:
-        """Lock the partitions that exist and are not stuck. Also return the keys to skip."""
+        """Lock and return existing partitions, and the keys that others keep locked, to skip."""
         doubtful, stuck = self.doubtful().intersection(keys), set()
         with self.waiting_for(keys):
             rows = lock_partitions(cursor, self._queue, [k for k in keys if k not in doubtful])
@@ -93,7 +93,7 @@ class StuckPartitions:
         return doubtful
 
     def log(self) -> None:
-        """Log the partitions that have become stuck. A log handler may use the database."""
+        """Log partitions newly found to stay locked. A log handler may use the database."""
         keys = self.keys | {key for key, retry_at in self._inserts.copy().items() if retry_at}
         new, self._logged = keys - self._logged, keys
         for key in sorted(new):

@@ -20,7 +20,7 @@ _TAKEN = "Another job took the same msg_id."
 def take_msg_id(
     cursor: Cursor, *, queue: str, job_id: str, token: str, msg_id: str, spare: str
 ) -> bool:
-    """Give a leased job this ``msg_id``. Return False if another leased job has it."""
+    """Set a leased job's ``msg_id``, or return False. A waiting holder gets ``spare`` + its id."""
     own = Lookup(JOB, "id", "seq, token", lock=cursor.dialect.lock_wait)
     seqs = [seq for seq, current in own.rows(cursor, queue, [job_id]) if current == token]
     if not seqs:
@@ -63,7 +63,7 @@ def ids_with_prefix(cursor: Cursor, *, queue: str, prefix: str) -> list[str]:
 
 
 def change_jobs(cursor: Cursor, *, members: Members, changes: Sequence[Change]) -> list[bool]:
-    """Merge jobs, and return whether each change was applied."""
+    """Update unique jobs and delete the duplicates they absorb. Return which changes applied."""
     queue, lock = members.queue, cursor.dialect.lock_skip
     ids = [job.id for change in changes for job in (change.job, *change.absorbs)]
     rows = Lookup(JOB, "id", "id, seq, payload, msg_id, state", lock=lock).rows(cursor, queue, ids)
