@@ -4,6 +4,7 @@ import re
 from pathlib import Path
 
 import grimp
+import pytest
 
 import vtrr_django
 from vtrr_django.domain.job import Attempt, LeasedJob
@@ -11,6 +12,7 @@ from vtrr_django.domain.job import Attempt, LeasedJob
 BY_NAME = re.compile(r'import_(?:string|module)\(\s*"(vtrr_django[\w.]*)"')
 
 
+@pytest.mark.extended
 def test_no_import_cycle_hides_in_a_string():
     graph, root = (
         grimp.build_graph("vtrr_django", cache_dir=None),

@@ -17,6 +17,7 @@ def badges(page):
     return [badge.text for badge in page.select(".vtrr-state")]
 
 
+@pytest.mark.extended
 def test_a_running_job_shows_its_progress_and_can_be_stopped(queue, root, staff):
     batch, [job_id] = Tasks(queue).batch("ok")
     [job], url = queue.lease(1), job_url(queue, job_id)
@@ -40,6 +41,7 @@ def test_a_running_job_shows_its_progress_and_can_be_stopped(queue, root, staff)
     assert badges(get_page(root, url)) == ["Stopped"]
 
 
+@pytest.mark.extended
 def test_batches_are_listed_and_cancelled(queue, root, staff, monkeypatch):
     monkeypatch.setattr("vtrr_django.admin.queues.batches.PER_PAGE", 1)
     tasks, viewer = Tasks(queue), staff("view_queuestate")

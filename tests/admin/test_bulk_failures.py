@@ -40,7 +40,11 @@ from vtrr_django.models import (
     Job,
 )
 
-pytestmark = [pytest.mark.usefixtures("small_chunks"), pytest.mark.stores("sqlite")]
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.usefixtures("small_chunks"),
+    pytest.mark.stores("sqlite"),
+]
 
 
 def assert_done_once(queue, action, job_ids):
@@ -49,7 +53,6 @@ def assert_done_once(queue, action, job_ids):
     assert failed_ids(queue.config.database) == (set(job_ids) if action == "copy" else set())
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("action", BULK_ACTIONS)
 def test_action_continues_after_an_outage_in_the_middle_of_a_batch(
     alias, root, monkeypatch, action

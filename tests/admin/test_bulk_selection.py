@@ -2,6 +2,8 @@
 
 from datetime import timedelta
 
+import pytest
+
 from tests.admin.helpers import (
     BULK_ACTIONS,
     FAILED,
@@ -25,6 +27,8 @@ from tests.admin.helpers import (
     submit,
 )
 from tests.admin.html import numbers
+
+pytestmark = pytest.mark.extended
 
 
 def total(page):

@@ -32,6 +32,8 @@ from tests.admin.helpers import (
 from tests.admin.html import numbers
 from vtrr_django.models import BulkAction, FailedJob, Job
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def root(alias, settings, small_chunks):

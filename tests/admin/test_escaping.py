@@ -77,6 +77,7 @@ def test_untrusted_text_is_escaped_on_every_page(queue, root, small_chunks, text
         assert all("csrfmiddlewaretoken" in form.fields for form in post_forms(page)), url
 
 
+@pytest.mark.extended
 def test_long_names_are_truncated_and_have_a_tooltip(queue, root):
     tenant, worker = "k" * 255, "w" * 255
     fill(queue, tenant, worker)

@@ -66,6 +66,7 @@ def test_filters(alias, root):
     assert_lists(root, FAILED, expected)
 
 
+@pytest.mark.extended
 @on_databases(slow=True)
 def test_search(alias, root):
     [plain] = add_failed(alias, "one")
@@ -266,6 +267,7 @@ def test_date_hierarchy_covers_the_range_of_the_history(alias, root):
     assert links("?queue=unknown") == {}
 
 
+@pytest.mark.extended
 @on_databases(slow=True)
 def test_history_of_many_queues(alias, root, limits):
     rows = [row for n in range(25) for row in add_failed(alias, f"q{n:02}")]
@@ -292,6 +294,7 @@ def test_queue_filter_selects_the_database(settings, root):
     assert remote.id in get_page(root, page.links[remote.id]).text
 
 
+@pytest.mark.extended
 def test_lists_without_time_zone_support(alias, settings, root, small_windows):
     settings.USE_TZ = False
     columns = ("failed_at", "created_at", "ready_at", "claimed_at")

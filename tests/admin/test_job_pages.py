@@ -54,6 +54,7 @@ def test_jobs_are_listed_by_state(queue, root):
         assert queue_url(queue, "partition", key="acme") in page.urls
 
 
+@pytest.mark.extended
 def test_a_tenants_jobs_are_paginated(queue, root):
     _, *expected, _ = put(queue.engine, "globex", *["acme"] * 51, "globex")
     url = queue_url(queue, "jobs", "ready", partition="acme")
@@ -239,6 +240,7 @@ def test_live_parent_is_linked_and_the_same_queue_is_preferred(queue, other, roo
             assert links == ([job_url(owner, "invoice-1")] if owner else [])
 
 
+@pytest.mark.extended
 def test_steps_are_shown_like_the_arguments(queue, root, staff, settings):
     def redact(task_name, args, kwargs):
         return args, {key: "***" if key == "token" else value for key, value in kwargs.items()}

@@ -26,6 +26,7 @@ def configure(settings):
     return only_queue
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("engine", ["orm", "redis"])
 def test_jobs_of_a_renamed_queue(request, configure, root, engine):
     config = {"ENGINE": engine}

@@ -42,7 +42,11 @@ from vtrr_django.models import (
     FailedJob,
 )
 
-pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.django_db(transaction=True)]
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.stores("sqlite"),
+    pytest.mark.django_db(transaction=True),
+]
 
 __all__ = ["broken", "unmigrated"]
 

@@ -60,6 +60,7 @@ def outsiders(staff):
     return [Client(), staff(*PERMISSIONS, is_staff=False), staff(*PERMISSIONS, is_active=False)]
 
 
+@pytest.mark.extended
 def test_pages_need_a_staff_login(queue, outsiders):
     fill(queue)
     urls = [*all_urls(queue), RUN, f"{RUN}1/", *(action_url(queue, one) for one in QUEUE_ACTIONS)]
@@ -92,6 +93,7 @@ def test_queue_names_are_not_revealed_without_permission(queue, staff):
         assert client.get(f"{QUEUES}{name}/change/").status_code == 403
 
 
+@pytest.mark.extended
 def test_even_superusers_cannot_add_change_or_delete_rows(alias, root):
     for model, base in ((FailedJob, FAILED), (CompletedJob, COMPLETED)):
         [row] = add(model, alias, "one")
@@ -180,6 +182,7 @@ def test_every_step_of_a_bulk_action_needs_permission(alias, staff, small_chunks
     assert (failed_ids(), live_ids(), logged()) == (ids(rows), *before)
 
 
+@pytest.mark.extended
 def test_every_step_of_a_bulk_action_needs_a_csrf_token(alias, root, small_chunks):
     [row, *_] = add_failed(alias, "one", 3)
     client = log_in(root.user, enforce_csrf_checks=True)
@@ -236,6 +239,7 @@ def test_with_permission_arguments_are_shown_redacted(queue, staff, settings):
         ), url
 
 
+@pytest.mark.extended
 def test_typed_arguments_and_context_are_redacted_and_need_the_permission(queue, staff, settings):
     def redact(task_name, args, kwargs):
         kwargs = {key: "***" if key == "ip" else value for key, value in kwargs.items()}
@@ -259,6 +263,7 @@ def test_typed_arguments_and_context_are_redacted_and_need_the_permission(queue,
         assert "8675309" not in shown.html, url
 
 
+@pytest.mark.extended
 def test_filters_and_search_cannot_probe_hidden_fields(alias, root):
     payload = '{"args": ["CANARY"], "kwargs": {}}'
     hidden = dict.fromkeys(("reason", "traceback", "worker_id"), "CANARY")

@@ -35,7 +35,7 @@ from vtrr_django.models import (
     WorkerSighting,
 )
 
-pytestmark = pytest.mark.stores("sqlite")
+pytestmark = [pytest.mark.extended, pytest.mark.stores("sqlite")]
 
 MAX_QUERIES = 15
 MANY = MAX_QUERIES + 1
@@ -66,7 +66,6 @@ def client(staff, settings):
     return staff(*PERMISSIONS)
 
 
-@pytest.mark.extended
 @pytest.mark.stores("sqlite", "redis", "postgres", "mariadb")
 def test_every_page(queue, client, few_queries):
     fill(queue)
@@ -176,7 +175,6 @@ def test_completed_job_with_relatives(queue, client, few_queries):
         assert {parent.id, child.id} <= get_page(client, job_url(queue, job.id)).links.keys()
 
 
-@pytest.mark.extended
 def test_history_lists_do_not_count_rows(queue, client, few_queries):
     for model in (FailedJob, CompletedJob):
         add(model, queue.config.database, queue.name, MANY)

@@ -120,6 +120,7 @@ def test_statistics(queue, root):
         assert f"{base}?queue={queue.name}&partition=acme" in page.urls
 
 
+@pytest.mark.extended
 def test_charts_have_a_legend_with_one_tenant_or_none(queue, root):
     def legends():
         page = get_page(root, queue_url(queue))
@@ -240,6 +241,7 @@ def test_tenants_are_searched_by_prefix_with_the_exact_match_first(queue, root):
     assert tenants(get_page(root, queue_url(queue, q="acme"))) == ["acme", "acme 2"]
 
 
+@pytest.mark.extended
 def test_tenants_are_sorted(queue, root):
     put(queue.engine, "c", "c", "c")
     queue.lease()

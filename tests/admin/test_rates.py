@@ -22,6 +22,7 @@ def facts(page):
     return dict(zip(page.texts(".vtrr-facts dt"), page.texts(".vtrr-facts dd"), strict=True))
 
 
+@pytest.mark.extended
 def test_set_and_reset_a_rate(make_queue, root):
     plans = {"acme": "1/m"}
     queue = make_queue(PARTITION_RATE=lambda key: plans.get(key))  # noqa: PLW0108

@@ -12,6 +12,7 @@ pytestmark = pytest.mark.stores("sqlite")
 NAME = "<b>nightly</b>"
 
 
+@pytest.mark.extended
 def test_the_buttons_pause_run_and_resume(queue, staff):
     client = staff("view_queuestate", "steer_queues")
     schedule = queue.schedule(NAME, Note(), cron="@yearly")
@@ -32,6 +33,7 @@ def test_the_buttons_pause_run_and_resume(queue, staff):
     assert [NAME in entry for entry in logged()] == [True] * 3
 
 
+@pytest.mark.extended
 def test_permissions_protect_the_buttons_and_the_error_message(queue, staff, root):
     schedule = queue.schedule(NAME, Note(), every=3600, tenants=lambda: int("private"))
     schedule.run_now()
@@ -66,6 +68,7 @@ def test_a_run_for_every_tenant_is_confirmed(queue, root, staff):
     assert root.get(queue_url(queue, "run_schedule", schedule="other")).status_code == 404
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("zones", "expected"),
     [

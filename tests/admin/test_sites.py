@@ -38,7 +38,7 @@ from vtrr_django.models import (
     QueueState,
 )
 
-pytestmark = pytest.mark.stores("sqlite")
+pytestmark = [pytest.mark.extended, pytest.mark.stores("sqlite")]
 
 
 class OpenSite(admin.AdminSite):
@@ -76,7 +76,6 @@ def on(site, url):
     return url.replace("admin", site.name, 1)
 
 
-@pytest.mark.extended
 def test_site_decides_who_may_enter(queue, staff):
     fill(queue)
     allowed, denied = staff(*PERMISSIONS, is_staff=False), staff(is_staff=False)
@@ -99,7 +98,6 @@ def test_actions_on_a_custom_site_need_their_permissions(queue, staff):
         assert Client().post(url).url.startswith("/open/login/")
 
 
-@pytest.mark.extended
 def test_model_admin_decides_who_may_view_and_what_is_linked(queue, staff):
     fill(queue)
     viewer, other = staff(first_name="viewer"), staff(*PERMISSIONS)

@@ -265,6 +265,7 @@ def test_without_a_secret_this_machine_gets_in(address, host):
     assert SignedClient(REMOTE_ADDR=address, HTTP_HOST=host).post("/echo").status_code == 200
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("open_house")
 @pytest.mark.parametrize(
     "more",

@@ -8,7 +8,7 @@ from django.test import Client
 from tests.api.signing import SignedClient, send
 from vtrr_django.api.routes import ENDPOINTS
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.extended, pytest.mark.django_db]
 
 METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "BREW")
 PATHS = sorted({one.path for one in ENDPOINTS} - {"/health"})
@@ -28,7 +28,6 @@ def addresses(path: str) -> list[str]:
     return [path.replace("{queue}", name).replace("{id}", "x") for name in names]
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("path", PATHS)
 def test_every_unauthenticated_request_gets_the_same_401(known, path):
     client = Client()

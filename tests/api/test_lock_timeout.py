@@ -117,6 +117,7 @@ def test_the_lock_timeout_applies_only_inside_its_block():
     get_queue("default").put_all([{"task": "t"}])
 
 
+@pytest.mark.extended
 def test_a_locked_database_gets_a_short_timeout_until_a_write_succeeds():
     store = Store("default")
 

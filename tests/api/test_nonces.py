@@ -137,6 +137,7 @@ def test_expired_nonces_are_found_by_an_index(store, old, monkeypatch):
 # -- outages -----------------------------------------------------------------------
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 def test_signed_requests_are_refused_during_a_database_outage(store, queue, signed, monkeypatch):
     options = connections.settings["default"]["OPTIONS"]

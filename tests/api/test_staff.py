@@ -38,6 +38,7 @@ def test_staff_cannot_use_the_worker_endpoints():
     assert get_queue().depth().ready == 1
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("path", "body", "permission", "status"),
     [

@@ -40,6 +40,7 @@ def test_only_the_writes_of_a_completed_job_are_kept(store, queue, counter):
     assert queue.figures.totals().counts["completed"] == 1
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite")
 @pytest.mark.parametrize("how", ["snooze", "retry", "invalid result"])
 def test_other_outcomes_roll_back_too(store, queue, counter, how):

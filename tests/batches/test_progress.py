@@ -206,6 +206,7 @@ def test_a_request_reaches_the_next_lease_but_not_a_requeued_job(store, make_que
     assert ran == [False]
 
 
+@pytest.mark.extended
 def test_the_first_check_sees_an_earlier_request(make_queue, monkeypatch):
     monkeypatch.setattr("vtrr_django.execution.monitor.MAX_WAIT", WAIT_TIMEOUT)
     queue, seen = make_queue(RECLAIM_INTERVAL=3600), []
@@ -231,6 +232,7 @@ def test_a_job_whose_lease_ends_during_the_request_is_cancelled(make_queue):
     assert queue.find(job_id) is None
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("reports", [True, False])
 def test_an_async_job_is_stopped_at_its_await_and_can_clean_up(make_queue, reports):
     queue, events = make_queue(RECLAIM_INTERVAL=3600 if reports else 0.1), []

@@ -68,6 +68,7 @@ def test_silencing_skips_the_imports_unless_time_limits_matter(install, settings
     assert module in sys.modules
 
 
+@pytest.mark.extended
 def test_a_query_at_import_does_not_stop_migrate(tmp_path):
     app = write_app(tmp_path, "from vtrr_django.models import Job\nJob.objects.count()")
     (tmp_path / "project.py").write_text(

@@ -17,6 +17,8 @@ from vtrr_django import ConfigurationError, StoreUnavailable
 from vtrr_django.client import RemoteQueue
 from vtrr_django.client.environment import resolve
 
+pytestmark = pytest.mark.extended
+
 PASSWORD = "hunter2"
 
 

@@ -15,6 +15,8 @@ from vtrr_django import ConfigurationError, StoreUnavailable
 from vtrr_django.client import RemoteQueue
 from vtrr_django.domain.job import Outcome, OutcomeKind
 
+pytestmark = pytest.mark.extended
+
 HTML = {"content_type": "text/html"}
 
 
@@ -28,7 +30,6 @@ def queue(api):
         yield queue
 
 
-@pytest.mark.extended
 def test_bulk_publishing_stays_within_the_default_nginx_limit(api, queue):
     notes = [Note("x" * size) for size in [3_000] * 700 + [600_000] * 3 + [1_040_000]]
     ids = queue.publish_many(notes, partition_key="acme")

@@ -35,6 +35,7 @@ def publish(queue: RemoteQueue, *whats: str) -> list[str]:
 # -- how jobs end ----------------------------------------------------------------------
 
 
+@pytest.mark.extended
 def test_leases_are_renewed_while_a_job_runs(api):
     queue = api.queue(visibility_timeout=1)
     worker = queue.worker(worker_id="me", **FAST)  # It also runs handlers that are added later.

@@ -9,7 +9,7 @@ from tests.contract.stores import every_store, one_sql_store
 from vtrr_django.batches import finishing
 from vtrr_django.testing import run_jobs
 
-pytestmark = one_sql_store
+pytestmark = [pytest.mark.extended, one_sql_store]
 
 KEYS = {
     "until_started": lambda name: {"unique": "until_started"},

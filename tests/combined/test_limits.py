@@ -12,7 +12,7 @@ from vtrr_django.domain.context import successors
 from vtrr_django.health import check_health
 from vtrr_django.testing import fire_schedule, run_jobs
 
-pytestmark = one_sql_store
+pytestmark = [pytest.mark.extended, one_sql_store]
 on_sqlite = pytest.mark.stores("sqlite")
 
 FUNCTIONS = {"PARTITION_RATE": "9/s", "PARTITION_LIMIT": 9, "PARTITION_BACKLOG": 9, "SHARES": 2}

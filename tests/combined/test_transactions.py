@@ -13,7 +13,7 @@ from vtrr_django import QuotaExceeded
 from vtrr_django.db.transactions import take_callbacks
 from vtrr_django.testing import run_jobs
 
-pytestmark = pytest.mark.stores("postgres", "mariadb")
+pytestmark = [pytest.mark.extended, pytest.mark.stores("postgres", "mariadb")]
 both_kinds = pytest.mark.parametrize("kind", ["until_started", "until_finished"])
 
 
@@ -25,7 +25,6 @@ def killed_after_the_commit(alias):
         take_callbacks(connections[alias])
 
 
-@pytest.mark.extended
 @both_kinds
 @pytest.mark.parametrize("other", ["atomic", "autocommit"])
 @pytest.mark.parametrize("commits", [True, False])
@@ -71,7 +70,6 @@ def test_a_request_commits_with_its_transaction_although_it_found_a_job(store, t
     assert tasks.ran == ["ok", "ok"]
 
 
-@pytest.mark.extended
 @both_kinds
 @pytest.mark.parametrize("found", [True, False])
 def test_a_worker_merges_the_drafts_that_killed_processes_left(store, tasks, kind, found):

@@ -64,6 +64,7 @@ def test_the_commands_work(tmp_path):
     assert "converted" in project.manage("vtrr_worker", "--burst")
 
 
+@pytest.mark.extended
 def test_a_wrong_path_is_reported(tmp_path):
     output = make_project(tmp_path, "shop.views.typo").manage("check", status=1)
     assert "(vtrr.E001) VTRR['REQUEST_TENANT']: Could not import 'shop.views.typo'" in output

@@ -45,6 +45,7 @@ def test_waiting_executors_make_one_call(monkeypatch, error):
         assert sorted(len(call.result()) for call in calls) == [1, 1, 2]
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite")
 def test_jobs_never_see_the_workers_connections_and_all_are_closed(make_queue, settings, request):
     settings.DEBUG = True

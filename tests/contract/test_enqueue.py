@@ -100,6 +100,7 @@ def test_what_is_due_already_is_ready_at_once(store, names, when):
     assert leased.ready_at > PAST + timedelta(seconds=20)  # since it joined the line
 
 
+@pytest.mark.extended
 @every_store
 def test_what_is_due_already_goes_behind_what_waits(store):
     engine = store.engine()

@@ -359,6 +359,7 @@ def test_reclaim_is_bounded_per_call_and_reaches_everything(store):
     assert [len(engine.reclaim(limit=20)) for _ in range(3)] == [20, 10, 0]
 
 
+@pytest.mark.extended
 @every_store
 def test_history_is_trimmed_to_its_retention_and_live_jobs_stay(store):
     engine = store.engine(completed_retention=5, failed_retention=2)

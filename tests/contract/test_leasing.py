@@ -45,6 +45,7 @@ def test_a_batch_takes_the_jobs_that_single_leases_would_take(store):
         assert lease_order(batch) == single
 
 
+@pytest.mark.extended
 @every_store
 def test_a_newcomer_waits_for_at_most_one_job_of_each_other_tenant(store):
     engine = store.engine()
@@ -112,6 +113,7 @@ def test_priority_goes_first_within_a_partition_and_never_across(store):
     assert order.index(other) <= 1
 
 
+@pytest.mark.extended
 @every_store
 def test_no_partition_is_over_its_limit_and_none_blocks_another(store):
     engine = store.engine(partition_limit=2)

@@ -36,6 +36,7 @@ def history(store, engine, job_id="x"):
     return [(name, r["partition_key"]) for name, rows in tables for r in rows if r["id"] == job_id]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("archived", [True, False])
 def test_the_second_run_replaces_the_first(store, engine, archived):
     for first in KINDS:

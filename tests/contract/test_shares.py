@@ -45,6 +45,7 @@ def test_a_share_that_comes_with_a_scheduled_job_counts_for_those_that_wait(stor
     assert (leased.count("a"), leased.count("b")) == (30, 10)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.SNOOZE])
 def test_a_partition_whose_only_job_comes_back_later(store, kind):
     engine = store.engine()

@@ -190,6 +190,7 @@ def test_no_frequent_statement_reads_a_backlog(store, flooded, statistics):
     assert not slow, "\n".join(slow)
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 @pytest.mark.parametrize(
     "statistics", [pytest.param("two rows", marks=pytest.mark.slow), "full table"]

@@ -92,6 +92,7 @@ def test_a_job_passes_its_tenant_on(queue, request, has_scope):
     assert keys(queue, *children) == ["acme", "acme" if has_scope else ""]
 
 
+@pytest.mark.extended
 def test_the_scope_surrounds_each_job_that_has_a_tenant(queue, scope):
     @queue.task(soft_time_limit=0.3, max_retries=0)
     def work(self, slow=False):

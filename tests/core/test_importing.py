@@ -94,6 +94,7 @@ def test_celery_knows_all_tasks_that_were_imported_during_the_setup(project):
     assert {"shop.tasks.one", "shop.tasks.two"} <= set(ended.out.split()), ended.err
 
 
+@pytest.mark.extended
 def test_tasks_of_a_vtrr_queue_are_known_to_celery(project):
     project.write("shop/capp.py", "import celery; app = celery.Celery(broker='memory://')")
     tasks = """

@@ -97,6 +97,7 @@ def test_leasing_returns_although_postponed_jobs_keep_becoming_ready(make_queue,
         assert len(queue.lease()) == expected
 
 
+@pytest.mark.extended
 @pytest.mark.stores("postgres", "redis", slow=["mariadb"])
 @pytest.mark.parametrize("kind", ["until_started", "until_finished"])
 @pytest.mark.parametrize("on_commit", [True, False])

@@ -15,7 +15,7 @@ from vtrr_django import StoreUnavailable
 from vtrr_django.db.store import Store
 from vtrr_django.models import WorkerSighting
 
-pytestmark = pytest.mark.stores("postgres", "mariadb")
+pytestmark = [pytest.mark.extended, pytest.mark.stores("postgres", "mariadb")]
 
 READ_ONLY = {
     "postgres": "SET default_transaction_read_only = on",

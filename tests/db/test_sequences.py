@@ -11,7 +11,12 @@ from vtrr_django import StoreUnavailable
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.models import BatchMember
 
-pytestmark = [pytest.mark.stores("postgres"), pytest.mark.all_versions, pytest.mark.psycopg2]
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.stores("postgres"),
+    pytest.mark.all_versions,
+    pytest.mark.psycopg2,
+]
 
 
 @pytest.fixture

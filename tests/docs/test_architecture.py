@@ -3,11 +3,14 @@
 import pkgutil
 import re
 
+import pytest
+
 from tests.docs.pages import ROOT
 
 PAGE = (ROOT / "docs/design/architecture.md").read_text()
 
 
+@pytest.mark.extended
 def test_files_exist():
     paths = re.findall(r"`([\w*/]+\.(?:py|lua))`", PAGE)
     assert paths

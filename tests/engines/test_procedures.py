@@ -74,6 +74,7 @@ def warnings(caplog):
     return [one.getMessage() for one in caplog.records if one.name == "vtrr_django.queue"]
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("portable")
 def test_a_queue_works_until_migrate_installs_them(store, connection, caplog, monkeypatch):
     monkeypatch.setattr(procedures, "RETRY_SECONDS", 0)
@@ -131,6 +132,7 @@ def test_they_follow_the_tables_through_the_search_path(store, connection):
     assert works(store.engine(), connection)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("composes", [True, False])
 def test_a_wrapper_that_adds_a_statement_only_affects_its_connection(
     store, connection, caplog, composes

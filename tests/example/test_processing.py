@@ -143,6 +143,7 @@ def test_the_type_is_detected_from_the_content(write, content, content_type):
     )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("image_format", "content_type"),
     [
@@ -165,6 +166,7 @@ def test_an_image_gets_dimensions_and_thumbnails(write, thumbnails, image_format
             assert thumbnail.size == (size, size // 2)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("mode", ["1", "L", "LA", "P", "RGBA", "I;16"])
 def test_every_kind_of_png_can_be_shown(write, thumbnails, mode):
     findings = examine(write(picture("PNG", mode=mode)), thumbnails)

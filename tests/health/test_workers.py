@@ -79,6 +79,7 @@ def test_no_worker_is_needed_for_paused_or_limited_tenants(queue, no_grace_perio
     until(lambda: status(queue, "workers") == "critical", "its job to be missed")
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("memory_broker")
 @pytest.mark.parametrize(
     ("what", "worker"),

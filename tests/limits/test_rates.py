@@ -76,6 +76,7 @@ def test_a_worker_that_puts_prefetched_jobs_back_wastes_no_quota(store, make_que
     assert len(queue.lease(10)) == 4
 
 
+@pytest.mark.extended
 def test_a_shared_rate_is_divided_by_the_shares_of_tenants_in_all_its_queues(sharing):
     first, second, alone = sharing
     for queue, key in ((first, "a"), (second, "b"), (second, "c"), (alone, "d")):

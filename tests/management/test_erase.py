@@ -56,6 +56,7 @@ def test_a_key_that_no_queue_knows_gets_a_warning(queues, capsys):
     assert "'acme'" in capsys.readouterr().err
 
 
+@pytest.mark.extended
 def test_running_jobs_are_listed_or_awaited(queues, monkeypatch, capsys):
     mails = queues[0]
     [job] = mails.lease(1)

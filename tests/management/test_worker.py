@@ -311,6 +311,7 @@ def test_it_may_be_called_from_code(shop):
     assert shop.mails.stats()["ready"] == 1
 
 
+@pytest.mark.extended
 def test_what_a_job_leaves_open_is_closed_before_it_is_acked(shop):
     @shop.uploads.task
     def leave_a_transaction_open(self: Any) -> None:
@@ -336,6 +337,7 @@ def test_the_summary_has_the_nonzero_counts(shop, monkeypatch):
     assert call("vtrr_worker", verbosity=0) == ""
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("verbosity", "project_level", "project_handler", "shown"),
     [

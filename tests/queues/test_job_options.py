@@ -120,6 +120,7 @@ def test_an_expired_job_fails_without_running_or_retrying(queue, listen, caplog)
     assert [r.levelno for r in caplog.records if "expired" in r.message] == [logging.WARNING] * 2
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite", "redis")
 def test_a_retry_expires_too(queue):
     @queue.task

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from django.db.models import F
 
 from tests.contract.stores import Store
@@ -17,6 +18,8 @@ from tests.races.stores import crossing_rows, partition_rows
 from tests.races.threads import Background, Halt
 from vtrr_django import Queue
 from vtrr_django.models import Partition
+
+pytestmark = pytest.mark.extended
 
 AHEAD = 1000
 """Virtual time that partition "a" has when the period ends; far more than the others get to."""

@@ -14,6 +14,8 @@ from tests.races.threads import together
 from vtrr_django import Queue
 from vtrr_django.domain.job import LeasedJob
 
+pytestmark = pytest.mark.extended
+
 LIMIT = 3
 LONG = 600.0
 
@@ -43,7 +45,6 @@ ENDS: dict[str, Callable[[Queue, Store, LeasedJob], bool]] = {
 }
 
 
-@pytest.mark.extended
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 @pytest.mark.parametrize("how", ENDS)
 def test_a_freed_slot_is_used_while_other_tenants_keep_the_workers_busy(store, make_queue, how):
@@ -57,7 +58,6 @@ def test_a_freed_slot_is_used_while_other_tenants_keep_the_workers_busy(store, m
     assert {one.id for one in queue.lease(2)} & set(ids)
 
 
-@pytest.mark.extended
 @pytest.mark.stores("postgres", "mariadb", "redis")
 def test_concurrent_leases_neither_skip_a_tenant_nor_take_the_reserve(make_queue):
     queue = make_queue(COST="runtime", MAX_CONCURRENCY=5, RESERVE=1)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+import pytest
 from django.db import transaction
 
 from tests.races.breakpoints import wrap_step
@@ -13,6 +14,8 @@ from tests.races.stores import crossing_rows
 from tests.races.threads import Background, Halt, together
 from vtrr_django import Queue
 from vtrr_django.models import FailedJob
+
+pytestmark = pytest.mark.extended
 
 
 def _at_once(queue: Queue, options: dict[str, str]) -> str:

@@ -122,6 +122,7 @@ def test_the_job_expires(entry):
     assert entry.queue.find(late.id).error_class == "vtrr_django.exceptions.JobExpired"
 
 
+@pytest.mark.extended
 @supported("unique_on")
 def test_only_the_named_arguments_are_compared(entry):
     entry.declare()
@@ -211,6 +212,7 @@ def test_a_full_backlog_accepts_the_job(entry):
     assert len(send(entry)) == 1
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "joins",
     [
@@ -226,6 +228,7 @@ def test_a_job_joins_the_open_batch_or_warns(entry, joins, caplog):
     assert len(warnings(caplog, "is not part of batch")) == (not joins)
 
 
+@pytest.mark.extended
 @supported("job_enqueued")
 def test_job_enqueued_is_sent(entry, listen):
     entry.declare()

@@ -20,7 +20,7 @@ from vtrr_django import tenant
 from vtrr_django.client import RemoteQueue
 from vtrr_django.models import QueueTotals
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 supported, unsupported = pytest.mark.supported, pytest.mark.unsupported
 
 FAIL, RETRY = ["raise", "error"], ["retry"]
@@ -56,7 +56,6 @@ def run_another_tenants_job(runner):
     assert runner.run(other := uuid.uuid4().hex, partition_key=other).status == "completed"
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     "kind",
     [
@@ -78,7 +77,6 @@ def test_an_exception_fails_the_job(runner, key):
     assert "in _raise" in job.traceback
 
 
-@pytest.mark.extended
 @supported("RETRY")
 @pytest.mark.parametrize("kind", ["plain", "async"])
 def test_an_exception_is_retried_by_the_queues_policy(runner, key, kind):
@@ -124,7 +122,6 @@ def start_order(runner, *options):
     return [labelled[label] for label in runner.journal.first_words("start") if label in labelled]
 
 
-@pytest.mark.extended
 @supported("Fair order and priority")
 def test_tenants_take_turns_by_their_shares(runner, key):
     basic, gold = {"partition_key": key}, {"partition_key": f"gold {key}"}
@@ -159,7 +156,6 @@ def test_a_paused_tenant_waits(runner, key):
     assert runner.finished(job_id).status == "completed"
 
 
-@pytest.mark.extended
 @supported("Pauses and rates")
 def test_a_retry_waits_for_its_tenants_rate(runner, key):
     runner.queue.set_partition(key, rate="1/h")
@@ -190,7 +186,6 @@ def test_an_expired_job_fails_without_running_or_using_the_rate(runner, key):
     assert (runner.finished(in_time).status, runner.attempts(key)) == ("completed", [])
 
 
-@pytest.mark.extended
 @supported("Soft time limits")
 def test_a_soft_time_limit_interrupts_the_job(runner, key):
     job = runner.run(key, ["wait", "/missing"], kind="soft")
@@ -198,13 +193,11 @@ def test_a_soft_time_limit_interrupts_the_job(runner, key):
 
 
 @supported("Hard time limits")
-@pytest.mark.extended
 def test_a_job_runs_again_after_its_hard_time_limit(runner, key):
     job = runner.run(key, ["wait", "/missing"], kind="hard")
     assert (job.status, seen(runner, key, "timeouts")[:2]) == ("completed", [0, 1])
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     "kind",
     [
@@ -237,7 +230,6 @@ def test_a_new_unique_job_replaces_a_pending_retry(runner, key):
     assert runner.queues["unique"].find(first).id == second.id
 
 
-@pytest.mark.extended
 @supported("Unique jobs")
 @supported("Concurrency limits")
 def test_requests_during_a_unique_job_give_one_more_run(runner, key):
@@ -260,7 +252,6 @@ def test_celery_calls_to_a_unique_task_give_one_job(runner, key):
     assert [job.id for job in waiting] == seen(runner, key, "id", 1)[:1]
 
 
-@pytest.mark.extended
 @supported("Batches")
 def test_a_batch_calls_back_with_its_counts(runner, key):
     with runner.queue.batch(then=runner.tasks["async"]) as batch:
@@ -279,7 +270,6 @@ def test_a_batch_is_rejected(runner):
         runner.queue.batch()
 
 
-@pytest.mark.extended
 @supported("Progress")
 def test_a_running_job_shows_its_progress_until_it_is_stopped(runner, key):
     job_id = runner.enqueue(key, ["report"])
@@ -306,7 +296,6 @@ def test_a_request_to_stop_is_rejected(runner, key):
         runner.queue.stop(job_id)
 
 
-@pytest.mark.extended
 @supported("Resumable jobs")
 def test_a_job_resumes_after_a_pause_and_a_retry(runner, key):
     job_id = runner.enqueue(key, *[["resume", key]] * 3)
@@ -378,7 +367,6 @@ def test_job_started_is_sent_before_the_job_runs(runner, key):
     assert events[:2] == ["job_started", "start"]
 
 
-@pytest.mark.extended
 @supported("job_finished and job_retried")
 @pytest.mark.parametrize(
     ("steps", "expected"),
@@ -417,7 +405,6 @@ def finish_django_task(runner, task, *args, kind="async", **options):
     return result
 
 
-@pytest.mark.extended
 @supported("Django's tasks")
 def test_a_django_task_has_its_own_retries(runner):
     declared = finish_django_task(runner, django_tasks.stubborn, 3)
@@ -425,7 +412,6 @@ def test_a_django_task_has_its_own_retries(runner):
     assert (declared.status, declared.attempts, own.attempts) == ("SUCCESSFUL", 4, 1)
 
 
-@pytest.mark.extended
 @supported("Time limits of Django's tasks")
 def test_a_django_task_has_its_own_soft_time_limit(runner):
     [error] = finish_django_task(runner, django_tasks.limited, 60).errors
@@ -433,20 +419,17 @@ def test_a_django_task_has_its_own_soft_time_limit(runner):
 
 
 @supported("Time limits of Django's tasks")
-@pytest.mark.extended
 def test_a_django_task_has_its_own_hard_time_limit(runner):
     result = finish_django_task(runner, django_tasks.stuck_once, 60, kind="hard")
     assert (result.status, result.attempts) == ("SUCCESSFUL", 2)
 
 
-@pytest.mark.extended
 @unsupported("Time limits of Django's tasks")
 def test_a_django_tasks_time_limit_that_was_not_enforced_is_logged(runner, caplog):
     assert finish_django_task(runner, django_tasks.limited, 0.35).status == "SUCCESSFUL"
     assert [one.levelname for one in caplog.records if "time limit" in one.message] == ["WARNING"]
 
 
-@pytest.mark.extended
 @supported("Django's tasks")
 def test_a_batch_of_django_tasks_calls_back(runner):
     queue = runner.queues["async"]

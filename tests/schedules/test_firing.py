@@ -139,6 +139,7 @@ def test_a_spread_gives_each_tenant_the_same_delay_every_time(queue, clock):
     assert {delay // 200 for delay in runs[0].values()} == {0, 1, 2}
 
 
+@pytest.mark.extended
 def test_a_slow_function_delays_no_other_schedule_and_keeps_its_claim(queue, clock):
     calls, proceed, other = [], threading.Event(), Queue(queue.name)
 
@@ -197,6 +198,7 @@ def test_health_warns_until_a_worker_has_fired_an_overdue_schedule(make_queue):
     assert health(queue) == ("ok", 0, 0)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("command", "left"), [("vtrr_reclaim", 3), ("burst", 0)])
 def test_short_lived_processes_finish_a_run(queue, clock, monkeypatch, command, left):
     monkeypatch.setattr(run, "CHUNK", 1)

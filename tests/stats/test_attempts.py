@@ -69,6 +69,7 @@ def test_an_expired_lease_is_recorded(queue, store):
     assert reason
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 def test_each_job_lists_its_own_newest_attempts(queue):
     ids = [queue.publish(Note(), partition_key="a") for _ in range(2)]
@@ -82,6 +83,7 @@ def test_each_job_lists_its_own_newest_attempts(queue):
     assert queue.figures.attempts("another") == []
 
 
+@pytest.mark.extended
 def test_a_process_records_a_bounded_number(queue, store):
     queue.publish(Note(), partition_key="a")
     for number in range(RECORDED + 5):

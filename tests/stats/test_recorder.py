@@ -153,6 +153,7 @@ def test_workers_beyond_the_most_are_not_told_apart(recorder):
     assert counted.workers["w0"] == 2
 
 
+@pytest.mark.extended
 def test_unfinished_leases_are_bounded(recorder):
     first, last = lease("first"), lease("last")
     leased(recorder, first)

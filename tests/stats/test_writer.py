@@ -159,6 +159,7 @@ def test_concurrent_writers_lose_nothing_and_sample_each_minute_once(figures):
     assert sum(worker.jobs for worker in figures.reader.workers()) == total
 
 
+@pytest.mark.extended
 @many_writers
 def test_writers_of_many_queues_do_not_meet(figures, store):
     others = [Figures(store, f"{figures.name}-{n}") for n in range(4)]
@@ -176,6 +177,7 @@ def test_writers_of_many_queues_do_not_meet(figures, store):
         assert len(one.reader.workers()) == 11
 
 
+@pytest.mark.extended
 @pytest.mark.stores("postgres", slow=["mariadb"])
 def test_a_stalled_writer_does_not_block_others(
     figures, store, settings, make_process_group, monkeypatch
@@ -239,6 +241,7 @@ def test_in_a_callers_transaction_it_is_undone_with_it(figures):
 # -- bounds ------------------------------------------------------------------------
 
 
+@pytest.mark.extended
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 def test_many_tenants_are_bounded_and_those_with_most_leases_are_told_apart(figures, monkeypatch):
     # The limit applies to each sample, so no new sample may start during the test.

@@ -114,6 +114,7 @@ def test_a_later_loop_reads_on_in_the_same_file(queue, tmp_path):
     assert (run(queue, task).reason, seen) == ("", ["A\n", "c\n", "d\n"])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fields", [None, ("id", "is_active"), ("username",)])
 @pytest.mark.parametrize("is_pending", [False, True])
 def test_a_list_of_rows_may_change_their_fields_but_not_the_rows(queue, fields, is_pending):
@@ -213,6 +214,7 @@ def test_a_cursor_that_does_not_advance_ends_the_loop(queue, answer, pages, prob
     assert (problem in reason, bool(reason), len(seen)) == (True, bool(problem), pages)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("end", [None, OSError, SystemExit])
 @pytest.mark.parametrize("wrap", [list, lambda ids: [Blob(one) for one in ids]])
 def test_a_page_is_never_paired_with_the_steps_of_another(store, queue, end, wrap):

@@ -59,6 +59,7 @@ def test_an_async_function_can_supply_the_cursor(queue):
     assert collect(queue, lambda: fetch, is_async=True) == [[1], [2], [3]]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["uuid", "composite", "inherited"])
 @isolate_apps("tests.app")
 def test_other_keys_and_a_default_ordering(queue, kind, monkeypatch):

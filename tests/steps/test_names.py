@@ -36,6 +36,7 @@ def in_new_thread(*call):
         return pool.submit(*call).result()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("is_shared", [False, True])
 def test_a_thread_belongs_to_the_running_item(work, is_shared):
     texts, paid = [], []

@@ -166,6 +166,7 @@ def test_an_unsaved_part_of_an_exception_is_never_made_up(queue):
     assert "whose SimpleNamespace could not be saved" in run(queue, task).reason
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("end", "calls"), [(OSError, 2), (Snooze, 2), (SystemExit, 1)])
 def test_a_retry_calls_a_failed_step_again_but_a_crash_does_not(store, queue, end, calls):
     seen, stop = [], fails(error=end)
@@ -353,6 +354,7 @@ def test_a_retry_gets_the_value_that_a_loop_has_returned(queue):
     assert run(queue, task).result == 1
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("search", "end", "result"),
     [

@@ -145,6 +145,7 @@ def test_a_worker_that_has_lost_its_lease_saves_nothing_and_ends(store, queue):
     assert '\\"new\\"' in JobStep.objects.using(store.history_alias).get(id=job_id).state
 
 
+@pytest.mark.extended
 @every_store
 def test_only_crashes_without_progress_reach_max_timeouts(store, make_queue):
     queue, crashes = make_queue(MAX_TIMEOUTS=2), []

@@ -300,6 +300,7 @@ def test_a_tenants_role_needs_no_access_to_the_steps(store, queue, settings, run
     assert queue.find(job_id).result == [[[role]]] * 2
 
 
+@pytest.mark.extended
 def test_a_step_waits_for_the_database_instead_of_running_again(queue, monkeypatch):
     calls, outage, save = [], fails(3, StoreUnavailable), StepRows.save
     monkeypatch.setattr(StepRows, "save", lambda *args: outage() or save(*args))

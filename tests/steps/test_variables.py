@@ -107,6 +107,7 @@ def append(value):
     return task
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("task", "problem"),
     [

@@ -135,6 +135,7 @@ def test_a_burst_waits_for_a_receiver_in_the_maintenance_thread():
     assert run.end().succeeded == 2
 
 
+@pytest.mark.extended
 def test_a_burst_waits_for_a_receiver_in_the_lease_renewer(monkeypatch):
     tune(monkeypatch, prefetch_seconds=0.5)
     source, saving, go = with_task(), threading.Event(), threading.Event()

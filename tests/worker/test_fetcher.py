@@ -400,6 +400,7 @@ def test_a_result_that_can_never_be_saved_fails_its_job(source, error, size):
     assert "A proxy closed" in source.outcomes[-1].reason
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("short_pauses")
 @pytest.mark.parametrize(("error", "size"), [(OSError, 1), (StoreUnavailable, 500_000)])
 def test_a_result_survives_a_long_outage(source, error, size):

@@ -88,6 +88,7 @@ def test_a_store_that_hangs_keeps_no_other_from_its_upkeep(away, near):
         grows(lambda: len(near.measures))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("away", [("renew_many",)], indirect=True)
 def test_a_store_that_hangs_keeps_no_other_s_jobs_behind_a_long_one(away, near, go, monkeypatch):
     tune(monkeypatch, prefetch_seconds=0.5)

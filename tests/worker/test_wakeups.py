@@ -112,6 +112,7 @@ def below_its_limit(queue):
     return lambda: queue.ack(job)
 
 
+@pytest.mark.extended
 @waking
 @pytest.mark.parametrize(
     "prepare",

@@ -153,6 +153,7 @@ def test_no_tenant(queue, monkeypatch):
     assert enqueue(said(queue, partitions=PATH), "m1") == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("bad", [True, "", "a\nb", "x" * 256, None], ids=range(5))
 def test_a_bad_key_is_reported_after_the_other_tenants_jobs_are_stored(queue, monkeypatch, bad):
     monkeypatch.setattr(PATH, lambda: [*map(str, range(CHUNK + 1)), bad, "good"])
@@ -204,6 +205,7 @@ def test_partitions_must_be_a_synchronous_function_in_an_installed_app(queue, mo
 # -- what is refused ----------------------------------------------------------------------
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("change", "field"),
     [

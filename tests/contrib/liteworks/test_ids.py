@@ -19,7 +19,7 @@ from tests.contrib.liteworks.helpers import (
 )
 from tests.management.output import line_with, numbers
 
-pytestmark = pytest.mark.stores("sqlite")
+pytestmark = [pytest.mark.extended, pytest.mark.stores("sqlite")]
 
 
 @pytest.mark.stores("sqlite", "redis")
@@ -125,7 +125,6 @@ def test_two_waiting_jobs_of_one_id_are_refused(store, queue, file):
 # -- two ids that would be one here ----------------------------------------------------
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize(
     ("table", "ids"),
     [

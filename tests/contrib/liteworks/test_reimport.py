@@ -23,7 +23,7 @@ from vtrr_django.contrib.liteworks.source import open_file
 from vtrr_django.db.store import Conflict
 from vtrr_django.models import ImportedJob
 
-pytestmark = pytest.mark.stores("sqlite")
+pytestmark = [pytest.mark.extended, pytest.mark.stores("sqlite")]
 
 TABLES = ["jobs", "failed_jobs", "completed_jobs"]
 ROLES = "tests.contrib.liteworks.roles"
@@ -180,7 +180,6 @@ def test_a_process_killed_half_way(store, make_queue, make_process_group, file, 
     assert [row["id"] for row in store.history(queue.name)["failed"]] == letters
 
 
-@pytest.mark.extended
 @pytest.mark.stores("postgres", "redis", slow=["sqlite", "mariadb"])
 @pytest.mark.parametrize("again", [False, True])
 def test_concurrent_imports_count_only_their_own_jobs(

@@ -17,7 +17,7 @@ from tests.sqlite_locks import assert_no_commit_is_lost
 from vtrr_django.contrib.liteworks.importer import Importer
 from vtrr_django.contrib.liteworks.source import open_file
 
-pytestmark = pytest.mark.stores("sqlite")
+pytestmark = [pytest.mark.extended, pytest.mark.stores("sqlite")]
 
 # -- hostile files ---------------------------------------------------------------------
 
@@ -60,7 +60,6 @@ def test_at_most_twenty_rejected_rows_are_listed(queue, file):
     assert numbers(told.splitlines()[-1]) == [13]
 
 
-@pytest.mark.extended
 def test_the_file_is_not_loaded_into_memory_at_once(queue, file, small_chunks):
     file.jobs(*[{"payload": envelope("x" * 200_000)}] * 40)
     assert file.path.stat().st_size > 8_000_000

@@ -13,7 +13,7 @@ from vtrr_django import get_queue
 
 __all__ = ["broken"]
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 
 
 def test_a_redis_that_is_down(disposable_redis, settings, monkeypatch):

@@ -69,6 +69,7 @@ def test_long_names_are_cut_and_stay_apart():
     assert {len(label) for label in labels} == {MAX_LABEL_LENGTH + 17}
 
 
+@pytest.mark.extended
 def test_response_size_is_bounded(queue, settings):
     put(queue.engine, "acme", "globex")
     for job in queue.lease(2):

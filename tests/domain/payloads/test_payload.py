@@ -114,6 +114,7 @@ def nest(depth, kind=list):
 # -- what comes back equal ------------------------------------------------------------
 
 
+@pytest.mark.extended
 @given(st.lists(values, max_size=4), st.dictionaries(texts, values, max_size=4))
 def test_a_payload_comes_back_equal(args, kwargs):
     text = dump(args, kwargs)

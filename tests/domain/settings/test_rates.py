@@ -56,6 +56,7 @@ def request(rate, queue="a", wanted=1, share=None, id="r"):
     return Reservation(id=id, queue=queue, rate=check_rate(rate, ""), wanted=wanted, share=share)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_slow_and_dying_workers_never_exceed_the_guarantee(seed):
     rng, bucket, now = random.Random(seed), SharedBucket(), START

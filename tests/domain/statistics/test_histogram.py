@@ -26,6 +26,7 @@ def histogram_of(seconds: list[float]) -> Histogram:
     return histogram
 
 
+@pytest.mark.extended
 @given(some, shares)
 def test_a_quantile_lies_in_the_bucket_of_the_exact_one(seconds, q):
     exact = sorted(seconds)[max(0, math.ceil(q * len(seconds)) - 1)]

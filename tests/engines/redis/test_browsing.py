@@ -15,7 +15,7 @@ from tests.engines.redis.test_vtrr_queue import Old
 from vtrr_django.domain.job.states import State
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
+pytestmark = [pytest.mark.extended, pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 READY, SCHEDULED, LEASED = State.READY, State.SCHEDULED, State.LEASED
 
@@ -125,7 +125,6 @@ class Reads:
         commands.read = counted
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("state", [READY, SCHEDULED])
 def test_a_page_reads_about_as_much_as_it_shows(store, state):
     engine = store.engine()

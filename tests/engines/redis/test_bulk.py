@@ -198,6 +198,7 @@ def test_an_enqueue_that_takes_too_long_is_given_up_whole(store):
 # -- names of the caller's ---------------------------------------------------------
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["msg_id", "id"])
 def test_a_repeated_enqueue_stores_nothing_twice(store, kind):
     engine = store.engine(completed_retention=None)
@@ -255,6 +256,7 @@ def publish_elsewhere(engine: RedisEngine, jobs: list[NewJob], *, run: bool) -> 
     once(engine, "bulk_store", overtaken)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("retention", [0, 1000])
 @pytest.mark.parametrize("run", [False, True])
 def test_somebody_else_has_the_same_idea_meanwhile(store, run, retention):

@@ -167,6 +167,7 @@ def test_a_server_that_is_fit(disposable_redis, query):
         assert ids(deploy=True, CACHE="jobs") == []
 
 
+@pytest.mark.extended
 def test_w019_and_w020_replication(own_redis):
     master = own_redis(FAST_SYNC | {"appendonly": "yes"})
     own_redis({"replicaof": f"127.0.0.1 {master.port}"})

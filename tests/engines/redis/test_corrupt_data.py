@@ -13,7 +13,7 @@ from tests.contract.jobs import ack_all, drain, end, put, take
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.engines.redis.engine import RedisEngine
 
-pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
+pytestmark = [pytest.mark.extended, pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 SPOILT = {
     "empty": "",
@@ -106,7 +106,6 @@ SPOILT_RECORDS: dict[str, tuple[Spoil, bool]] = {
 }
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("spoilt", SPOILT_RECORDS)
 @pytest.mark.parametrize("batch", [pytest.param(1, marks=pytest.mark.slow), 100])
 def test_what_is_spoilt_of_one_tenant_holds_up_no_other(store, spoilt, batch):
@@ -127,7 +126,6 @@ def test_what_is_spoilt_of_one_tenant_holds_up_no_other(store, spoilt, batch):
     engine.archive()
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("kind", OutcomeKind)
 @pytest.mark.parametrize(
     ("key", "value"), [("meta", "none"), ("details", "none"), ("lease_info", "none")]

@@ -18,7 +18,7 @@ from vtrr_django.engines.redis import outbox
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import DuplicateJobError
 
-pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
+pytestmark = [pytest.mark.extended, pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 OTHER = '{"args":["other"],"kwargs":{}}'
 

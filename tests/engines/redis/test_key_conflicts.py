@@ -13,7 +13,7 @@ from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.exceptions import ConfigurationError
 
-pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
+pytestmark = [pytest.mark.extended, pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 ACK = Outcome(kind=OutcomeKind.ACK, job_id="x", token="t")
 
@@ -49,7 +49,6 @@ def occupy(client: Any, key: str, kind: str) -> None:
         client.set(key, "theirs")
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("verb", VERBS)
 def test_every_verb_says_so_and_writes_nothing(store, verb):
     name = store.new_name()

@@ -19,7 +19,7 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
 
-pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
+pytestmark = [pytest.mark.extended, pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
 JOBS: dict[str, Callable[[], list[NewJob]]] = {
     "one": lambda: [job("a")],
@@ -35,7 +35,6 @@ JOBS: dict[str, Callable[[], list[NewJob]]] = {
 }
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("jobs", JOBS)
 @pytest.mark.parametrize("leased", [False, True])
 def test_a_script_that_is_sent_twice(store, jobs, leased):
@@ -80,7 +79,6 @@ def test_a_row_that_is_sent_again_when_jobs_of_it_have_ended(store, count, ended
     ] * 3
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("jobs", ["many", "many rows"])
 @pytest.mark.parametrize("lost", [False, True])
 def test_a_decision_that_is_sent_again_when_others_have_stored_all(store, jobs, lost):

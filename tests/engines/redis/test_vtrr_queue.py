@@ -150,6 +150,7 @@ def test_jobs_of_0_2_may_be_purged_by_partition(store):
     assert ids_of(drain(engine)) == ids
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("meta", [True, False])
 def test_waiting_jobs_are_counted_so_that_somebody_is_sent_for_them(store, meta):
     engine = store.engine()

@@ -388,8 +388,8 @@ class QueueStats:
     """The job counts of one queue. ``Queue.stats()`` converts them to the documented dict.
 
     ``outbox`` counts ended jobs that Redis has not moved to the history yet, and ``outbox_since``
-    is when the oldest ended. ``available_at`` is when the queue's rate and throttle allow the next
-    job, and ``rate_limited`` is whether they are holding jobs back.
+    is when the oldest ended. Other stores have None. ``available_at`` is when the queue's rate and
+    throttle allow the next job, and ``rate_limited`` is whether they are holding jobs back.
     """
 
     paused: bool = False

@@ -7,10 +7,15 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Erasure:
-    """How many jobs and stored return values (``results``) one call of ``Queue.erase()`` deleted.
+    """What one call of ``Queue.erase()`` deleted.
 
-    ``done`` is whether the tenant is gone. Otherwise, call ``erase()`` again. ``running`` has the
-    ids of the tenant's jobs that are still running.
+    Attributes:
+        done: Whether the tenant is gone. Otherwise, call ``erase()`` again.
+        waiting: The number of deleted waiting jobs.
+        completed: The number of deleted completed jobs.
+        failed: The number of deleted failed jobs.
+        results: The number of deleted return values.
+        running: The ids of the tenant's jobs that are still running.
     """
 
     done: bool

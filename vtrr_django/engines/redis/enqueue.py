@@ -44,7 +44,7 @@ class Enqueuer:
 
     def known(self, jobs: Sequence[NewJob], *, rerun: bool = False) -> list[str | None]:
         """Return each job's duplicate's id, or None. With ``rerun``, finished ids don't count."""
-        known: list[str | None] = [None] * len(jobs)
+        known: list[str | None] = [None] * len(jobs)  # Jobs leave Redis, so it is read first.
         lookups = []
         for i, job in enumerate(jobs):
             if job.given_id:

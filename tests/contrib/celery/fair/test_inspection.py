@@ -57,6 +57,7 @@ def pages_with(text, pages):
     return {name for name, html in pages.items() if text in html.replace("<wbr>", "")}
 
 
+@pytest.mark.extended
 def test_the_admin_shows_the_task_and_its_redacted_arguments(site, admin_pages, settings):
     settings.VTRR = {**settings.VTRR, "REDACT": redact}
     pages = admin_pages(["visible-value"], {"password": "hunter2"})
@@ -84,6 +85,7 @@ def test_another_serializer_hides_the_arguments_because_it_may_encrypt_them(admi
     assert pages_with("hunter2", pages) == set()
 
 
+@pytest.mark.extended
 def test_the_admin_never_loads_a_pickle(admin_pages, tmp_path):
     tripwire = Tripwire(tmp_path / "loaded")
     pages = admin_pages([tripwire], serializer="pickle")

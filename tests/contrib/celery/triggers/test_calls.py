@@ -51,6 +51,7 @@ def finish(site, queue, message_id):
     return site.end_of(queue, site.heard("converted", message_id)[0][1])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("label", "args", "options"),
     [
@@ -114,6 +115,7 @@ def test_chain_continues_with_the_result(site, send):
     site.heard("end", "result of chained")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("broker_is_down", [False, True])
 def test_message_survives_an_outage(site, send, broker_is_down):
     site.end_of("plain", site.enqueue("plain", "outage", ["fail next enqueue", broker_is_down]))

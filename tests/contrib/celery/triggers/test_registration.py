@@ -83,6 +83,7 @@ def test_own_limits_take_precedence_over_annotations_for_all_tasks(app, queue):
     assert [app.tasks[name].time_limit for name in names] == [60, 5, 7]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("eager", [True, False])
 def test_several_tasks_without_a_worker(app, queue, eager):
     app.conf.task_always_eager = eager
@@ -270,6 +271,7 @@ def test_eager_call_that_fails_runs_once(app, make_queue):
     assert runs == [1]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("propagates", [False, True])
 def test_eager_retries_and_failures(app, queue, caplog, propagates):
     """The enqueue is over by then: what a job raises is logged, and is a dead letter."""

@@ -137,6 +137,7 @@ class AnyPool:
         [(_, _, text)] = site.heard("attempt log", job_id, count=1)
         assert "private" not in text
 
+    @pytest.mark.extended
     def test_retries_and_failures_are_logged_with_the_task_and_tenant(self, site):
         task = site.tasks["plain"]
         job_id = task.enqueue("logged", ["retry or raise"], partition_key="acme")
@@ -213,6 +214,7 @@ class AnyPool:
         ]
         assert queue.cancel(job_id) == [job_id]
 
+    @pytest.mark.extended
     def test_retry_gets_the_original_arguments(self, site):
         """The job mutates them, and they resemble the type markers of Celery's JSON."""
         rows = [{"__type__": kind, "__value__": "2026-11-29"} for kind in ("datetime", "unknown")]
@@ -253,6 +255,7 @@ class AnyPool:
         assert site.starts(f"{queue} waits") == ONCE
         assert site.queue(queue).cancel(waiting) == [waiting]
 
+    @pytest.mark.extended
     def test_waiting_retry_holds_no_slot_if_run_time_is_shared(self, site):
         waiting = site.enqueue("measured", "measured waits", ["retry", 2000])
         until(lambda: site.queue("measured").stats()["scheduled"] == 1, "the retry to be stored")
@@ -264,6 +267,7 @@ class AnyPool:
         [label] = check(site, (queue, [["retry with a header"]], RETRIED, OK))
         assert len(set(site.message_ids(label))) == 1
 
+    @pytest.mark.extended
     def test_retry_message_from_vtrr_queue_0_1_is_run(self, site):
         name = site.tasks["plain"].name
         site.send(name, task_payload={"task_name": name, "args": ["old"], "kwargs": {}})
@@ -280,6 +284,7 @@ class AnyPool:
         run_jobs(queue)
         assert site.starts("periodic") == ONCE
 
+    @pytest.mark.extended
     def test_periodic_reclaim_runs_a_job_without_a_trigger(self, site):
         queue = site.queue("autonever")
         job_id = store_without_trigger(site, "autonever", "forgotten")
@@ -305,6 +310,7 @@ class ConcurrentPool:
         assert site.end_of("limited", retried) == OK
         assert (attempts, site.starts("due retry")) == (ONCE, RETRIED)
 
+    @pytest.mark.extended
     def test_retry_that_is_delivered_twice_runs_once(self, site):
         flag = site.flag()
         job_id = site.enqueue("plain", "twice", ["retry delivered twice"], ["wait", str(flag)])
@@ -349,6 +355,7 @@ class ConcurrentPool:
         assert sorted(state for _, state in ended) == states
         assert site.warned(job_id)
 
+    @pytest.mark.extended
     def test_busy_worker_sends_triggers_for_other_jobs(self, site):
         flag = site.flag()
         busy = site.enqueue("swept", "busy", ["wait", str(flag)])
@@ -439,11 +446,13 @@ class PreforkPool:
         labels = check(site, *cases * CONCURRENCY)
         assert dict(site.journal.said("limit")) == dict.fromkeys(labels, "kept out")
 
+    @pytest.mark.extended
     def test_draining_runs_many_jobs_for_each_trigger_with_clean_requests(self, site):
         assert run_many(site, "drain", "drained", [["leave on the request"]] * 12) == [OK] * 12
         assert site.journal.said("found") == [("drained", None, 0)] * 12
         assert len(set(site.message_ids("drained"))) <= CONCURRENCY
 
+    @pytest.mark.extended
     def test_draining_reports_a_failure_to_celery(self, site):
         assert run_many(site, "drain", "fails", [FAIL, END]) == ["Wanted", OK]
         ends = [site.heard("state", message)[0][1] for message in site.message_ids("fails")]
@@ -461,6 +470,7 @@ class PreforkPool:
 
 
 class DatabaseStore:
+    @pytest.mark.extended
     def test_retry_in_a_broken_transaction(self, site):
         check(site, ("plain", [["retry from a broken transaction"], END], RETRIED, OK))
 
