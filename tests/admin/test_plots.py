@@ -13,7 +13,8 @@ from vtrr_django.admin.queues import charts
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.stats.reader import OTHER_TENANTS, Minute, TenantCounts
+from vtrr_django.stats.counts import OTHER_TENANTS, TenantCounts
+from vtrr_django.stats.reader import Minute
 from vtrr_django.stats.writer import TOP_BACKLOGS
 
 START = datetime(2026, 11, 30, 17, tzinfo=UTC)

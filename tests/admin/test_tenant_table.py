@@ -13,7 +13,7 @@ from vtrr_django.admin.queues.tenant_rows import TenantRow, tenant_rows
 from vtrr_django.admin.queues.tenant_table import sort_rows
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.health.status import tenant_state
-from vtrr_django.stats.reader import OTHER_TENANTS, TenantCounts
+from vtrr_django.stats.counts import OTHER_TENANTS, TenantCounts
 
 pytestmark = pytest.mark.stores("sqlite")
 

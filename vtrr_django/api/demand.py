@@ -11,9 +11,7 @@ from django.db import Error
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.schema import Schema
 from vtrr_django.domain.http.protocol import CONCURRENCY_HEADER
-from vtrr_django.domain.leasing.request import (
-    REPORT_SECONDS,
-)
+from vtrr_django.domain.leasing.request import REPORT_SECONDS
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.queues.queue import Queue
 

@@ -20,10 +20,7 @@ from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.api.tokens import decode_token, encode_token
 from vtrr_django.domain.http.protocol import MAX_CLAIMED_BYTES, inferred_fields, job_to_json
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.leasing.request import (
-    LeaseReply,
-    LeaseRequest,
-)
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import MAX_DELAY

@@ -18,10 +18,7 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.pools import return_pooled_connections
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.domain.leasing.request import (
-    LeaseReply,
-    Wait,
-)
+from vtrr_django.domain.leasing.request import LeaseReply, Wait
 from vtrr_django.queues.queue import Queue
 
 DEFAULT_LIMIT: Final = 8

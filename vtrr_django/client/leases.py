@@ -17,10 +17,7 @@ from vtrr_django.domain.http.protocol import outcome_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.job.progress import MAX_TEXT_LENGTH, ProgressReport
 from vtrr_django.domain.leasing import released
-from vtrr_django.domain.leasing.request import (
-    LeaseReply,
-    LeaseRequest,
-)
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.values import Duration, Key, check_integer, check_seconds, check_worker_id
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import storable

@@ -11,10 +11,7 @@ from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS
 from vtrr_django.domain.chunks import chunked_by_size
 from vtrr_django.domain.http.protocol import job_from_json, time_from_text, time_to_text
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.leasing.request import (
-    LeaseReply,
-    Wait,
-)
+from vtrr_django.domain.leasing.request import LeaseReply, Wait
 from vtrr_django.exceptions import ConfigurationError
 
 T = TypeVar("T")

@@ -137,38 +137,28 @@ def reclaimed(queue: TaskRegistry, engine: Engine, jobs: Sequence[Reclaimed]) ->
             dead=job.dead,
         )
         if job.dead:
-            _send(
-                signals.job_finished,
-                queue,
-                job_id=job.job_id,
-                task_name=job.task_name,
-                partition_key=job.partition_key,
-                status="failed",
-                reason=job.reason,
-                error_class=LEASE_TIMEOUT,
-                worker_id=job.worker_id,
-                runtime=None,
-                weight=job.weight,
-            )
-            _django_task_failed(queue, engine, job.job_id)
+            details = {"reason": job.reason, "worker_id": job.worker_id, "runtime": None}
+            _failed(queue, engine, job.job_id, job, error_class=LEASE_TIMEOUT, **details)
 
 
 def stopped(queue: TaskRegistry, engine: Engine, job: JobInfo, reason: str) -> None:
     """Send ``job_finished`` for a job that was stopped after it had yielded."""
-    _send(
-        signals.job_finished,
-        queue,
-        job_id=job.id,
-        task_name=job.task_name,
-        partition_key=job.partition_key,
-        status="failed",
-        reason=reason,
-        error_class=STOPPED,
-        worker_id="",
-        runtime=0.0,
-        weight=job.weight,
+    _failed(
+        queue, engine, job.id, job, error_class=STOPPED, reason=reason, worker_id="", runtime=0.0
     )
-    _django_task_failed(queue, engine, job.id)
+
+
+def _failed(
+    queue: TaskRegistry, engine: Engine, job_id: str, job: JobInfo | Reclaimed, **details: Any
+) -> None:
+    """Send the signals for a job that has failed without an outcome from a worker."""
+    details |= {
+        "task_name": job.task_name,
+        "partition_key": job.partition_key,
+        "weight": job.weight,
+    }
+    _send(signals.job_finished, queue, job_id=job_id, status="failed", **details)
+    _django_task_failed(queue, engine, job_id)
 
 
 def _django_task_failed(queue: TaskRegistry, engine: Engine, job_id: str) -> None:

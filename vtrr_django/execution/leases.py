@@ -16,12 +16,7 @@ from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.batch_status import owners
-from vtrr_django.domain.leasing.request import (
-    LeaseReply,
-    LeaseRequest,
-    Wait,
-    new_prefix,
-)
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait, new_prefix
 from vtrr_django.domain.steps.run import Steps
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks

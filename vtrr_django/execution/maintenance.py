@@ -17,9 +17,7 @@ from typing import Final
 
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
-from vtrr_django.domain.leasing.request import (
-    REPORT_SECONDS,
-)
+from vtrr_django.domain.leasing.request import REPORT_SECONDS
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import LeaseTracker

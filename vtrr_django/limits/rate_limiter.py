@@ -14,11 +14,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.domain.leasing.limits import availability
 from vtrr_django.domain.leasing.rate_bucket import Refund, Reservation
-from vtrr_django.domain.leasing.request import (
-    LeaseReply,
-    LeaseRequest,
-    Wait,
-)
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait
 from vtrr_django.domain.settings.config import QueueRate
 from vtrr_django.domain.settings.rates import MAX_REFILL, SECOND
 from vtrr_django.engines.base import Engine

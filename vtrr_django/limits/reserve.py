@@ -8,10 +8,7 @@ from dataclasses import replace
 from django.db import Error
 
 from vtrr_django.db.store import Store
-from vtrr_django.domain.leasing.request import (
-    LeaseReply,
-    LeaseRequest,
-)
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import StoreUnavailable
 

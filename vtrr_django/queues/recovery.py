@@ -10,9 +10,7 @@ from dataclasses import replace
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Expiry, LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
-from vtrr_django.domain.leasing.suspects import (
-    is_last_attempt,
-)
+from vtrr_django.domain.leasing.suspects import is_last_attempt
 from vtrr_django.execution.logs import Outage, job_label, logger
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.threads import RETRY_SECONDS

@@ -29,10 +29,7 @@ from vtrr_django.domain.job.progress import ProgressReport
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.outage_grace import Contact
-from vtrr_django.domain.leasing.request import (
-    LeaseReply,
-    LeaseRequest,
-)
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration
 from vtrr_django.exceptions import Snooze, StoreUnavailable, is_yield

@@ -6,9 +6,7 @@ from typing import Final
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
-from vtrr_django.domain.leasing.request import (
-    REPORT_SECONDS,
-)
+from vtrr_django.domain.leasing.request import REPORT_SECONDS
 from vtrr_django.stats.statements import WORKERS, Upsert
 
 _ALIVE: Final = round(3 * REPORT_SECONDS * 1_000_000)

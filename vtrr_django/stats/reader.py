@@ -27,7 +27,7 @@ from vtrr_django.models import (
     TaskTotals,
     WorkerSighting,
 )
-from vtrr_django.stats.counts import COUNTERS, MAX_WORKERS, OTHER_TENANTS, TaskCounts, TenantCounts
+from vtrr_django.stats.counts import COUNTERS, MAX_WORKERS, TaskCounts, TenantCounts
 from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 
 HOUR: Final = timedelta(hours=1)
@@ -249,14 +249,3 @@ def busy_workers(store: Store, queues: Sequence[str], since: datetime) -> set[st
 def _filter_in_chunks(partition_keys: Sequence[str], samples: Any) -> Iterator[Any]:
     for keys in chunked(list(dict.fromkeys(partition_keys)), MAX_KEYS):
         yield samples.filter(partition_key__in=keys)
-
-
-__all__ = [
-    "HOUR",
-    "OTHER_TENANTS",
-    "Minute",
-    "SeenWorker",
-    "StatisticsReader",
-    "TenantCounts",
-    "Totals",
-]

@@ -18,15 +18,8 @@ from typing import Any, Protocol
 
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob, OutcomeKind, Renewal
-from vtrr_django.domain.leasing.request import (
-    new_prefix,
-)
-from vtrr_django.domain.leasing.suspects import (
-    ALONE,
-    group_of,
-    is_last_attempt,
-    is_suspect,
-)
+from vtrr_django.domain.leasing.request import new_prefix
+from vtrr_django.domain.leasing.suspects import ALONE, group_of, is_last_attempt, is_suspect
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.hooks import call_hook

@@ -31,7 +31,7 @@ A long job that is prefetched and released keeps its turn, so a new tenant would
 """
 
 
-class ParentLink(Protocol):
+class WatchingParent(Protocol):
     """A worker process's link to its parent, which can pause it. ``prefix`` starts its tokens."""
 
     prefix: str
@@ -68,7 +68,7 @@ class Executor(threading.Thread):
         fetcher: Fetcher,
         shared_stores: Mapping[LeaseTracker, SharedStore],
         runner: Runner,
-        parent: ParentLink | None,
+        parent: WatchingParent | None,
         hooks: WorkerHooks,
         on_prefetch: Callable[[LeaseTracker], None],
         on_exit: Callable[[Executor, BaseException | None], None],

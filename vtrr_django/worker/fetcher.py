@@ -23,9 +23,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
-from vtrr_django.domain.leasing.request import (
-    Wait,
-)
+from vtrr_django.domain.leasing.request import Wait
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.logs import Outage
 

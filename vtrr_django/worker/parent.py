@@ -16,9 +16,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
-from vtrr_django.domain.leasing.request import (
-    new_prefix,
-)
+from vtrr_django.domain.leasing.request import new_prefix
 from vtrr_django.domain.leasing.suspects import Suspects
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.logs import logger

@@ -16,9 +16,7 @@ from typing import cast
 
 from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
 from vtrr_django.connections.shared import SharedConnections
-from vtrr_django.domain.leasing.request import (
-    assign_slots,
-)
+from vtrr_django.domain.leasing.request import assign_slots
 from vtrr_django.execution.leases import Lease, LeaseTracker
 
 CONNECTIONS = 3

@@ -20,7 +20,7 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.store_threads import StoreThreads, group_by_store
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.time_limits import Watchdog
-from vtrr_django.worker.executor import Executor, ParentLink
+from vtrr_django.worker.executor import Executor, WatchingParent
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
 from vtrr_django.worker.shared_store import share_stores
@@ -33,7 +33,7 @@ FIRST_RECLAIM_SECONDS = 2.0
 JOIN_SECONDS, JOIN_ABORTED_SECONDS = 5.0, 0.5
 
 
-class SupervisorMessage(enum.Enum):
+class Notice(enum.Enum):
     """A message to the supervisor."""
 
     STOP = "stop"
@@ -60,11 +60,11 @@ class Supervisor:
         burst: bool,
         replace_grace: float,
         heartbeat: HeartbeatFile | None,
-        parent: ParentLink | None,
+        parent: WatchingParent | None,
     ) -> None:
         self.trackers = trackers
         self.fetcher = fetcher
-        self.mailbox: queue.SimpleQueue[SupervisorMessage] = queue.SimpleQueue()
+        self.mailbox: queue.SimpleQueue[Notice] = queue.SimpleQueue()
         self._burst = burst
         self._replace_grace = replace_grace
         self._heartbeat = heartbeat
@@ -125,9 +125,7 @@ class Supervisor:
                     break
                 except KeyboardInterrupt:  # No signal handlers are installed.
                     self.fetcher.stopping = True
-                    self.mailbox.put(
-                        SupervisorMessage.ABORT if interrupted else SupervisorMessage.STOP
-                    )
+                    self.mailbox.put(Notice.ABORT if interrupted else Notice.STOP)
                     interrupted = True
         finally:
             self._stop_threads()
@@ -171,7 +169,7 @@ class Supervisor:
                 extra=self._extra,
             )
         self._exited.add(executor)
-        self.mailbox.put(SupervisorMessage.EXITED)
+        self.mailbox.put(Notice.EXITED)
 
     def _on_overdue(self, lease: Lease) -> None:
         lease.tracker.drop(lease, "stuck")
@@ -184,7 +182,7 @@ class Supervisor:
             label(lease.job),
             extra=lease.log_extra,
         )
-        self.mailbox.put(SupervisorMessage.STUCK)
+        self.mailbox.put(Notice.STUCK)
 
     def _start(self, *threads: threading.Thread) -> None:
         for thread in threads:
@@ -221,7 +219,7 @@ class Supervisor:
             self._handle(self._next_message(timeout))
             self._log_progress()
 
-    def _next_message(self, seconds: float) -> SupervisorMessage | None:
+    def _next_message(self, seconds: float) -> Notice | None:
         """Wait for a message, and keep the heartbeat file up to date meanwhile."""
         deadline = time.monotonic() + seconds
         while True:
@@ -246,8 +244,8 @@ class Supervisor:
         background = [thread for threads in self._threads for thread in threads.background]
         return [*background, self._watchdog, *executors]
 
-    def _handle(self, message: SupervisorMessage | None) -> None:
-        if message is SupervisorMessage.STOP and not self._stop_requested:
+    def _handle(self, message: Notice | None) -> None:
+        if message is Notice.STOP and not self._stop_requested:
             self._stop_requested = True
             self.needs_restart, self._deadline = False, math.inf
             for threads in self._threads:
@@ -260,16 +258,14 @@ class Supervisor:
                 self._running(),
                 extra=self._extra,
             )
-        elif message is SupervisorMessage.ABORT:
+        elif message is Notice.ABORT:
             self._abort()
-        elif message is SupervisorMessage.STUCK:
+        elif message is Notice.STUCK:
             if not self.needs_restart and not self._stop_requested:
                 self.needs_restart = True
                 self._deadline = time.monotonic() + self._replace_grace
             self._stop_leasing()
-        elif message is SupervisorMessage.DRAIN or (
-            message is SupervisorMessage.EXITED and self._failure is not None
-        ):
+        elif message is Notice.DRAIN or (message is Notice.EXITED and self._failure is not None):
             self._stop_leasing()
         if time.monotonic() >= self._deadline:
             self._abort()
@@ -314,7 +310,7 @@ class Supervisor:
                 prefetch[0].tracker.defer(prefetch)
         if not self._flushers:  # This method runs again after Ctrl-C.
             self._flushers = [
-                Flusher(trackers, partial(self.mailbox.put, SupervisorMessage.EXITED))
+                Flusher(trackers, partial(self.mailbox.put, Notice.EXITED))
                 for trackers in self._stores
                 if any(tracker.has_pending for tracker in trackers)
             ]
@@ -334,7 +330,7 @@ class Supervisor:
                     extra=self._extra,
                 )
                 break
-            if self._next_message(remaining) is SupervisorMessage.ABORT:
+            if self._next_message(remaining) is Notice.ABORT:
                 self.aborted = True
         for flusher in self._flushers:
             flusher.stop()

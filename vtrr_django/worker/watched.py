@@ -115,9 +115,7 @@ class WatchedProcess:
         if self.stop_level == 2 and (self.done or self.is_frozen):
             self.abandoned_at = min(self.abandoned_at, now)
         if not self.stuck or any(job.token not in self.stuck for job in self.ledger.running()):
-            self._useful_at = (
-                now  # Otherwise it only waits for a store, which a job may have locked.
-            )
+            self._useful_at = now  # Otherwise it only waits for a store that a job may lock.
         if now > min(self.abandoned_at, self._useful_at) + EXIT_SECONDS:
             self.kill()
         elif self.is_frozen and not self._frozen:

@@ -23,11 +23,11 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import WorkerSummary, summarize
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.celery_bases import log_skipped_bases
-from vtrr_django.worker.executor import ParentLink
+from vtrr_django.worker.executor import WatchingParent
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.process import exit_hard, handle_signals
-from vtrr_django.worker.supervisor import Supervisor, SupervisorMessage
+from vtrr_django.worker.supervisor import Notice, Supervisor
 
 
 class _HasSource(Protocol):
@@ -96,7 +96,7 @@ class Worker:
         self.replace_grace = _seconds("replace_grace", replace_grace)
         self.heartbeat_file = heartbeat_file
         self.heartbeat: HeartbeatFile | None = None
-        self.parent: ParentLink | None = None
+        self.parent: WatchingParent | None = None
         self.on_first_signal: Callable[[], None] = lambda: None
         self._supervisor: Supervisor | None = None
         self._stopped = False
@@ -123,16 +123,16 @@ class Worker:
         This is safe to call from any thread, a job or a signal handler.
         """
         self._stopped = True
-        self._send(SupervisorMessage.STOP)
+        self._send(Notice.STOP)
 
     def drain(self) -> None:
         """End this run after its running jobs. Unlike :meth:`stop`, this records no shutdown."""
-        self._send(SupervisorMessage.DRAIN)
+        self._send(Notice.DRAIN)
 
     def abort(self) -> None:
         """Release all leases and make ``run()`` return. Running jobs continue in their threads."""
         self._stopped = True
-        self._send(SupervisorMessage.ABORT)
+        self._send(Notice.ABORT)
 
     def wake(self) -> None:
         """Check for jobs now instead of at the next poll. Don't call this in a signal handler."""
@@ -160,7 +160,7 @@ class Worker:
             os._exit(self._exit_status)
         self.abort()
 
-    def _send(self, message: SupervisorMessage) -> None:
+    def _send(self, message: Notice) -> None:
         supervisor = self._supervisor
         if supervisor is not None:
             supervisor.fetcher.stopping = True  # Busy executors see this immediately.
@@ -198,7 +198,7 @@ class Worker:
             parent=self.parent,
         )
         if self._stopped:  # stop() was called before the supervisor existed.
-            self._send(SupervisorMessage.STOP)
+            self._send(Notice.STOP)
         extra = {"worker_id": worker_id}
         queues = ", ".join(source.name for source in self.sources)
         logger.info(

@@ -13,7 +13,8 @@ from vtrr_django.admin.markup import duration, number, percent
 from vtrr_django.admin.plots import Bar, Plot, Series
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.stats.reader import OTHER_TENANTS, Minute, TenantCounts
+from vtrr_django.stats.counts import OTHER_TENANTS, TenantCounts
+from vtrr_django.stats.reader import Minute
 from vtrr_django.stats.writer import TOP_BACKLOGS
 
 MAX_SERIES: Final = 6  # Each needs a colour in admin.css.

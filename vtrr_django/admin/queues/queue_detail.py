@@ -33,7 +33,8 @@ from vtrr_django.health.status import infer_due, stall_notes
 from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.reports.activity import count_history
-from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader, TenantCounts
+from vtrr_django.stats.counts import TenantCounts
+from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader
 
 MAX_WORKERS: Final = 50
 MAX_PAUSED_NAMES: Final = 3

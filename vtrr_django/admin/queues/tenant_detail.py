@@ -21,7 +21,7 @@ from vtrr_django.health.status import tenant_state
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.reports.tenant_lookup import idle_tenants
-from vtrr_django.stats.reader import TenantCounts
+from vtrr_django.stats.counts import TenantCounts
 
 
 class TenantDetailView(QueueView):

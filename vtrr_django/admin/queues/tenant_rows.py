@@ -10,7 +10,7 @@ from vtrr_django.admin import markup
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.tenant_lookup import idle_tenants
-from vtrr_django.stats.reader import OTHER_TENANTS, TenantCounts
+from vtrr_django.stats.counts import OTHER_TENANTS, TenantCounts
 
 
 class TenantRow(NamedTuple):

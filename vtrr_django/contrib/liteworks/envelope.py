@@ -16,7 +16,7 @@ INLINE_TYPE_KEY: Final = "__type__"
 """No dataclass has this field, so it can appear among the fields."""
 
 
-class PayloadMessage(NamedTuple):
+class Message(NamedTuple):
     """A payload's message type, if it has one, and its fields."""
 
     type_name: str | None
@@ -43,22 +43,22 @@ class Envelope:
     type_key: str | None = None
     data_key: str | None = None
 
-    def unwrap(self, body: dict[str, Any], own_fields: Collection[str] = ()) -> PayloadMessage:
+    def unwrap(self, body: dict[str, Any], own_fields: Collection[str] = ()) -> Message:
         """Return a payload's message. Keys in ``own_fields`` aren't detected as envelope keys."""
         if self.type_key is not None:
             name = body.get(self.type_key)
             if not isinstance(name, str):
                 raise _missing_key(body, f"There is no message type under {self.type_key!r}.")
-            return PayloadMessage(name, self._data(body, self.type_key))
+            return Message(name, self._data(body, self.type_key))
         keys = [key for key in TYPE_KEYS if isinstance(body.get(key), str)]
         keys = [key for key in keys if key not in own_fields]
         if self.data_key is not None:
-            return PayloadMessage(body[keys[0]] if keys else None, self._data(body))
+            return Message(body[keys[0]] if keys else None, self._data(body))
         if len(keys) == 1:
             wrapped = _holds_data(body, keys[0]) and not own_fields & body.keys()
             if wrapped or keys[0] == INLINE_TYPE_KEY:
-                return PayloadMessage(body[keys[0]], self._data(body, keys[0]))
-        return PayloadMessage(None, body)
+                return Message(body[keys[0]], self._data(body, keys[0]))
+        return Message(None, body)
 
     def _data(self, body: dict[str, Any], type_key: str = "") -> dict[str, Any]:
         if self.data_key is None:

@@ -9,12 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, Final, NamedTuple
 
-from vtrr_django.contrib.liteworks.envelope import (
-    Envelope,
-    PayloadMessage,
-    describe_keys,
-    read_object,
-)
+from vtrr_django.contrib.liteworks.envelope import Envelope, Message, describe_keys, read_object
 from vtrr_django.contrib.liteworks.source import (
     COMPLETED,
     FAILED,
@@ -174,7 +169,7 @@ class RowParser:
             )
         return checks.check_partition_key(str(value), path, required=False)
 
-    def _target(self, message: PayloadMessage, *, may_be_unknown: bool) -> ResolvedTask:
+    def _target(self, message: Message, *, may_be_unknown: bool) -> ResolvedTask:
         fixed_target, name = self.tasks.fixed_target, message.type_name
         if fixed_target is not None:
             if name is not None and not fixed_target.matches(name):

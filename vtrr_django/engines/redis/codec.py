@@ -20,10 +20,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     check_same_job,
 )
-from vtrr_django.domain.leasing.request import (
-    LeaseRequest,
-    assign_slots,
-)
+from vtrr_django.domain.leasing.request import LeaseRequest, assign_slots
 from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_ID_LENGTH, MAX_PARTITION_KEY_LENGTH, MAX_TASK_NAME_LENGTH

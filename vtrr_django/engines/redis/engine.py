@@ -33,11 +33,7 @@ from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.leasing.listener import Listener
-from vtrr_django.domain.leasing.request import (
-    LeaseReply,
-    LeaseRequest,
-    Wait,
-)
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait
 from vtrr_django.domain.leasing.steps_turns import Standings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan

@@ -23,9 +23,7 @@ from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.leasing.request import (
-    PREFETCH_BYTES,
-)
+from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.duplicates import (
     deduplicate,
@@ -36,14 +34,7 @@ from vtrr_django.engines.sql.duplicates import (
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.procedures.calls import encode_job
-from vtrr_django.models.tables import (
-    COMPLETED,
-    FAILED,
-    JOB,
-    NOT_ACTIVATED,
-    READY,
-    SCHEDULED,
-)
+from vtrr_django.models.tables import COMPLETED, FAILED, JOB, NOT_ACTIVATED, READY, SCHEDULED
 
 _OWN_COLUMNS = (
     "id, queue, partition_key, task_name, payload, weight, precedence, msg_id, parent_id, "

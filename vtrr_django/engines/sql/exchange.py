@@ -10,10 +10,7 @@ from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.procedures import Declined
-from vtrr_django.domain.leasing.request import (
-    LeaseReply,
-    LeaseRequest,
-)
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.engines.sql.arrivals import (
     MAX_ARRIVALS,
     UNBLOCKED_IN_LEASE,

@@ -25,10 +25,7 @@ from vtrr_django.db.store import Conflict
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.leasing.fairness import UNCONTESTED
-from vtrr_django.domain.leasing.request import (
-    PREFETCH_BYTES,
-    LeaseRequest,
-)
+from vtrr_django.domain.leasing.request import PREFETCH_BYTES, LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, ReadyJob, lock_candidates

@@ -16,11 +16,7 @@ from vtrr_django.domain.leasing.fairness import (
     overhead,
     prefetch_kind,
 )
-from vtrr_django.domain.leasing.request import (
-    PREFETCH_BYTES,
-    LeaseRequest,
-    assign_slots,
-)
+from vtrr_django.domain.leasing.request import PREFETCH_BYTES, LeaseRequest, assign_slots
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.candidates import Candidate, ReadyJob
 from vtrr_django.engines.sql.slots import Held

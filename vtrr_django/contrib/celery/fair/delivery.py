@@ -21,9 +21,7 @@ from vtrr_django.contrib.celery.gate import Slot, gate, longest_wait
 from vtrr_django.contrib.celery.pool import has_processes, is_shutting_down
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.leasing.request import (
-    PREFETCH_BYTES,
-)
+from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.execution import error_text
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.run import fail, make_outcome

@@ -20,9 +20,7 @@ from vtrr_django.contrib.celery.fair.way_back import forward
 from vtrr_django.contrib.celery.gate import gate
 from vtrr_django.contrib.celery.pool import has_processes
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, OutcomeKind
-from vtrr_django.domain.leasing.suspects import (
-    DRAIN_SECONDS,
-)
+from vtrr_django.domain.leasing.suspects import DRAIN_SECONDS
 from vtrr_django.execution.leases import Lease, drain
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import fail, postpone

@@ -14,10 +14,7 @@ from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.gate import Slot
 from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.domain.job import Renewal
-from vtrr_django.domain.leasing.request import (
-    Wait,
-    assign_slots,
-)
+from vtrr_django.domain.leasing.request import Wait, assign_slots
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread

@@ -28,13 +28,7 @@ from vtrr_django.contrib.celery.triggers.task import (
 )
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.periodic.beat_tasks import django_tasks_trigger, shared_trigger
-from vtrr_django.exceptions import (
-    Discard,
-    JobExpired,
-    Retry,
-    Snooze,
-    ValidationError,
-)
+from vtrr_django.exceptions import Discard, JobExpired, Retry, Snooze, ValidationError
 from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.run import FATAL_EXCEPTIONS
 from vtrr_django.queues.queue import Queue

@@ -16,9 +16,7 @@ from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.runner import TASK
 from vtrr_django.db.store import Store
 from vtrr_django.domain.leasing.rate_bucket import WAKEUP_PRECISION
-from vtrr_django.domain.leasing.request import (
-    Wait,
-)
+from vtrr_django.domain.leasing.request import Wait
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.queues.queue import Queue

@@ -10,10 +10,7 @@ from vtrr_django.db.procedures import Procedures
 from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import encode_error
 from vtrr_django.domain.job import NewJob, Outcome, OutcomeKind
-from vtrr_django.domain.leasing.request import (
-    LeaseRequest,
-    assign_slots,
-)
+from vtrr_django.domain.leasing.request import LeaseRequest, assign_slots
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import SECOND, Rate
 from vtrr_django.engines.sql.arrivals import Arrivals

@@ -21,9 +21,7 @@ from vtrr_django.db.failover import is_forbidden
 from vtrr_django.domain.attempts import MAX_LOG_LENGTH
 from vtrr_django.domain.job.batch_status import BATCH_MARK
 from vtrr_django.domain.leasing import fairness, rate_bucket
-from vtrr_django.domain.leasing.request import (
-    PREFETCH_BYTES,
-)
+from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings import rates
 from vtrr_django.engines.sql import arrivals, history
 from vtrr_django.engines.sql.candidates import ReadyJob
