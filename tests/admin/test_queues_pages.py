@@ -3,6 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from django.db import connection
 
 from tests.admin.helpers import (
     COMPLETED,
@@ -309,3 +310,14 @@ def test_mistyped_tenant_key(queue, root):
         assert f"Did you mean “{plain_name('acme')}”?" in get_page(root, url).html
     known = get_page(root, queue_url(queue, "jobs", "leased", partition="acme"))
     assert not known.select(".vtrr-note")
+
+
+def test_pages_keep_the_requests_connection(queue, root, monkeypatch):
+    """Middleware may have set its role or search path. A health check would replace an old one."""
+    get_page(root, QUEUES)
+    before = connection.connection
+    monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", 60)
+    monkeypatch.setattr(connection, "close_at", 0)
+    for url in (QUEUES, queue_url(queue)):
+        get_page(root, url)
+        assert connection.connection is before

@@ -9,6 +9,8 @@ import pytest
 from django.utils import timezone
 
 from tests.api.api_client import Answer, Api
+from tests.limits.test_rates import advance_rate
+from vtrr_django import get_queue
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -310,3 +312,28 @@ def test_a_claim_with_the_concurrency_header_is_one_batch(api, concurrency, stat
     headers = {"HTTP_VTRR_CONCURRENCY": concurrency} if concurrency else {}
     found = api.send("POST", f"/{api.name}/claim", b'{"worker_id": "w", "limit": 2}', **headers)
     assert (found.status, len(found.body.get("jobs", []))) == (status, jobs)
+
+
+@pytest.mark.parametrize(
+    ("error", "runtime", "refunded"),
+    [("JobExpired", 0, True), ("JobExpired", 0.1, False), ("Discard", 0, False)],
+)
+def test_only_a_failure_before_the_start_returns_its_rate(make_queue, error, runtime, refunded):
+    api = Api(make_queue(RATE="1/h burst 2").name)
+    api.publish({}, {}, {}, {})
+    first, _ = api.claim(2)
+    details = {"error_class": f"vtrr_django.exceptions.{error}", "runtime": runtime}
+    failure = {"kind": "fail", "id": first["id"], "token": first["token"], **details}
+    assert api.post("finish", {"outcomes": [failure]}).body["done"] == [True]
+    advance_rate(get_queue(api.name), 60)
+    assert len(api.claim()) == refunded
+
+
+@pytest.mark.parametrize(("reason", "is_unknown"), [("unknown task name", True), ("busy", False)])
+def test_a_released_clients_reason_reports_an_unknown_task(api, queue, reason, is_unknown):
+    api.publish({})
+    [job] = api.claim()
+    snooze = {"kind": "snooze", "id": job["id"], "token": job["token"], "delay": 5}
+    assert api.post("finish", {"outcomes": [snooze | {"reason": reason}]}).body["done"] == [True]
+    queue.measure()
+    assert (queue.figures.totals().unknown_at is not None) == is_unknown

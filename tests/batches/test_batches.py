@@ -347,3 +347,15 @@ def test_any_name_is_stored(tasks):
         with tasks.queue.batch(partition_key="a", name=name) as batch:
             tasks.work.enqueue()
         assert tasks.queue.find_batch(batch.id).name == stored
+
+
+@every_store
+def test_an_argument_that_looks_like_a_members_option_is_only_an_argument(make_queue):
+    tasks = Tasks(queue := make_queue())
+    batch, _ = tasks.batch("ok")
+    echo = queue.task(lambda self, **kwargs: kwargs, name="echo", store_result=True)
+    job_id = echo.enqueue(vtrr_batch=batch, partition_key="other")
+    run_jobs(queue)
+    found = queue.find(job_id)
+    assert (found.result, found.batch_id) == ({"vtrr_batch": batch}, None)
+    assert tasks.calls == [summary(batch, completed=1)]

@@ -143,25 +143,16 @@ def reclaimed(queue: TaskRegistry, engine: Engine, jobs: Sequence[Reclaimed]) ->
 
 def stopped(queue: TaskRegistry, engine: Engine, job: JobInfo, reason: str) -> None:
     """Send ``job_finished`` for a job that was stopped after it had yielded."""
-    _failed(
-        queue, engine, job.id, job, error_class=STOPPED, reason=reason, worker_id="", runtime=0.0
-    )
+    details = {"reason": reason, "worker_id": "", "runtime": 0.0}
+    _failed(queue, engine, job.id, job, error_class=STOPPED, **details)
 
 
 def _failed(
     queue: TaskRegistry, engine: Engine, job_id: str, job: JobInfo | Reclaimed, **details: Any
 ) -> None:
     """Send the signals for a job that has failed without an outcome from a worker."""
-    details |= {
-        "task_name": job.task_name,
-        "partition_key": job.partition_key,
-        "weight": job.weight,
-    }
+    details.update(task_name=job.task_name, partition_key=job.partition_key, weight=job.weight)
     _send(signals.job_finished, queue, job_id=job_id, status="failed", **details)
-    _django_task_failed(queue, engine, job_id)
-
-
-def _django_task_failed(queue: TaskRegistry, engine: Engine, job_id: str) -> None:
     if get_settings().django_tasks:
         with _logging_errors("task_finished", queue, job_id):
             integrations.django_tasks().send_failed(engine.find(job_id))

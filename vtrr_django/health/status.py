@@ -11,17 +11,16 @@ from django.utils.translation import gettext, ngettext
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
 from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.domain.values import pluralize
-from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.health.probe import Probe, has_waiting_jobs
 from vtrr_django.health.workers import (
     STALL_SECONDS,
-    check_workers,
     idle_seconds,
     is_recent,
     within_max_wait,
+    workers_finding,
 )
 from vtrr_django.reports.activity import QueueActivity
-from vtrr_django.stats.reader import SeenWorker, StatisticsReader
+from vtrr_django.stats.reader import StatisticsReader
 
 QUEUE_STATES: Final = ("unavailable", "paused", "no_workers", "rate_limited", "blocked", "active")
 TENANT_STATES: Final = (
@@ -184,23 +183,15 @@ def _no_worker_notes(
     return notes
 
 
-def stall_notes(
-    probe: Probe,
-    reader: StatisticsReader,
-    workers: Sequence[SeenWorker],
-    tenants: Sequence[PartitionStats],
-) -> list[str]:
+def stall_notes(probe: Probe, reader: StatisticsReader) -> list[str]:
     """Report active workers that start no jobs. This only runs queries if a stall is likely."""
     stats, activity = probe.stats, probe.activity
-    if not (stats and activity and workers) or stats.oldest_wait_seconds <= STALL_SECONDS:
+    if not (stats and activity and probe.workers) or stats.oldest_wait_seconds <= STALL_SECONDS:
         return []
     if is_recent(activity.unknown_task_at, activity.now):
         return []  # queue_notes() reports this.
-    if any(w.holding or idle_seconds(w, activity.now) <= STALL_SECONDS for w in workers):
+    if any(w.holding or idle_seconds(w, activity.now) <= STALL_SECONDS for w in probe.workers):
         return []
-    try:
-        totals = reader.totals()
-        finding = check_workers(probe.queue, stats, totals, workers=workers, partitions=tenants)
-    except OUTAGE_ERRORS as error:
-        return [str(error)]
-    return [] if finding.status == "ok" else [finding.sentence]
+    probe.totals = totals = probe.query_database(reader.totals, "reading statistics")
+    finding = totals and workers_finding(probe, stats, totals)
+    return [finding.sentence] if finding and finding.status != "ok" else []

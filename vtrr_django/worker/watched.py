@@ -147,7 +147,7 @@ class WatchedProcess:
         process was ``stopped`` from outside, its jobs are released.
         """
         running, traceback = self.ledger.running(), self.ledger.traceback()
-        overdue = "The job exceeded its hard time limit, and its process was stopped."
+        overdue = "The job exceeded its hard time limit, and its process was {}."
         how = describe_exit(status)
         suspects, message = running, f"Worker process {self.pid} {how}."
         reason = f"The job's process {how}."
@@ -162,12 +162,12 @@ class WatchedProcess:
             suspects, reason = self._frozen, ""
             message = f"Worker process {self.pid} was killed because a job blocked all its threads."
         elif self._frozen:
-            suspects, reason = self._frozen, overdue.replace("stopped", "killed with SIGKILL")
+            suspects, reason = self._frozen, overdue.format("killed with SIGKILL")
             message = f"Worker process {self.pid} did not respond after a job's hard time limit."
         elif slot := re.search(rf" in {SLOT_FRAME}(\d+)$", traceback, re.MULTILINE):
             suspects = [job for job in running if job.slot == int(slot[1])]
         interrupted = {job.token: reason if len(running) == 1 else "" for job in running}
-        interrupted |= dict.fromkeys(self.stuck, overdue)
+        interrupted |= dict.fromkeys(self.stuck, overdue.format("stopped"))
         message = f"{message}\n{traceback}".strip() if self.ready else ""
         traceback = "" if self.stuck else traceback  # A stuck job must not get another job's stack.
         prefix = self.assignment.prefix

@@ -60,7 +60,6 @@ class QueueDetailView(QueueView):
     last_hour: Mapping[str, TenantCounts] = {}
     forecast: Forecast | None = None
     workers: Sequence[SeenWorker] = ()
-    active_workers: Sequence[SeenWorker] = ()
     schedules: Sequence[dict[str, Any]] = ()
 
     def get(self, request: HttpRequest) -> HttpResponse:
@@ -76,6 +75,7 @@ class QueueDetailView(QueueView):
         imbalance = find_imbalance(rows) if self.queue.config.cost == "weight" else None
         names.load([*table.tenant_keys, *charted, *named, *(row.key for row in imbalance or ())])
 
+        stalls = stall_notes(probe, StatisticsReader(name, store))  # This may record an error.
         context = summarize(probe, self.links)
         context["facts"].append(Stat(gettext("Active workers"), context["worker_count"]))
         if (rate := self.queue.config.rate) is not None:
@@ -85,8 +85,7 @@ class QueueDetailView(QueueView):
         is_blocked = probe.due.held and not probe.due.rate_limited
         if paused and stats and not (stats.paused or is_blocked):
             context["notes"].append(self._paused_note(paused, named))
-        reader = StatisticsReader(name, store)
-        context["notes"] += stall_notes(probe, reader, self.active_workers, self.tenants)
+        context["notes"] += stalls
         starts = {key: tenant.leases for key, tenant in self.last_hour.items()}
         if stats and activity and jobs_without_tenant(self.tenants, starts):
             context["notes"].append(gettext(NO_TENANTS))
@@ -118,6 +117,7 @@ class QueueDetailView(QueueView):
             if stats.now and self.queue.engine.transaction_alias == store.alias:
                 store.frozen_at = to_microseconds(stats.now)
             probe.query_store(self._load_tenants, "listing tenants")
+            probe.waiting = [tenant for tenant in self.tenants if tenant.ready]
         probe.query_database(partial(self._load_activity, probe, store), "reading statistics")
         query = partial(infer_due, probe, self.tenants, complete=not self.truncated)
         probe.due = probe.query_store(query, "checking waiting jobs") or Due()
@@ -139,8 +139,8 @@ class QueueDetailView(QueueView):
         if probe.stats is not None:
             self.forecast = Forecast(probe.stats, self.tenants, finishes, now)
         self.workers = reader.workers()
-        self.active_workers = [worker for worker in self.workers if is_active(worker, activity.now)]
-        activity.workers = len(self.active_workers)
+        probe.workers = [worker for worker in self.workers if is_active(worker, activity.now)]
+        activity.workers = len(probe.workers)
         activity.worker_seen_at = self.workers[0].seen_at if self.workers else None
         probe.activity = activity
         statuses = schedule_statuses(self.queue, activity.now)
