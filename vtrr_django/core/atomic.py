@@ -42,9 +42,9 @@ def require_database(queue: BaseQueue) -> SQLEngine:
 class AtomicJob:
     """Runs one attempt of an atomic task, and completes its job in the same transaction.
 
-    Create it outside ``TENANT_SCOPE``. ``scoped`` is whether :meth:`run` runs inside that.
-    ``lease.outcome`` is only set after the commit, or a worker that is shutting down could save it
-    from another thread without the task's writes.
+    Create it before entering ``TENANT_SCOPE``, and pass ``scoped`` if :meth:`run` will run in it.
+    ``call`` runs the task. Its result only becomes ``lease.outcome`` after the commit, or a worker
+    that is shutting down could save it from another thread without the task's writes.
     """
 
     def __init__(self, queue: BaseQueue, lease: Lease, call: Call, *, scoped: bool) -> None:

@@ -138,8 +138,8 @@ class BaseQueue(TaskRegistry):
         return None if self._holds_for is None else self._holds_for()
 
     def hold_for(self, celery_queue: Callable[[], str] | None) -> None:
-        """Set the Celery queue that ``make_fair()`` stores here, lazily as settings load later."""
-        self._holds_for = celery_queue
+        """Set the function that names the Celery queue whose messages ``make_fair()`` puts here."""
+        self._holds_for = celery_queue  # It is called later, once the settings have loaded.
 
     def attach(self) -> None:
         """Register the queue's tasks with Celery, if Celery runs the queue.

@@ -40,7 +40,7 @@ CHUNK = 500
 
 
 class Exempt(Flag):
-    """The enqueue rules that a caller opts out of."""
+    """Flags that each turn off one part of an enqueue, such as the backlog limit."""
 
     NOTHING = 0
     CONTEXT = auto()
@@ -69,7 +69,7 @@ def enqueue(
     """Validate and store a job for each dict in ``items``, and return their ids.
 
     ``options`` go to ``queue.build()``, and ``adjust`` can change each built job. ``on_commit``
-    overrides ``ENQUEUE_ON_COMMIT``, and ``exempt`` names the rules to skip.
+    overrides ``ENQUEUE_ON_COMMIT``. ``exempt`` turns off parts such as the backlog limit.
     """
     if (runnable := options.get("task") or options.get("runnable")) and runnable.atomic:
         require_database(queue)
@@ -84,10 +84,10 @@ def store(
     exempt: Exempt = Exempt.NOTHING,
     declared: Declared | None = None,
 ) -> list[str]:
-    """Store jobs now, after the commit or with the open batch. Return their or duplicates' ids.
+    """Store jobs now, on commit or when ``with batch()`` ends. Return their or duplicates' ids.
 
-    ``on_commit`` overrides ``ENQUEUE_ON_COMMIT``, and ``exempt`` names the rules to skip.
-    ``declared`` has the tenants' shares and limits, if the caller has already read them.
+    ``on_commit`` overrides ``ENQUEUE_ON_COMMIT``, and ``exempt`` turns off parts such as the
+    backlog limit. ``declared`` has the tenants' shares and limits, if they were already read.
     """
     if not jobs:
         return []
@@ -147,10 +147,10 @@ def _unknown(jobs: Sequence[NewJob], known: Sequence[str | None]) -> list[NewJob
 class Insertion:
     """Writes validated jobs to the store, and then sends their signals and Celery triggers.
 
-    Create it before the first write, because it calls the per-tenant settings' functions unless
-    ``declared`` has their results. After :meth:`write`, ``ids`` has each job's id, or that of the
-    job it duplicates. ``stored_ids`` differs for a unique job that is stored in a transaction and
-    merged after the commit: it has the id of that temporary job.
+    Create it before the transaction's first write, because it may call the functions in settings
+    such as ``SHARES``, unless ``declared`` has their results. After :meth:`write`, ``ids`` has each
+    job's id, or that of the job it duplicates. ``stored_ids`` is the same, except that a unique
+    job's duplicate that is stored until the commit, and only merged then, appears with its own id.
     """
 
     def __init__(
@@ -250,7 +250,7 @@ def must_wait(engine: Engine, on_commit: bool) -> bool:
 
 
 def _warn_of_conflicts(queue: BaseQueue, jobs: Sequence[NewJob], ids: Sequence[str | None]) -> None:
-    """Log one warning for all jobs that were dropped because of another tenant's or task's msg_id.
+    """Log one warning for the jobs dropped because another tenant or task has their ``msg_id``.
 
     A Python warning would be shown only once, and with ``-W error`` it would fail the enqueue.
     """

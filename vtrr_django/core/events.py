@@ -93,7 +93,7 @@ def finished(
 ) -> None:
     """Send ``job_finished`` or ``job_retried`` for each outcome that ``done`` marks as saved.
 
-    Job details come from ``ended`` (by lease token) or, if leased elsewhere, ``unknown`` (by id).
+    Task and tenant come from ``ended`` (by token), or ``unknown`` (by id) for others' leases.
     """
     send_finished = signals.job_finished.has_listeners(queue)
     send_retried = signals.job_retried.has_listeners(queue)

@@ -18,7 +18,7 @@ _STATUS = {OutcomeKind.ACK: "completed", OutcomeKind.FAIL: "failed"}
 def confirm(
     queue: BaseQueue, outcomes: Sequence[Outcome], done: Sequence[bool], worker_id: str
 ) -> list[bool]:
-    """Return ``done`` (whether each outcome was saved), corrected for saves with a lost reply."""
+    """Return ``done``, whether each outcome was saved, with True if only the reply was lost."""
     confirmed = list(done)
     for index, outcome in enumerate(outcomes):
         # The recorder only knows a lease until a reply to its outcome arrives.
@@ -34,7 +34,7 @@ def confirm(
 
 
 def _shows(found: JobStatus | None, job: LeasedJob, kind: OutcomeKind, worker_id: str) -> bool:
-    """Return whether the job's status, ``found``, results from this lease and not a reclaim."""
+    """Return whether the job's current status, ``found``, shows that this outcome was saved."""
     if found is None or found.timeouts > job.timeouts:
         return False
     if kind is OutcomeKind.RETRY:

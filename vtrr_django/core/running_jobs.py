@@ -104,7 +104,7 @@ class RunningJobs:
                 return
 
     def _mark(self, job: JobInfo) -> bool:
-        """Make a waiting job fail at its next lease, keeping its steps. Return True on success."""
+        """Flag a waiting job to fail when leased, keeping its saved steps. Return True if done."""
         option = {STOP_OPTION: (job.enqueued_at or UNKNOWN_TIME).isoformat()}
         waiting = [
             one.change(option) for one in self.engine.read_jobs([job.id]) if not one.is_leased
@@ -112,7 +112,7 @@ class RunningJobs:
         return bool(waiting) and all(self.engine.change_jobs(waiting))
 
     def _request(self, job: JobInfo) -> bool:
-        """Store a stop request for the job's worker and next lease. Return False on a conflict."""
+        """Ask a running job, and its later attempts, to stop. Return False if its lease ended."""
         enqueued_at = job.enqueued_at or UNKNOWN_TIME
         payload = change_options(job.payload, {STOP_OPTION: enqueued_at.isoformat()})
         if payload != job.payload and not self.engine.replace_payload(job, payload):
@@ -165,7 +165,7 @@ class RunningJobs:
                     self.store.with_retries(old.filter(**{f"{field}__in": ended}).delete)
 
     def erase(self, key: str) -> Iterator[dict[str, int]]:
-        """Delete a tenant's rows, and yield after each chunk."""
+        """Delete a tenant's progress, stop, merge, yield and step rows. Yield ``{}`` per chunk."""
         for model in (*_KEPT, JobStep):
             for rows in scan(self.store, model, self.engine.name, key):
                 delete_rows(self.store, model._meta.db_table, "seq", [seq for (seq,) in rows])

@@ -56,7 +56,7 @@ class StepRows:
         return read_steps(self._store, job.queue, job.id, job.options or {})
 
     def load_one(self, job: LeasedJob, name: str) -> Saved | None:
-        """Return a job's saved record by name, such as a page of a queryset loop's row keys."""
+        """Return what a job saved under ``name``, such as a loop's primary keys, or None."""
         rows = self._rows().filter(id=job.id, name=name).values_list("state", flat=True)
         found = self._store.with_retries(lambda: list(rows.all()))
         return load_saved(found[0]) if found else None
@@ -116,7 +116,7 @@ class StepRows:
         return turn.rival is not None
 
     def _claim(self, rival: Standing) -> bool:
-        """Claim a waiting tenant's next turn. Return False if another job is yielding for it."""
+        """Record that a job yields its slot to tenant ``rival``. Return False if another does."""
 
         def write(cursor: Cursor) -> bool:
             now = cursor.now()

@@ -47,9 +47,9 @@ class PendingEnqueue:
 
 
 def pending_jobs(queue: str) -> JobIndex:
-    """Index the jobs that will be stored on commit. Reusing the last index keeps the cost linear.
+    """Return a lookup of the queue's jobs that will be stored when the transaction commits.
 
-    The caller may add jobs to the result. The next call removes those that it did not enqueue.
+    It is reused, to keep the cost linear. Jobs that a caller adds but doesn't enqueue are dropped.
     """
     index, unread = JobIndex(), []
     for callback in pending_callbacks(connections[DEFAULT_DB_ALIAS]):
@@ -90,7 +90,7 @@ class JobIndex:
                 del self._by_msg_id[job.msg_id]
 
     def get_or_add(self, job: NewJob, stored: str | None) -> str:
-        """Return the id of a duplicate, indexed or ``stored``. Or add ``job`` and return its id."""
+        """Return the id of a duplicate here or in the store (``stored``), or else add ``job``."""
         other = self._by_id.get(job.id)
         if other is not None:
             check_same_job(job, other.partition_key, other.task_name, other.payload)

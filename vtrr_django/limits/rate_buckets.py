@@ -51,17 +51,18 @@ class BucketRow:
         self._apply(change, "refund", leases=refund.leases, **_rate(refund))
 
     def claim_wakeup(self, seconds: float, own: int | None) -> tuple[int | None, float]:
-        """Reserve the sending of a Celery trigger in ``seconds``, unless one will arrive in time.
+        """Decide if the caller must send a Celery trigger for when the rate allows the next job.
 
-        Return its due time (None if not needed) and the seconds to wait. ``own`` is the running
-        trigger's due time. Due times are in microseconds.
+        That is in ``seconds``. Return the new trigger's due time (None if one that was already sent
+        will do) and the seconds until it arrives. ``own`` is the due time of the trigger that the
+        caller is handling, if any. Due times are in Unix microseconds.
         """
         wakeup = Wakeup(round(seconds * SECOND), own)
         stamp, delay = self._apply(wakeup.apply, "wakeup", **wakeup._asdict())
         return stamp, delay / SECOND
 
     def _apply(self, change: Callable[[SharedBucket, int], T], kind: str, **values: object) -> T:
-        """Run the stored procedure with ``kind`` and ``values``, or fall back to ``change``."""
+        """Change the bucket by stored procedure (action ``kind``), or else with ``change``."""
         if self._procedures.usable:
             with suppress(Declined):
                 return cast("T", self._procedures.call("change_bucket", values | {"kind": kind}))

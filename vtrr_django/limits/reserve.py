@@ -32,10 +32,10 @@ class Reserve:
         self._total, self._is_too_low = capacity.read_slots(store, engine.name), False
 
     def exchange(self, engine: Engine, send: Exchange, request: LeaseRequest) -> LeaseReply:
-        """Send a lease request with the total slots. If all seem busy, recount and retry.
+        """Pass ``request`` to ``send``, with all workers' slots as its ``capacity``.
 
-        A worker may just have been added. If not, the leases belong to a worker that is dead or
-        reports no slots, and ``RESERVE`` is ignored until the next :meth:`report`.
+        If all seem busy, recount them and retry, because a worker may just have been added. If they
+        still do, a dead or uncounted worker has leases, so ignore ``RESERVE`` until a recount.
         """
         own, reply = request.capacity, send(self._with_capacity(engine, request))
         if reply.jobs or not own or reply.busy_slots < self._capacity(engine, own):

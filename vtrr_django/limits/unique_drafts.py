@@ -19,10 +19,10 @@ Settle = Callable[[Engine, Mapping[str, bool]], object]
 
 
 class Drafts:
-    """An ``on_commit`` callback that merges the unique jobs stored under temporary keys.
+    """An ``on_commit`` callback that merges the unique jobs stored with a temporary ``msg_id``.
 
-    ``name`` is the suffix of those keys. ``ids`` maps each job's id to whether the caller got it.
-    ``repeats`` counts each tenant's duplicates among them, which its backlog limit ignores.
+    ``name`` is the suffix of those values. ``ids`` maps each job's id to whether an enqueue
+    returned it. ``repeats`` counts, by tenant, the duplicates, which backlog limits ignore.
     """
 
     def __init__(self, engine: Engine, settle: Settle) -> None:
@@ -38,7 +38,7 @@ class Drafts:
 
 
 def needs_drafts(engine: Engine) -> bool:
-    """Return whether unique jobs need temporary keys, as real ones would block until the commit."""
+    """Return whether a unique job's real ``msg_id`` would block other connections until commit."""
     if engine.transaction_alias is None or not engine.merges_jobs:
         return False
     connection = connections[engine.transaction_alias]
@@ -47,7 +47,7 @@ def needs_drafts(engine: Engine) -> bool:
 
 
 def open_drafts(engine: Engine) -> Drafts | None:
-    """Return the record of the unique jobs that this transaction gave temporary keys, if any."""
+    """Return the callback that will merge this transaction's unique jobs on commit, if any."""
     alias = engine.transaction_alias
     return None if alias is None else cast("Drafts | None", named_callback(alias, engine))
 
@@ -55,7 +55,7 @@ def open_drafts(engine: Engine) -> Drafts | None:
 def duplicates(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
     """Return the id of each job's stored duplicate, or None.
 
-    This includes this transaction's unique jobs with temporary keys, but no stopped or expired one.
+    Unique jobs that this transaction has stored count too, but stopped or expired ones don't.
     """
     found, drafts = engine.duplicates(jobs), open_drafts(engine)
     choices: dict[int, list[str]] = {}

@@ -53,9 +53,9 @@ def set_options(engine: Engine, job_id: str, options: Mapping[str, object]) -> N
 
 
 def join(engine: Engine, requests: Mapping[str, Sequence[NewJob]]) -> dict[str, bool]:
-    """Merge each list of new duplicates into the existing job whose id is its key.
+    """Merge new duplicates into existing jobs. ``requests`` lists them by the existing job's id.
 
-    Return the ids of the jobs that refused, mapped to True if the job was stopped or has expired.
+    Return the ids for which that failed, each mapped to whether its job was stopped or has expired.
     """
     refused: dict[str, bool] = {}
     for ids in chunked(list(requests), PAGE_SIZE):
@@ -89,17 +89,17 @@ def _join(engine: Engine, requests: Mapping[str, Sequence[NewJob]]) -> dict[str,
 
 
 def settle(engine: Engine, drafts: Mapping[str, bool], *, starting: str = "") -> None:
-    """Give unique jobs with temporary keys their real keys, or merge them into jobs with those.
+    """Give unique jobs their real ``msg_id`` for a temporary one, or merge them if it is taken.
 
-    ``drafts`` maps each such job's id to whether a caller was given it. Leased jobs are skipped,
-    except ``starting``, the id of the one that this worker is about to start.
+    ``drafts`` maps their ids to whether an enqueue returned that id, so ``find()`` must resolve it.
+    Leased jobs are skipped, except ``starting``, the id of the one this worker is about to start.
     """
     for ids in chunked(list(drafts), PAGE_SIZE):
         apply(engine, partial(_settlements, engine, ids, drafts, starting))
 
 
 def settle_requeued(engine: Engine, jobs: Sequence[NewJob]) -> None:
-    """After the commit, give requeued unique jobs their real keys, or merge duplicates."""
+    """After the commit, restore requeued unique jobs' ``msg_id``, or merge them if it is taken."""
     if drafts := {job.id: True for job in jobs if is_draft(job.msg_id)}:
         alias = engine.transaction_alias if needs_drafts(engine) else None
         after_commit(alias, lambda: settle(engine, drafts))

@@ -31,9 +31,9 @@ _ATTEMPTS: Final = 3
 def store_requests(
     engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
 ) -> tuple[list[str], list[str]]:
-    """Store jobs, merging unique ones into their duplicates. ``shares`` are by tenant.
+    """Store jobs, merging unique ones into identical existing jobs. ``shares`` are by tenant.
 
-    Return the ids for the caller, and the stored ids, which differ if a merge awaits the commit.
+    Return (ids for the caller, ids in the store). They differ for a duplicate merged on commit.
     """
     if not needs_drafts(engine):
         ids = _store_or_join(engine, jobs, shares)
@@ -75,7 +75,7 @@ def _store_drafts(
 def _store_or_join(
     engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
 ) -> list[str]:
-    """Store jobs and return their ids. Merge unique duplicates, retrying if that is refused."""
+    """Store jobs, or merge unique ones into identical jobs, retrying on conflict. Return ids."""
     ids, attempt = engine.enqueue(jobs, shares), 0
     pending = dict(enumerate(jobs)) if engine.merges_jobs else {}
     while pending := {i: j for i, j in pending.items() if ids[i] != j.id and is_unique(j.msg_id)}:

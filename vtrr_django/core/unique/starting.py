@@ -54,13 +54,13 @@ def _start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
 
 
 def settle_postponed(engine: Engine, outcomes: Sequence[Outcome]) -> None:
-    """Merge the unique jobs that were snoozed because they could not be merged while leased."""
+    """Merge unique jobs into identical ones, if they were snoozed because a lease prevented it."""
     if drafts := {one.job_id: True for one in outcomes if one.cause is Cause.UNMERGED_DRAFT}:
         settle(engine, drafts)
 
 
 class _Start:
-    """Decides if a leased unique job may start. It takes its key, then checks for duplicates."""
+    """Decides whether a leased unique job may start, or must wait for an identical job."""
 
     def __init__(self, engine: Engine, job: LeasedJob) -> None:
         self.engine, self.job = engine, job
@@ -104,7 +104,10 @@ class _Start:
         return self.engine.take_msg_id(self.job.id, self.job.token, self.running, spare)
 
     def _begin(self) -> bool:
-        """Take a running job's ``msg_id``, or return False. Absorb a duplicate awaiting a retry."""
+        """Give the job the ``msg_id`` that marks it as running, or return False if that fails.
+
+        If an identical job had that ``msg_id`` and is waiting for a retry, merge it into this one.
+        """
         previous = [self.others[self.running].id] if self.running in self.others else []
 
         def absorb() -> list[Change]:
@@ -127,13 +130,13 @@ class _Start:
         return True
 
     def _give_up_key(self) -> list[Change]:
-        """Return the change that frees the job's key, to avoid deadlock with an identical job."""
+        """Return the change that frees the job's ``msg_id``, so identical jobs don't deadlock."""
         if (own := self.read()) is None or own.msg_id != self.running:
             return []
         return [own.change(msg_id=draft_key(self.running))]
 
     def _close(self) -> list[Change]:
-        """Return the change that bars merges into the job, if it is still past its expiry time."""
+        """Return the change that flags the job if it has expired, so nothing is merged into it."""
         own = self.read()
         self.has_expired = own is not None and own.has_expired
         return [own.change({EXPIRED_OPTION: True})] if own and self.has_expired else []

@@ -49,7 +49,7 @@ class Codec:
 
 
 def path_text(path: Path) -> str:
-    """Format a path for an error message."""
+    """Format a value's location in a message for an error, such as ``Order.items[3]``."""
     return path if isinstance(path, str) else child_path(path_text(path[0]), path[1])
 
 

@@ -72,12 +72,12 @@ CHECKS: Final[dict[str, Callable[[Any, str], Any]]] = {
 
 
 def options_with(traits: Trait) -> tuple[str, ...]:
-    """Return the names of the options that have any of these traits."""
+    """Return the names of the job options with any of these flags, such as ``Trait.DELAY``."""
     return tuple(name for name, (_, _, own) in _DECLARED.items() if own & traits)
 
 
 def options_without(traits: Trait) -> tuple[str, ...]:
-    """Return the names of the options that have none of these traits."""
+    """Return the names of the job options with none of these flags, such as ``Trait.DELAY``."""
     return tuple(name for name, (_, _, own) in _DECLARED.items() if not own & traits)
 
 

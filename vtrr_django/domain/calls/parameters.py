@@ -53,7 +53,7 @@ def warn_unless_self(function: Callable[..., Any], name: str) -> None:
 
 
 def celery_hint(names: Collection[str]) -> str:
-    """Return a sentence, with a leading space, for each Celery option among ``names``."""
+    """Return text to append to an error, naming our option for ``countdown`` or ``eta``, or ""."""
     return "".join(
         f" To run a job later, use {ours}= instead of Celery's {theirs}=."
         for theirs, ours in _CELERY_OPTIONS.items()

@@ -16,8 +16,9 @@ logger = logging.getLogger("vtrr_django.queue")
 class OpenBatch(Protocol):
     """Collects the jobs that are enqueued in a batch's ``with`` block.
 
-    ``left_out`` names tasks that couldn't join. ``others`` has Django tasks of other backends.
-    ``on_saved`` runs once the batch is saved. ``record`` tracks a resumable job's steps in it.
+    ``left_out`` names the tasks that were sent immediately instead, with a warning. ``others`` has
+    the results of Django tasks on other backends. ``on_saved`` has callbacks for when the batch is
+    saved. ``record`` keeps a resumed job from enqueuing the batch again.
     """
 
     is_open: bool

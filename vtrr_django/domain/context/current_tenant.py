@@ -20,7 +20,7 @@ class Switches(Protocol):
         """Return whether the library has switched since ``mark``, which is None outside a block."""
 
     def tenant(self, key: str | None) -> str | None:
-        """Return the tenant after a switch in a block that has this key."""
+        """Return new jobs' tenant after a switch, given the ``tenant()`` block's or job's key."""
 
 
 class _Block(NamedTuple):
@@ -72,7 +72,7 @@ def new_job_tenant() -> str | None:
 
 
 def has_switched() -> bool:
-    """Return whether another library has switched tenants inside the current block."""
+    """Return whether a library has switched tenants since the ``tenant()`` block or job began."""
     return _switches is not None and _switches.has_switched(_current.get().mark)
 
 
@@ -83,7 +83,7 @@ def follow(switches: Switches) -> None:
 
 
 def restart_block() -> None:
-    """Ignore the tenant switches that another library has made so far in the current block."""
+    """Make the ``tenant()`` block override the tenant switches that a library has made so far."""
     _current.set(_current.get()._replace(mark=_mark()))
 
 
@@ -105,9 +105,9 @@ def task_tenant(partition_key: Key, hint: str = "") -> Key:
 
 
 def message_tenant(partition_key: Key) -> Key:
-    """Return a message's given key, or else the current tenant or "".
+    """Return a message's tenant: ``partition_key``, or else a :func:`tenant` block's, or "".
 
-    Only a :func:`tenant` block supplies one. Programs rely on messages not inheriting a job's.
+    A message never inherits the running job's tenant, because existing programs rely on that.
     """
     if partition_key is not CURRENT:
         return partition_key

@@ -14,7 +14,7 @@ from pathlib import Path
 
 @cache
 def original_environment() -> dict[str, str]:
-    """Return Linux's record of the variables, or else their values at the first call."""
+    """Return the process's initial environment from ``/proc``, or else that at the first call."""
     try:
         arguments, entries = _read("cmdline"), _read("environ")
     except OSError:  # There is no /proc, or the process has changed its user.

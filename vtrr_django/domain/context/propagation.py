@@ -64,7 +64,7 @@ class _VariablePropagator(Propagator):
 
 
 def check_propagators(entries: object, path: str) -> tuple[Propagator, ...]:
-    """Convert a list of context variables, propagators, their classes and dotted paths."""
+    """Validate the entries of the ``CONTEXT`` setting, and return a ``Propagator`` for each."""
     if not isinstance(entries, (list, tuple)):
         raise ValidationError(path, f"Must be a list, not {describe(entries)}.")
     found: dict[str, Propagator] = {}

@@ -18,7 +18,7 @@ is_repeatable = _repeatable.get
 
 @contextmanager
 def repeatable(value: bool = True) -> Iterator[None]:
-    """Let a block's store calls give up on a silent connection. Pass False around project code."""
+    """Mark store calls as safe to abandon if the server hangs. Pass False around project code."""
     token = _repeatable.set(value)
     try:
         yield

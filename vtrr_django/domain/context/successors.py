@@ -33,7 +33,7 @@ def _key(job: LeasedJob) -> object:
 
 
 def is_successor(parent: LeasedJob | None, ids: list[str]) -> bool:
-    """Return whether ``ids`` is the one job ``parent`` may add to a full backlog, and record it."""
+    """Let the running job ``parent`` add one job (``ids``) to a full backlog, or return False."""
     if parent is None or FAN_OUT_OPTION in (parent.options or {}):
         return False
     used = _granted.get(_key(parent))

@@ -17,7 +17,7 @@ _suspended: ContextVar[Resume | None] = ContextVar("vtrr_suspended_trace", defau
 
 
 def untraced() -> AbstractContextManager[None]:
-    """Record no spans for the queries and requests in a block. Errors are still reported."""
+    """Keep the enclosed queries and requests, but not errors, out of Sentry and OpenTelemetry."""
     if (_SENTRY in sys.modules or _INSTRUMENTATION in sys.modules) and not _suspended.get():
         return _suspend()
     return nullcontext()

@@ -81,7 +81,7 @@ def job_from_json(body: Mapping[str, Any]) -> LeasedJob:
 
 
 def inferred_fields(item: Mapping[str, Any]) -> dict[str, Any]:
-    """Infer the ``Outcome`` fields that the JSON format lacks from its error class and reason.
+    """Infer ``before_start`` and ``cause``, which an ``Outcome`` sent as JSON (``item``) lacks.
 
     A run time of 0 alone doesn't show that a job never started, because a client may round it.
     """

@@ -177,7 +177,7 @@ class OutcomeKind(enum.Enum):
 
 
 class Cause(enum.Enum):
-    """A special reason for ending a lease. ``UNMERGED_DRAFT`` is a unique job awaiting a merge."""
+    """Why a lease ended: an unknown task, a stop, or a unique job that must first be merged."""
 
     UNKNOWN_TASK = enum.auto()
     UNMERGED_DRAFT = enum.auto()
@@ -235,7 +235,7 @@ class Outcome:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Renewal:
-    """A request to extend one lease. ``delivery_count`` is set if the job was retried under it.
+    """A request to extend one lease. ``delivery_count``, if set, replaces the job's retries used.
 
     ``runtime`` is the seconds run so far. If None, the store measures from the start of the lease.
     ``new_token``, of up to 64 printable ASCII characters, replaces the lease's token. Repeating the

@@ -25,5 +25,5 @@ def converted_msg_id(task_id: str) -> str:
 
 
 def converted_job_id(task_id: str) -> str:
-    """Return the id of a Celery call converted to a unique job, whose ``msg_id`` is its key."""
+    """Derive a job id from a Celery task ID, for a unique job, whose ``msg_id`` cannot hold it."""
     return str(uuid.uuid5(uuid.NAMESPACE_URL, converted_msg_id(task_id)))

@@ -76,7 +76,7 @@ class StoredJob:
         return (deadline - now).total_seconds()
 
     def serving(self, requests: Sequence[UniqueRequest]) -> dict[str, Any]:
-        """Return the options (batches and expiry) to change when merging in duplicate enqueues."""
+        """Return the option changes that give the job its duplicates' batches and latest expiry."""
         requests = [self.request, *requests]
         options = owner_options(owner for one in requests for owner in owners(one.options))
         if is_unique(self.msg_id):
@@ -97,7 +97,7 @@ class StoredJob:
         msg_id: str | None = None,
         absorbs: Iterable[StoredJob] = (),
     ) -> Change:
-        """Describe new options (None removes one), a new key, and the duplicates to delete."""
+        """Build a change of options (None removes one) or ``msg_id`` that deletes ``absorbs``."""
         payload = change_options(self.payload, options) if options else self.payload
         return Change(self, payload, msg_id or self.msg_id, tuple(absorbs))
 

@@ -50,7 +50,7 @@ def draft_key(msg_id: str, name: str | None = None) -> str:
 
 
 def next_key(msg_id: str) -> str:
-    """Return the temporary ``msg_id`` to use while a stopped or expired job has the real one."""
+    """Return the ``msg_id`` a unique job uses while a stopped or expired job has its usual one."""
     return draft_key(msg_id, "next")
 
 

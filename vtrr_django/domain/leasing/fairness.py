@@ -72,11 +72,11 @@ def choose(waiting: Iterable[Contender], *, reserved: bool) -> int | None:
 
 
 def prefetch_kind(key: str, *, quick: bool, crowded: bool) -> object:
-    """Return a value that is equal for tenants whose jobs may be leased together for one slot.
+    """Return a label for tenant ``key``. One slot may only prefetch from tenants with one label.
 
     A job that waits behind a long one counts as holding the slot, so only tenants whose last job
-    was short (``quick``) share one. In a ``crowded`` queue, with more waiting tenants than a lease
-    has jobs, the others share too, or thousands of new tenants would be leased one at a time.
+    was short (``quick``) share a label. In a ``crowded`` queue, with more waiting tenants than jobs
+    to lease, the others share a second one, or thousands of new tenants would be leased one by one.
     """
     return quick if quick or crowded else key
 
@@ -96,7 +96,7 @@ def after_release(virtual_time: float, weight: float, share: float) -> float:
 
 
 def overhead(payload_bytes: int) -> float:
-    """Return the seconds to charge at a lease, for the work that a job's run time leaves out."""
+    """Return the seconds of service that leasing and finishing a job cost, beyond its run time."""
     return OVERHEAD * (1 + payload_bytes // OVERHEAD_BYTES)
 
 

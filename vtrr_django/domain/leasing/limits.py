@@ -61,7 +61,7 @@ class TenantLimits:
         return max(self.throttled_until or 0, rate.available_at(self.empty_at) if rate else 0)
 
     def needs_plan(self, config: QueueConfig, now: int) -> bool:
-        """Return whether jobs wait for a lookup of the tenant's ``PARTITION_`` rate and limit."""
+        """Return whether jobs must wait for ``PARTITION_RATE`` and ``PARTITION_LIMIT`` lookups."""
         return config.has_plans and self.declared_rate is None and self.available_at(config) <= now
 
     def blocked_until(self, config: QueueConfig, now: int) -> int | None:

@@ -137,7 +137,7 @@ class Refund(NamedTuple):
 
 
 class Wakeup(NamedTuple):
-    """Requests a Celery trigger in ``delay`` microseconds. The running one was due at ``own``."""
+    """Requests a Celery trigger in ``delay`` microseconds. ``own``: the current one's due time."""
 
     delay: int
     own: int | None

@@ -41,7 +41,7 @@ DEMAND: ContextVar[Demand] = ContextVar("vtrr_demand", default=Demand())  # noqa
 
 @contextmanager
 def in_context(request: LeaseRequest) -> Iterator[Demand]:
-    """Expose a request in context variables, for engine methods that lack those parameters."""
+    """Set ``PREFIX``, ``RECLAIM_DEADLINE`` and ``DEMAND`` from a request, for custom engines."""
     demand = Demand(request.prefetches, request.capacity)
     prefix, deadline = (
         PREFIX.set(request.token_prefix),
@@ -71,7 +71,7 @@ def call_exchange(
     worker_id: str,
     seconds: float,
 ) -> Result:
-    """Implement ``finish_and_lease()`` by calling ``exchange()``, for code that wraps ours."""
+    """Save ``outcomes`` and lease ``n`` jobs via ``exchange()``, for ``finish_and_lease()``."""
     demand = DEMAND.get()
     context = demand.batches, demand.capacity, PREFIX.get(), RECLAIM_DEADLINE.get()
     reply = exchange(LeaseRequest(outcomes, n, worker_id, seconds, *context))

@@ -39,8 +39,9 @@ class Standings(NamedTuple):
     """The paused and waiting tenants of a queue, from which running jobs decide whether to yield.
 
     ``paused`` has the running jobs' tenants that are paused, or whose queue is. ``waiting`` has the
-    first tenants that could start a job now. The rest is only read for a single job: its tenant
-    (``own``), the seconds already ``charged`` for it, the queue's virtual time and the held slots.
+    first tenants that could start a job now. If the engine was asked about one job, it adds that
+    job's tenant (``own``), the seconds of its run time already counted as service (``charged``),
+    the queue's ``virtual_time``, and the slots that each tenant holds.
     """
 
     paused: Collection[str] = ()

@@ -121,7 +121,7 @@ def _without_options(payload: str) -> str:
 
 
 def pack_context(values: object, path: str) -> tuple[dict[str, Any], int]:
-    """Return a job's context as ``{"value": ..., "types": ...}``, and its size in bytes."""
+    """Return a job's ``CONTEXT`` values as ``{"value": ..., "types": ...}``, and their bytes."""
     if not isinstance(values, dict):
         raise ValidationError(path, f"Must be a dict, not {describe(values)}.")
     meter = Meter()
@@ -205,9 +205,9 @@ def check_arguments(
     path: str = "",
     name: str = "payload",
 ) -> None:
-    """Reject arguments that are too large or too deep, before they are converted to JSON types.
+    """Reject arguments that are too large (error at ``path``) or too deep (error at ``name``).
 
-    ``contents`` returns what a non-JSON value is stored as. ``name`` is the path of a depth error.
+    Call it before converting them. ``contents(value)`` returns what a non-JSON value is stored as.
     """
     meter = Meter(contents)
     if meter.subtract((args, kwargs), max_bytes, -1) < 0:

@@ -94,7 +94,7 @@ class QueueConfig:
 
     @property
     def counts_slots(self) -> bool:
-        """Whether a lease depends on the worker slots that tenants hold."""
+        """Whether choosing the next job depends on how many slots each tenant is using."""
         return self.cost == "runtime" or self.reserve > 0
 
     @property

@@ -70,9 +70,9 @@ class Rate:
         return max(empty_at or 0, now - self.refill) + count * self.interval
 
     def refund(self, empty_at: int, held: int, count: int) -> int:
-        """Return when the bucket counts as empty after getting ``count`` tokens back.
+        """Return the token bucket's new ``empty_at`` time after putting ``count`` tokens back.
 
-        The ``held`` microseconds since they were spent are not refunded, as it may have been full.
+        Subtract the ``held`` microseconds since they were spent, as the bucket may have been full.
         """
         return empty_at - max(0, count * self.interval - held)
 

@@ -39,7 +39,7 @@ class Estimate:
 
 
 def add_finishes(text: str, slot: int, jobs: int) -> str:
-    """Add ``jobs`` to the 10-second interval ``slot`` of comma-separated finished job counts."""
+    """Add ``jobs`` at index ``slot`` of ``text``, finished job counts per 10 s such as "3,,5"."""
     if not jobs:
         return text
     counts = text.split(",")

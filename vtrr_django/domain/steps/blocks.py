@@ -25,7 +25,7 @@ class BlockRecord:
         self.earlier_id = ""
 
     def open(self, steps: Steps | None) -> None:
-        """Guess the block's batch id from an earlier run, as the job may use it before any step."""
+        """Guess ``earlier_id`` on entering ``with batch()``, as the job may use the id at once."""
         self._entered = entered_scope()
         if steps is None:
             return
@@ -36,7 +36,7 @@ class BlockRecord:
                 return
 
     def reach(self, scope: Scope, name: str) -> None:
-        """Load what an earlier run saved for the block, if ``name`` is its first step or loop."""
+        """At the first step or loop (``name``) in ``with batch()``, load an earlier run's batch."""
         if self._place is None:
             key = internal_name(BATCH_PREFIX, name)
             self._place, self._saved = (scope, key), scope.saved.get(key)
@@ -45,13 +45,13 @@ class BlockRecord:
             scope.names.add(key)
 
     def is_in_step(self) -> bool:
-        """Return whether the caller is inside one of the block's steps or items."""
+        """Return whether the caller is in a step or loop item begun inside ``with batch()``."""
         return entered_scope() is not self._entered
 
     def close(self, calls: Iterable[str], *, has_new_work: bool) -> bool:
-        """Return whether an earlier run stored this batch, which ``has_new_work`` rules out.
+        """On leaving ``with batch()``, return whether an earlier run has stored the same batch.
 
-        ``calls`` describe the jobs that the block enqueued outside its steps.
+        ``calls`` describe its jobs from outside steps. ``has_new_work`` means it has others too.
         """
         if self._place is not None:
             self._checksum = sum(map(digest, calls)) % 2**64

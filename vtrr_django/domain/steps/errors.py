@@ -139,7 +139,7 @@ def _subclasses(base: type) -> Iterator[type]:
 
 
 class Raised:
-    """An exception that ended a step or loop, and its form for a later run to raise (``saved``)."""
+    """An exception from a step or loop. ``saved`` encodes it, so that a later run can raise it."""
 
     def __init__(self, name: str, error: BaseException, states: Snapshots) -> None:
         self.name, self.error, self._codec = name, error, _ErrorCodec(name)

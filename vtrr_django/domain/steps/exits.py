@@ -18,9 +18,9 @@ _IGNORED: Final = (*_POPS, *_JUMPS, "END_FOR", "END_ASYNC_FOR", "EXTENDED_ARG", 
 class Exit(Enum):
     """How a ``for`` statement was left before its last item.
 
-    ``BREAK`` includes a ``return`` with the same effect. ``RETURN`` is any other ``return``, or a
-    ``break`` past an ``else`` block that always exits. ``UNKNOWN`` is an exception, or code that is
-    not the statement's own.
+    ``BREAK`` is a ``break``, or a ``return`` that equals the code after the loop. ``RETURN`` is any
+    other ``return``, or a ``break`` that skips an ``else`` block that always returns or raises.
+    ``UNKNOWN`` is an exception, or an iterator that other code, such as ``zip()``, has dropped.
     """
 
     BREAK = auto()
@@ -44,7 +44,6 @@ class CodePosition(NamedTuple):
         return bool(self.code.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR))
 
     def has_raised(self, error: BaseException) -> bool:
-        """Return whether an exception came from this instruction."""
         entry = error.__traceback__
         while entry is not None:
             if self == (id(entry.tb_frame), entry.tb_frame.f_code, entry.tb_lasti):

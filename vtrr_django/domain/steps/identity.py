@@ -26,7 +26,7 @@ def digest(text: str) -> int:
 
 
 def identity(item: object) -> str:
-    """Describe an item by its id if it has one, because loops change other fields, or by value."""
+    """Return text that identifies a loop item in any run: its id, or without one, its value."""
     return _temporary_folder().sub("", _describe(item, 0, None))
 
 
@@ -44,7 +44,11 @@ def _temporary_folder() -> re.Pattern[str]:
 
 
 def _describe(item: Any, depth: int, unknown: list[object] | None) -> str:
-    """Describe an item by its id, or by value if given a list for its ``unknown`` parts."""
+    """Return an item as text that is the same in every process, with "?" for unsupported parts.
+
+    If ``unknown`` is None, an object with a ``pk`` or ``id`` is reduced to it, because loops change
+    other fields. If it is a list, all fields count, and the unsupported parts are appended to it.
+    """
     if type(item) in _PLAIN or (type(item) is list and _PLAIN.issuperset(map(type, item))):
         return repr(item)
     if isinstance(item, tuple) and hasattr(item, "_asdict"):

@@ -30,7 +30,7 @@ class LoopCall:
 
 
 class ItemReader(ABC):
-    """Reads a loop's unfinished items. ``position`` is the record after the last finished one."""
+    """Reads an ``iterate()`` loop's remaining items. ``position`` is where a later run resumes."""
 
     def __init__(self, call: LoopCall, items: Any) -> None:
         self._call, self._items, self.position = call, items, replace(call.saved, is_legacy=False)
@@ -51,7 +51,7 @@ class ItemReader(ABC):
         return self._current[:]
 
     def watch(self, item: Scope) -> None:  # noqa: B027 - it is optional
-        """Remember the current item before the job can change it. ``item`` holds its steps."""
+        """Remember the current loop item before the job changes it. ``item`` tracks its steps."""
 
     @abstractmethod
     def finish(self) -> None:
@@ -77,7 +77,7 @@ class ItemReader(ABC):
         self._items = self._iterator = None
 
     def _length(self) -> int:
-        """Return how many items to read. A chunk that has saved steps keeps its length."""
+        """Return how many items to read: ``chunk``, or the earlier size of a half-done chunk."""
         if not self.position.inner:
             return self._call.chunk or 1
         length: int = self.position.details.get("length", 1) or self._call.chunk or 1

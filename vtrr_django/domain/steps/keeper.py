@@ -38,7 +38,7 @@ class Keeper:
         """Raise an exception if a test interrupts the job after a step or a loop."""
 
     def extend_turn(self, seconds: float) -> None:
-        """Let the job run longer before yielding, by the time a loop took to find its position."""
+        """Delay the job's yield by the ``seconds`` that a loop spent skipping finished items."""
 
     def after_commit(self, callback: Callable[[], None]) -> None:
         """Call a function once the job's open transactions and batch have committed, if they do."""
@@ -48,10 +48,10 @@ class Keeper:
         """Save the job's steps, and wait until that is done."""
 
     def save_keys(self, pages: Mapping[str, Saved]) -> None:
-        """Save pages of a queryset loop's row keys by name, without keeping them in memory."""
+        """Save named lists of the primary keys that a queryset loop will visit, one row each."""
 
     def load_keys(self, name: str) -> Saved | None:
-        """Return a saved page of a queryset loop's row keys, or None."""
+        """Return the primary keys that :meth:`save_keys` saved under this name, or None."""
         return None
 
     def report(self, done: int, total: int | None, name: str) -> None:

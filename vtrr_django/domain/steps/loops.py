@@ -23,7 +23,7 @@ from vtrr_django.exceptions import JobStopped, JobYielded, ValidationError
 
 
 def _reader_of(call: LoopCall, items: Any) -> ItemReader:
-    """Return the reader for the argument of ``iterate()``, or raise ValidationError."""
+    """Return the object that fetches ``items`` for ``iterate()``, or raise ValidationError."""
     if (reader := Orm.installed.reader_of(call, items)) is not None:
         return reader
     if inspect.isgeneratorfunction(items) or inspect.isasyncgenfunction(items):
@@ -107,9 +107,9 @@ class Loop:
         return []
 
     def _check_path(self, *, is_first: bool) -> None:
-        """Fail unless this run's first item is the one at which an earlier run used ``return``.
+        """If an earlier run left the loop by ``return``, fail unless this run is at the same item.
 
-        ``is_first`` is False once the loop moves past an item, which that run never did.
+        ``is_first`` is False once the loop moves past an item. That fails too, as it didn't return.
         """
         if (loaded := self._loaded) is None or not loaded.details.get("returned"):
             return
@@ -263,14 +263,14 @@ class Loop:
             self._update(replace(self._saved, error=raised.saved, is_legacy=False))
 
     def _record(self, saved: Saved) -> None:
-        """Change the position, once the transactions around the loop have committed."""
+        """Make ``saved`` the place to resume the loop, once open transactions have committed."""
         self._saved = saved
         if not self._awaits_commit:
             self._awaits_commit = True
             self._steps.after_commit(self._parent, self._publish)
 
     def _update(self, saved: Saved) -> None:
-        """Change the position without waiting for transactions opened since the last item."""
+        """Make ``saved`` the place to resume the loop, now or with a pending :meth:`_record`."""
         self._saved = saved
         if not self._awaits_commit:
             self._publish()

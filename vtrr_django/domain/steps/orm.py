@@ -30,7 +30,7 @@ class Orm:
     installed: ClassVar[Orm]
 
     def reader_of(self, call: LoopCall, items: object) -> ItemReader | None:
-        """Return the reader of a queryset or a manager, or None for other items."""
+        """Return the object that fetches a queryset's or manager's rows for a loop, or None."""
         return None
 
     def arguments_in(self, inputs: Sequence[object]) -> Arguments:

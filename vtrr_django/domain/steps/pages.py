@@ -134,7 +134,7 @@ class Pages(ItemReader):
 
 
 def _checksum(pages: list[Any]) -> int:
-    """Hash the pages' lists of records, ignoring other fields such as a request id."""
+    """Hash the list fields of API pages, ignoring other fields such as a request id."""
     return digest(identity([_lists_in(page) or page for page in pages]))
 
 

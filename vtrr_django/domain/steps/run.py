@@ -32,7 +32,7 @@ class Steps:
     """Tracks the steps and loops of one run of a job, and whether it can safely yield.
 
     ``state`` holds the job's top-level steps, and ``open_scopes`` the running steps and loop items.
-    Since the last step or item, ``left_loops`` were left early and ``raised`` were raised.
+    ``left_loops`` (loops left early) and ``raised`` (exceptions) wait for :meth:`settle`.
     """
 
     def __init__(self, keeper: Keeper, state: JobScope) -> None:
@@ -78,16 +78,16 @@ class Steps:
         return [one for one in self.open_scopes.copy() if one.outer[0] is parent]
 
     def claim(self, name: str, *, is_loop: bool) -> tuple[Scope, bool, Saved | None]:
-        """Reserve a step's or loop's name in the caller's job, loop item or step.
+        """Reserve a step's or loop's name within the job, loop item or step that the caller is in.
 
-        Return that owner, whether it was guessed, and what an earlier run saved under the name.
+        Return the result of :meth:`current_scope`, and what an earlier run saved under the name.
         """
         scope, is_adopted = self.current_scope(name)
         saved = scope.claim(name, is_loop=is_loop, is_adopted=is_adopted)
         return scope, is_adopted, saved
 
     def enter(self, scope: Scope, loop: BegunLoop | None, *, is_adopted: bool) -> None:
-        """Start a loop's item, or a step. ``is_adopted`` means a thread without job context."""
+        """Start a step or loop item. ``is_adopted``: its thread lacks the job's contextvars."""
         scope.is_adopted = scope.is_concurrent = is_adopted
         for other in self.scopes_in(scope.outer[0]) if self.open_scopes else ():
             scope.is_concurrent = other.is_concurrent = True
@@ -134,7 +134,7 @@ class Steps:
             self.keeper.after_commit(self.keeper.save)  # A crash must not change the path either.
 
     def is_idle(self, scope: Scope) -> bool:
-        """Return whether yielding here would interrupt no step, and only resumable loop items."""
+        """Return whether the job could yield now: no step is running, and its loops can resume."""
         if not (scope.saved or scope is self.state):
             return False  # The item has saved nothing, so all of its code would run again.
         return all(

@@ -92,7 +92,7 @@ class Scope:
         return saved
 
     def _take_legacy(self, name: str, is_adopted: bool) -> Saved | None:
-        """Move here and return a record that 0.2.0 saved beside the outer step or at job level."""
+        """Adopt and return a step saved in the 0.2.0 format, which put it in an outer scope."""
         for scope in (self.item, self.chain[-1]) if is_adopted else (self.item,):
             saved = scope.saved.get(name)
             if saved is not None and saved.is_legacy and name not in scope.names:
@@ -129,14 +129,14 @@ class Scope:
                 variable.restore(states[variable.key])
 
     def begin_states(self, *, is_new_work: bool = True) -> Snapshots:
-        """Copy the ``state()`` values before a step or loop. New work gets the newest values."""
+        """Copy the ``state()`` values before a step or loop, updated first if ``is_new_work``."""
         return {
             variable.key: variable.begin_work() if is_new_work else variable.snapshot()
             for variable, _ in self._visible_variables()
         }
 
     def state_versions(self, earlier: Mapping[str, int]) -> dict[str, int]:
-        """Count each ``state()`` value's changes so far. Fail if ``earlier`` counted more."""
+        """Return each ``state()`` value's change count. Fail if an ``earlier`` run's was higher."""
         versions = {}
         for variable, _ in self._visible_variables():
             if variable.version < earlier.get(variable.key, 0):
@@ -148,7 +148,7 @@ class Scope:
         return versions
 
     def passed_states(self, states: Snapshots) -> Snapshots:
-        """Omit the ``state()`` copies with changes from later in the task, or concurrent work."""
+        """Omit ``state()`` copies changed by steps not reached yet, or open to concurrent ones."""
         return {
             one.key: states[one.key]
             for one, is_shared in self._visible_variables()
@@ -156,7 +156,7 @@ class Scope:
         }
 
     def end_states(self, before: Snapshots, *, is_finished: bool, is_last: bool) -> Snapshots:
-        """Return the ``state()`` copies to save after a step or item that began with ``before``.
+        """Return ``state()`` copies to save after a step or item, given those from ``before`` it.
 
         ``is_finished`` is whether it succeeded. ``is_last`` is False if its loop continues.
         """

@@ -112,7 +112,11 @@ class Step:
         return error
 
     def _possible_owner(self) -> str:
-        """Identify an open step or item that may have passed this call to a thread or task."""
+        """Return a tag for the running step or item that may have started this thread or task.
+
+        It is that step's name, a hash of this call's inputs for a loop item, or "". A later run
+        compares it, to detect that two of them have used the same step name.
+        """
         for other in self._steps.scopes_in(self._scope):
             if not other.step_name:
                 return str(digest(identity(self._inputs)))
@@ -188,9 +192,9 @@ class Step:
         return self._steps.state.dump_value(self._name, value), details
 
     def _close_records(self) -> None:
-        """Mark the step's calls as finished. Keep their exceptions, unless this call retried them.
+        """After a success, mark the records of the step's earlier calls as finished.
 
-        Replaying those would make each later run wait between the attempts.
+        Drop their exceptions if this call retried them, or later runs would repeat the retry waits.
         """
         is_retry = all(_is_same_call(self._call, other) for other in self._failures)
         for name in map(self._call_name, range(len(self._failures) + 1)):

@@ -76,9 +76,9 @@ class StateVariable:
         return self._last.version
 
     def begin_work(self) -> Snapshot:
-        """Switch to the newest saved value before a new step or loop, and return a copy of it.
+        """Set the ``state()`` value to its newest saved version before new work, and copy it.
 
-        After a retry or a deployment, some finished work can come later in the task.
+        After a retry or a deployment, that version can come from a step further down in the task.
         """
         snapshot = self.snapshot(measures=False)
         if snapshot.version >= self._newest.version:
@@ -88,7 +88,7 @@ class StateVariable:
         return self._detour[0]
 
     def end_work(self, begun_with: Snapshot) -> None:
-        """Undo the switch to the newest saved value, unless the step or loop has changed it."""
+        """Undo the :meth:`begin_work` that returned ``begun_with``, unless the value changed."""
         if self._detour and self._detour[0] is begun_with and self.passed < self.version:
             self._set(self._detour[1])
 
@@ -105,7 +105,7 @@ class StateVariable:
         return last
 
     def count_change(self, snapshot: Snapshot) -> None:
-        """Increment the version of a copy that has the changes of a finished step or item."""
+        """Give a new version number to a copy of the value that a finished step or item changed."""
         if snapshot.version < self._newest.version:
             self.refuse(
                 "An item that failed earlier has changed it, but so have later steps or loops. "
@@ -162,7 +162,7 @@ def _copy_dict(value: dict[Any, Any], before: dict[Any, Any], depth: int) -> dic
 
 
 def _changed(items: Any, before: Any) -> Iterator[int]:
-    """Yield the indexes of ``items`` that need a new copy, avoiding a slow Python loop."""
+    """Yield the indexes where ``items`` differs from ``before``, or all if there are only a few."""
     if len(items) <= _FEW:
         before = ()
     elif items[: len(before)] != before:
@@ -171,7 +171,7 @@ def _changed(items: Any, before: Any) -> Iterator[int]:
 
 
 def _fill(target: Any, source: Any, filled: set[int]) -> Any:
-    """Return a copy of ``source``. Reuse the containers of ``target``, which the job may hold."""
+    """Return a copy of ``source``, refilling ``target`` in place as the job may hold its parts."""
     if type(target) is not type(source) or not isinstance(target, _MUTABLE) or id(target) in filled:
         return deepcopy(source)
     filled.add(id(target))
