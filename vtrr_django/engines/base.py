@@ -173,7 +173,7 @@ class Engine(ABC):
         """Save the request's outcomes and then lease jobs, in one round trip if possible.
 
         Queues lease only through this method. The default calls :meth:`finish_and_lease`, or just
-        :meth:`lease` if there are no outcomes. ``domain.leasing.released`` passes the other values.
+        :meth:`lease` if there are no outcomes. The request's other fields go in context variables.
         """
         outcomes, n, worker_id = request.outcomes, request.count, request.worker_id
 
@@ -189,8 +189,8 @@ class Engine(ABC):
     def lease(self, n: int, *, worker_id: str, lease_seconds: float) -> list[LeasedJob]:
         """Lease up to ``n`` jobs in fair order.
 
-        This first promotes a limited number of due jobs and reclaims expired leases. One
-        partition's due jobs must not keep another's from being promoted.
+        This first makes a limited number of due scheduled jobs ready, and reclaims expired leases.
+        One partition's due jobs must not keep another's from becoming ready.
         """
 
     @abstractmethod
@@ -232,7 +232,7 @@ class Engine(ABC):
 
     @abstractmethod
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
-        """Reclaim up to ``limit`` expired leases, promote due jobs and recover from crashes."""
+        """Reclaim up to ``limit`` expired leases, make due jobs ready, and repair after crashes."""
 
     def reclaim_before(self, deadline: float) -> list[Reclaimed]:
         """Like :meth:`reclaim`, but leave leases alone after ``deadline``, a monotonic time."""
@@ -257,7 +257,8 @@ class Engine(ABC):
     def standings(self, partition_keys: Collection[str], job: LeasedJob | None = None) -> Standings:
         """Return which of these partitions are paused, and which partitions are next to be served.
 
-        Given a running ``job`` of one of them, add the state that decides whether it should yield.
+        Given a running ``job`` of one of them, add its partition's and the queue's virtual times,
+        and the seconds of its run time already counted. They decide whether it should yield.
         """
         self._unsupported("resumable jobs")
 
@@ -328,7 +329,7 @@ class Engine(ABC):
         self._unsupported("rates for tenants")
 
     def declare(self, plans: Mapping[str, Plan]) -> None:
-        """Store partitions' values of ``PARTITION_RATE`` and ``PARTITION_LIMIT``."""
+        """Store each partition's ``PARTITION_RATE`` and ``PARTITION_LIMIT``, given by its key."""
         self._unsupported("limits for each tenant")
 
     def throttle(self, partition_key: str | None, seconds: float) -> None:
@@ -367,8 +368,8 @@ class Engine(ABC):
         """Make failed jobs ready with their attempts reset, and return their ids.
 
         Without ``ids``, this requeues up to ``limit`` jobs, oldest first. A job loses its
-        ``msg_id`` if a live job or an older job in the same call has it. If a failed job is already
-        live, only its failed row is deleted. With ``merges_jobs``, unique jobs are merged later.
+        ``msg_id`` if an unfinished job or an older job in this call has it. If a job is already
+        enqueued, only its failed row is deleted. ``on_requeued`` merges duplicate unique jobs.
         """
 
     @abstractmethod
@@ -390,7 +391,7 @@ class Engine(ABC):
 
     @abstractmethod
     def due(self, depth: QueueStats) -> Due:
-        """Return whether ready jobs are blocked or scheduled ones overdue, given :meth:`depth`."""
+        """Return whether limits or pauses block all ready jobs, and if scheduled ones are late."""
 
     @classmethod
     def dues(cls, engines: Sequence[Engine], depths: Sequence[QueueStats]) -> list[Due]:

@@ -12,7 +12,7 @@ from vtrr_django.engines.base import Engine
 
 
 class BuiltinEngine(Engine):
-    """An engine with every optional feature. It honors a subclass's overrides of lease methods."""
+    """The base of the SQL and Redis engines. A subclass may override ``lease()`` and the like."""
 
     limits_rates = has_unique_jobs = merges_jobs = has_batches = resumes_jobs = True
 

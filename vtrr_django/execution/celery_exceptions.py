@@ -22,7 +22,7 @@ def is_celery(exc: object, name: str) -> bool:
 
 
 def catchable(ours: type[_Exception], name: str) -> type[_Exception]:
-    """Return ``ours``, or a subclass that a handler for Celery's class ``name`` also catches."""
+    """Return ``ours``, or a subclass that ``except celery.exceptions.<name>`` also catches."""
     theirs = _celery_class(name)
     if theirs is None or issubclass(ours, theirs):
         return ours

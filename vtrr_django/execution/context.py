@@ -84,7 +84,7 @@ class TaskRequest:
 
 
 def report_state(job: LeasedJob, task_id: object, meta: object) -> None:
-    """Report the ``meta`` of Celery's ``update_state()`` as progress, if it has the usual keys."""
+    """Report a Celery ``update_state()`` dict, like ``{"current": 1, "total": 5}``, as progress."""
     listener = LISTENERS.get(job.token)
     if listener is not None and task_id in (None, job.id) and isinstance(meta, Mapping):
         done = meta.get("current", meta.get("done"))
@@ -241,7 +241,7 @@ class TaskContext(StepMethods):
 
 
 def retry_after(delay: float, exc: BaseException | None = None) -> Retry:
-    """Return a ``Retry`` that a handler for Celery's class catches too."""
+    """Return a ``Retry`` in ``delay`` seconds that ``except celery.exceptions.Retry`` catches."""
     return catchable(Retry, "Retry")(max(0.0, delay), exc)
 
 

@@ -42,7 +42,7 @@ class _Stopped(JobStopped, asyncio.CancelledError):
 
 
 class _Stoppable:
-    """Wraps a coroutine, and passes each exception that asyncio throws in through ``convert``."""
+    """Wraps a coroutine, so that it gets ``convert(error)`` when asyncio raises ``error`` in it."""
 
     def __init__(self, awaitable: Any, convert: Callable[[Any], Any]) -> None:
         steps = awaitable.__await__()
@@ -125,7 +125,7 @@ class _CoroutineState:
         self.being_interrupted = False
 
     def deliver_pending_exception(self) -> None:
-        """Raise an exception that was sent to this thread before the coroutine was registered."""
+        """Let Python raise an exception that another thread has sent to this one, if any."""
         while self.being_interrupted:
             time.sleep(0)
         for _ in range(JUMPS):

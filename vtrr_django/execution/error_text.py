@@ -64,7 +64,7 @@ def error_class(exc: BaseException | None) -> str:
 
 
 def reason(exc: BaseException | None) -> str:
-    """Return ``Name: message``. Without an exception, return the reason for a requested retry."""
+    """Return ``ClassName: message`` for an exception, or "The task requested a retry." for None."""
     if exc is None:
         return "The task requested a retry."
     name, text = type(exc).__name__, _message(exc)

@@ -24,7 +24,7 @@ at_fork(after_in_child=_active.clear)
 
 
 class Interruption:
-    """A thread's pending soft time limit. Raise it only after acquiring the ``delivered`` lock."""
+    """A soft time limit's exception for a thread. Raisers acquire ``delivered`` to do it once."""
 
     def __init__(self, thread: int, exception: type[BaseException]) -> None:
         self.thread, self.exception, self.delivered = thread, exception, threading.Lock()
@@ -35,7 +35,7 @@ class Interruption:
             sys.unraisablehook = partial(_on_unraisable, sys.unraisablehook)
 
     def end(self) -> None:
-        """Stop delivering the exception, because the job has ended."""
+        """Stop trying to raise the soft time limit's exception, because the job has ended."""
         _active.discard(self)
 
 
@@ -56,7 +56,7 @@ def _own() -> list[Interruption]:
 
 
 def _create_record(factory: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Create a log record, or raise a pending soft limit in a job that is always logging."""
+    """Create a log record, or first raise a due soft time limit, which logging would postpone."""
     for one in _own() if _active else ():
         if can_raise(sys._getframe()) and one.delivered.acquire(blocking=False):
             raise one.exception

@@ -52,7 +52,7 @@ class RestoredContext:
             propagation.enter(self._stack, propagator.restore(values.get(propagator.name)))
 
     def leave(self) -> None:
-        """Exit the propagators' context managers with the job's error. Only log their errors."""
+        """Exit the ``CONTEXT`` context managers with the job's error. Log any error they raise."""
         error, self.raised = _error_of(self.raised), None
         try:
             if error is None:

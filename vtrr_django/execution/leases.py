@@ -98,7 +98,7 @@ class Lease:
         return job_extra(self.job, self.tracker.worker_id)
 
     def ended_by_own_call(self) -> bool:
-        """Return whether a save whose reply was lost must have ended this unexpired lease."""
+        """Return whether the outcome was sent without a reply, and the lease can't have expired."""
         age = time.monotonic() - self.renewed_at
         return self.unanswered and not self.lost and age < self.tracker.config.lease_seconds
 
@@ -284,7 +284,7 @@ class LeaseTracker:
         results: Sequence[bool],
         new: Sequence[Lease] = (),
     ) -> None:
-        """Stop tracking ``finished`` and track ``new``. ``results`` says which were saved."""
+        """Track ``new`` leases instead of ``finished``. ``results`` marks the saved outcomes."""
         rejected = []
         with self._lock:
             self._held.difference_update(finished)
@@ -382,7 +382,7 @@ class LeaseTracker:
         return lease
 
     def drop(self, lease: Lease, reason: str | None) -> None:
-        """Stop renewing a lease, if it is still held, and count it under ``reason``, if any."""
+        """Stop renewing a lease. ``reason`` is a ``WorkerSummary`` count to raise, like "lost"."""
         with self._lock:
             if lease in self._held:
                 self._held.remove(lease)

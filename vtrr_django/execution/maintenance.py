@@ -106,11 +106,11 @@ def create_steps(
     tracker: LeaseTracker | None = None,
     hooks: WorkerHooks | None = None,
 ) -> dict[str, MaintenanceStep]:
-    """Return a queue's maintenance steps by name, in order. A remote queue has none.
+    """Return a queue's periodic actions, like "reclaim", by name. A remote queue has none.
 
     ``worker_id`` is recorded as alive, and ``tracker`` has that worker's leases. ``beat`` is
-    whether Celery beat runs the steps. ``hooks`` prepare the connections for each step. ``run``
-    wraps steps that make jobs ready, so that the worker can run those without Celery triggers.
+    whether Celery beat runs the steps. ``hooks`` prepare the connections for each step. Steps that
+    make jobs ready go through ``run(source, step)``, so that a worker can lease the jobs at once.
     """
     if (queue := source.maintained) is None:
         return {}
@@ -210,7 +210,7 @@ class MaintenanceThread(BackgroundThread):
         self.run_now("slots")
 
     def steps(self, names: Iterable[str] = STEPS) -> list[MaintenanceStep]:
-        """Return the named steps by name, then by queue, so slow archiving delays no reclaim."""
+        """Return all queues' steps in ``names`` order, so that slow archiving delays no reclaim."""
         return [steps[name] for name in names for steps in self._queues if name in steps]
 
     def tick(self) -> float:

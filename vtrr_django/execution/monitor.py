@@ -145,12 +145,11 @@ class Monitor(BackgroundThread):
         return enqueued_at is not None and enqueued_at >= job.enqueued_at
 
     def has_noticed(self, job: LeasedJob) -> bool:
-        """Return whether the job's own code has seen a stop request."""
         watch = self.watches.get(job.token)
         return watch is not None and watch.noticed
 
     def end(self, job: LeasedJob, token: str | None, connections: Callable[[], Any]) -> None:
-        """Save a job's last progress in ``connections()``. ``token`` is None if its lease ended."""
+        """Save a job's last progress in ``with connections()``. Pass ``token`` if still leased."""
         watch = self.watches.pop(job.token, None)
         if watch is None or (values := watch.values) is None:
             return

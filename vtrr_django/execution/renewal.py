@@ -60,7 +60,7 @@ class LeaseRenewer(BackgroundThread):
             yield
 
     def record_shutdown(self) -> None:
-        """Start recording the shutdown on the leases, because the worker may be killed soon."""
+        """Start marking leases so that, if the worker is killed, ``MAX_TIMEOUTS`` ignores them."""
         for tracker in self._trackers:
             tracker.slots = 0
         self._marks = self._marks or [ShutdownMarks(tracker) for tracker in self._trackers]

@@ -181,7 +181,7 @@ class Runner:
         return outcome
 
     def _return_value(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
-        """Return the task's return value, but raise instead if the task has misused its steps."""
+        """Run the task and return its value. Raise a misuse of ``step()`` even if it was caught."""
         try:
             return self.call_with_limits(lease, runnable, context)
         except Exception as exc:

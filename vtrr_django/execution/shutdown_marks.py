@@ -25,9 +25,9 @@ class ShutdownMarks:
         self._outage = Outage(activity, tracker.log_extra, logging.WARNING)
 
     def update(self, *dropped: Lease) -> float:
-        """Record the shutdown on held and ``dropped`` leases, and return when to repeat this.
+        """Mark held and ``dropped`` (no longer renewed) leases as belonging to a stopping worker.
 
-        The record is removed from jobs that have exceeded their hard time limit.
+        Jobs past their hard time limit lose the mark. Return the monotonic time to call this again.
         """
         wanted = {
             one for one in (*self._marked, *self._tracker.held(), *dropped) if not one.overdue
@@ -55,7 +55,7 @@ class ShutdownMarks:
 
 @contextmanager
 def uncounted_wait(lease: Lease) -> Iterator[None]:
-    """Keep a crash from failing a job on its last attempt, while it waits to run alone."""
+    """Keep a worker crash during the block from failing a job that is on its last attempt."""
     tracker, job = lease.tracker, lease.job
 
     def mark(stopping: bool) -> None:

@@ -70,7 +70,7 @@ class JobSource(ABC):
 
     @property
     def source(self) -> JobSource:
-        """This object, so that a worker accepts a source in place of a queue."""
+        """This object. Queues have a ``source`` too, so a worker can be given either."""
         return self
 
     @property
@@ -120,7 +120,10 @@ class JobSource(ABC):
         """Map ids to ``enqueued_at`` for the jobs that should stop. Other jobs may be included."""
 
     def with_grace(self, operation: Callable[[float], T]) -> T:
-        """Call ``operation(deadline)`` to reclaim. After an outage, first let workers renew."""
+        """Call ``operation``, which reclaims leases. After an outage, first extend the leases.
+
+        It gets the ``time.monotonic()`` after which it must stop, as another outage may have begun.
+        """
         contact = self.contact
         return operation(math.inf) if contact is None else contact.call(self.config, operation)
 
@@ -154,7 +157,7 @@ class JobSource(ABC):
     def call_in_scope(
         self, lease: Any, call: Callable[[], Outcome | None], *, atomic: bool
     ) -> Outcome | None:
-        """Run a job inside ``TENANT_SCOPE``, and in a transaction if needed."""
+        """Run a job with ``call()``, inside ``TENANT_SCOPE`` and, if ``atomic``, a transaction."""
         return call()
 
     def job_started(self, job: LeasedJob, worker_id: str) -> None:  # noqa: B027 - it is optional

@@ -46,7 +46,7 @@ class Slices:
 
     ``running`` has the jobs by lease token. ``latest`` and ``previous`` are the paused and waiting
     tenants of the last two polls. Only the monitor's thread calls :meth:`tick`, at the
-    ``time.monotonic()`` in ``due``, which is 0 after a pause.
+    ``time.monotonic()`` in ``due``. Pausing a tenant sets that to 0, to poll at once.
     """
 
     def __init__(self, store: StepStore, time_slice: float | None) -> None:
@@ -58,7 +58,7 @@ class Slices:
         self.due = math.inf
 
     def add(self, run: ResumableRun) -> ResumableRun:
-        """Register and return a run. If another of the job's threads was first, return its run."""
+        """Start tracking a running resumable job. Return ``run``, or its lease's existing one."""
         self.latest = self.latest._replace(paused={*self.latest.paused} - {run.job.partition_key})
         if self.due and not self.running:
             self.due = time.monotonic() + self.interval  # A short job causes no query.

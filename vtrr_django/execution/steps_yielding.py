@@ -206,7 +206,7 @@ class Slice(Keeper):
         return _TURN if self._has_rivals(now) else ""
 
     def _has_rivals(self, now: float) -> bool:
-        """Return whether ``TIME_SLICE`` is used up, and the last polls found waiting tenants."""
+        """Return whether the job has run for ``TIME_SLICE``, and other tenants are waiting."""
         if self._length is None or now < self._turn_began + self._length:
             return False
         slices = self._slices

@@ -30,10 +30,10 @@ RECHECK_SECONDS = 0.01
 class Guard:
     """Runs one job under its time limits, and keeps a late exception out of the worker's code.
 
-    The watchdog raises only between ``_open`` and ``_closed``, and checks them under the lock.
-    ``_close()`` waits for an undelivered exception, which arrives once, at the next jump or call.
-    Clearing it with NULL is unsafe: up to Python 3.12, every thread then checks for it forever, and
-    3.11 hangs under a tracer.
+    The watchdog thread raises in the job's thread only if ``_open`` is set and ``_closed`` isn't,
+    which it checks under the lock. Python delivers the exception once, at the next jump or call,
+    and ``_close()`` waits for that. Withdrawing it with ``PyThreadState_SetAsyncExc(NULL)`` is
+    unsafe: up to Python 3.12, every thread then checks for it forever, and 3.11 hangs if traced.
 
     The lock is reentrant because the exception can arrive between acquiring it and entering the
     ``with`` block, which leaves it locked.
@@ -166,12 +166,11 @@ class Watchdog(threading.Thread):
         context: TaskContext,
         send_signal: Callable[[], None] | None = None,
     ) -> object:
-        """Run a job in the calling thread, under its time limits.
+        """Run a job in the calling thread, under its time limits, and return its return value.
 
         After the soft limit, ``send_signal``, if given, is called repeatedly instead of raising.
-
-        The lock is only taken while the guard cannot raise, because an interrupted
-        ``Condition.__exit__`` would leave it locked.
+        This only takes the watchdog's lock before and after the job, when no time limit can raise,
+        because an interrupted ``Condition.__exit__`` would leave it locked.
         """
         guard = Guard(
             lease, runnable.soft_time_limit, runnable.time_limit, self._exception, send_signal

@@ -25,7 +25,7 @@ def skipped_bases(source: JobSource) -> Iterator[str]:
 
 
 def log_skipped_bases(sources: Iterable[JobSource]) -> None:
-    """Log a warning for each base class that a worker of these queues will skip."""
+    """Warn about each ``base=`` class of these queues' tasks, because only Celery uses it."""
     for source in sources:
         for message in skipped_bases(source):
             logger.warning("%s %s", message, HINT, extra={"queue": source.name})

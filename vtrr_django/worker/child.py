@@ -146,7 +146,7 @@ class ParentLink:
         return bool(known or is_suspect(job, config)) and self.assignment.job is None
 
     def hand_over(self, lease: Lease) -> bool:
-        """Give a job to a new process, or postpone it. Return False if processes cannot start."""
+        """Run a job in a new process, or snooze it. Return False if the parent can't start one."""
         job, tracker, prefix = lease.job, lease.tracker, new_prefix()
         pickled = pickle.dumps((job, tracker.worker_id))
         request = pickled, (job.id, group_of(job)), prefix

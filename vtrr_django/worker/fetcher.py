@@ -143,9 +143,9 @@ class Fetcher:
             queue.tracker.on_wait = partial(self._on_wait, queue)
 
     def next_turn(self, executor: ExecutorState) -> Turn | None:
-        """Wait until the executor may call a queue. Return None when it should exit.
+        """Wait until a job thread should lease jobs or save outcomes, and return what it may do.
 
-        An executor with unsaved outcomes gets a turn on their queue immediately.
+        A thread with unsaved outcomes never waits. Return None when the thread should exit.
         """
         waited = False
         with self._changed:
@@ -176,7 +176,7 @@ class Fetcher:
                 self._wait(now)
 
     def succeeded(self, turn: Turn, found: int, *, released: int = 0) -> None:
-        """Record that a turn leased ``found`` jobs and put ``released`` prefetched jobs back."""
+        """Record that a call to a queue leased ``found`` jobs and released ``released`` others."""
         queue = turn.queue
         with self._changed:
             queue.outage.recovered()
@@ -206,7 +206,7 @@ class Fetcher:
                 self._mark_idle(queue, queue.outage.failed(exc))
 
     def wake(self, tracker: LeaseTracker | None = None, *, released: int = 0) -> None:
-        """Poll the tracker's queue, or all, now. ``released`` jobs don't count for ``max_jobs``."""
+        """Poll one queue, or all if None, now. ``released`` jobs stop counting for --max-jobs."""
         with self._changed:
             self._budget += released
             self._epoch += 1
@@ -332,7 +332,7 @@ class Fetcher:
         return turn
 
     def _choose(self, executor: ExecutorState, now: float) -> PollState | None:
-        """Return the queue with the fewest executors. Ties go to the least recently served."""
+        """Pick a job thread's queue: its own for ``TURN_SECONDS``, then one with fewest threads."""
         best: PollState | None = None
         for queue in self._queues:
             own = queue is executor.queue and executor.has_outcomes

@@ -41,7 +41,7 @@ class Isolation:
         self._is_waiting = process.assignment.exclusive
 
     def on_exit(self, process: WatchedProcess) -> None:
-        """Record an exited process's unfinished jobs, which evidently didn't kill the parent."""
+        """Remember an exited process's running jobs, so they aren't blamed for killing a worker."""
         self._interrupted.extend(job.job_id for job in process.ledger.running())
         if process is self._process:
             self._process, self._is_waiting = None, False

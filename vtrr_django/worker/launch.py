@@ -27,7 +27,7 @@ _CHILD, _PARENT, _FORK = "VTRR_WORKER_CHILD", "VTRR_WORKER_PARENT", "VTRR_WORKER
 
 
 def become_parent(options: ParentOptions, *, verbose: bool) -> NoReturn:
-    """Replace this interpreter with the parent. Signals wait until it has started."""
+    """Exec the program that supervises worker processes. Signals are blocked until it starts."""
     signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
     # An editable installation may depend on an import hook instead of sys.path.
     paths = [*map(os.path.abspath, sys.path), str(Path(__file__).parents[2])]
@@ -47,7 +47,7 @@ def inherited_files() -> list[int]:
 
 
 def must_fork() -> bool:
-    """Return True, with a warning, if the parent has restarted the command so that it forks."""
+    """Return whether the command was restarted to use ``--start-method=fork``, and warn if so."""
     if restarted := bool(os.environ.pop(_FORK, "")):
         logger.warning(
             "The project failed to load in a second process, perhaps because it binds a port or "

@@ -210,7 +210,7 @@ class Parent:
                 process.channel.send("stop" if level == 1 else "abort")
 
     def _assign_leases(self, *, will_start: bool) -> None:
-        """Ask a responsive process to renew frozen processes' leases, and to end dead ones'."""
+        """Have a healthy process renew the leases of hung processes, and end those of dead ones."""
         responding = [process for process in self._processes.values() if not process.is_frozen]
         able = [p.process for p in self._places if p.process and p.process in responding]
         able = able or [p for p in responding if p.ready and not (p.done or p.assignment.stopped)]
@@ -277,7 +277,7 @@ class Parent:
     def _on_suspect(
         self, process: WatchedProcess, job: bytes, alone: tuple[str, int], prefix: str, last: bool
     ) -> None:
-        """Isolate a pickled job whose leases have expired. ``last`` is true on its last attempt."""
+        """Run a job with expired leases in its own process. ``last`` means its last attempt."""
         unexplained = self._isolation.is_unexplained(alone[0])
         self._on_isolate(
             process, job, alone, prefix, unexplained=unexplained, exclusive=unexplained and last

@@ -25,7 +25,7 @@ MAX_JOBS_PER_CALL = 1000
 
 @dataclass(slots=True, eq=False)
 class _ExecutorCall:
-    """An executor's call. ``reply`` gets connections, or None if another executor made the call."""
+    """A thread's request to save and lease jobs. ``reply`` gets connections, or None once done."""
 
     tracker: LeaseTracker | None = None
     finished: Sequence[Lease] = ()
@@ -47,7 +47,7 @@ class SharedStore:
     def finish_and_lease(
         self, tracker: LeaseTracker, finished: list[Lease], count: int
     ) -> list[Lease]:
-        """Save ``finished`` and lease up to ``count`` jobs, in one call with waiting threads."""
+        """Save ``finished`` and lease up to ``count`` jobs. Concurrent calls may be combined."""
         prepare_thread()
         request = _ExecutorCall(tracker, finished, count)
         if shared := self._acquire(request):
@@ -122,7 +122,7 @@ class SharedStore:
 
 
 def share_stores(stores: Iterable[Sequence[LeaseTracker]]) -> dict[LeaseTracker, SharedStore]:
-    """Map each local queue's tracker to a pool. A remote queue's long polls would block a pool."""
+    """Give each store's queues one connection pool, except remote ones, whose polls block it."""
     found = {}
     for trackers in stores:
         if isinstance(trackers[0].hooks, DjangoHooks) and trackers[0].source.maintained is not None:

@@ -110,7 +110,7 @@ class WatchedProcess:
         return self.ready and time.monotonic() > self.ledger.times[-1] + FROZEN_SECONDS
 
     def enforce_deadlines(self) -> None:
-        """Kill the process if it should have ended itself but cannot, or if a job blocks others."""
+        """Kill the process if its exit is overdue, or if a job has held the GIL for too long."""
         now = time.monotonic()
         if self.stop_level == 2 and (self.done or self.is_frozen):
             self.abandoned_at = min(self.abandoned_at, now)
@@ -133,7 +133,7 @@ class WatchedProcess:
                 self.kill()
 
     def renewals(self) -> list[Renewal]:
-        """Return the lease renewals that are due if the process's only job blocks Python code."""
+        """Return the due renewals of a one-job process that can't renew, as the GIL is held."""
         now = time.monotonic()
         if self._is_shared or not self.is_frozen or now < self._renewed_at + self.lease_seconds / 3:
             return []

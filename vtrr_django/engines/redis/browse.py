@@ -78,9 +78,10 @@ class Browser:
     def _read_ready(
         self, key: str | None, after: bytes, block: bytes, count: int
     ) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
-        """Return ``count`` ready jobs as sorted set members, and each block's first and last.
+        """Return up to ``count`` encoded ready jobs of partition ``key``, or of all if it is None.
 
-        A block packs many jobs. ``after`` and ``block`` come from the cursor, or are empty.
+        A block is a sorted set member that holds many jobs. Also return the first and last job of
+        each block read. ``after`` is the previous page's last job, ``block`` its unfinished block.
         """
         backlog = self._keys["backlog"]
         lowest, highest = b"-", b"+"
@@ -109,7 +110,7 @@ class Browser:
         return list(itertools.islice(remaining, count)), spans
 
     def _blocks(self, blocks: Sequence[bytes], highest: bytes, size: int) -> Iterator[bytes]:
-        """Yield blocks, and fetch more on demand because some hold only a few jobs."""
+        """Yield ``blocks`` (groups of ready jobs), then read the next ones, ``size`` at a time."""
         key = self._keys["backlog"]
         while blocks:
             yield from blocks
@@ -130,7 +131,7 @@ class Browser:
         )
 
     def _slice(self, zset: str, position: Sequence[Any] | None, count: int) -> list[JobRef]:
-        """Return ``count`` jobs after a (score, id). Ranks can shift, so the read starts early."""
+        """Return ``count`` jobs after ``position``, a (score, id), even if the set is changing."""
         if position is None:
             return self._pairs(zset, 0, count)
         after = (position[0], position[1])
@@ -184,7 +185,7 @@ class Browser:
 
 
 def _ready_cursor(member: bytes, spans: Sequence[tuple[bytes, bytes]]) -> str:
-    """Return a page cursor: the last job, and the start of the first partly read block of jobs."""
+    """Return the cursor after job ``member``. ``spans`` has each job group's first and last job."""
     # Two blocks can overlap if a bulk enqueue split one between the reads. See backlog.lua.
     unfinished = [first for first, last in spans if first <= member < last]
     block = min(unfinished, default=b"")[len(_prefix(member)) :]
@@ -220,7 +221,7 @@ def _range(key: str, start: bytes, end: bytes, count: int) -> tuple[Any, ...]:
 
 
 def _entries(blocks: Iterable[bytes], spans: list[tuple[bytes, bytes]]) -> Iterator[bytes]:
-    """Yield jobs packed in ``blocks`` in order. Add each block's first and last to ``spans``."""
+    """Unpack groups of jobs and yield the jobs in order. Add each (first, last) to ``spans``."""
     waiting: list[bytes] = []
     for block in blocks:
         entries = _unpack(block)

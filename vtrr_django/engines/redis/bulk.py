@@ -24,7 +24,7 @@ _ABANDONED_SECONDS: Final = 3600.0
 
 
 class BulkEnqueuer:
-    """Stores large enqueues in Redis, all or nothing. ``rerun`` allows finished jobs' ids."""
+    """Stores large enqueues in Redis atomically. ``rerun`` lets jobs reuse finished jobs' ids."""
 
     def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool = False) -> None:
         self._commands = commands
@@ -32,9 +32,9 @@ class BulkEnqueuer:
         self._rerun = rerun
 
     def append(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
-        """Atomically store similar jobs in compact blocks, and return their ids.
+        """Atomically store jobs that pass ``is_packable()``, many per value, and return their ids.
 
-        The script consumes a reservation, so it has no effect if the client repeats it.
+        One script registers the enqueue, and a second stores it only once, even if it is resent.
         """
         name = jobs[0].id
         tick = int(self._commands.run("bulk_reserve", len(jobs), name))
@@ -51,9 +51,9 @@ class BulkEnqueuer:
     def store(
         self, chunks: Sequence[Sequence[NewJob]], shares: Mapping[str, float], packable: bool
     ) -> list[list[codec.Match] | None]:
-        """Store all chunks or none, and return each chunk's duplicates, which were skipped.
+        """Store all chunks of jobs or none, and return each chunk's skipped duplicates.
 
-        An entry is None if another process stored the chunk. ``packable`` selects compact blocks.
+        An entry is None if another process stored the chunk. ``packable`` is ``is_packable(jobs)``.
         """
         name = uuid.uuid4().hex
         stage = self._stage_packed if packable else self._stage_jobs

@@ -169,7 +169,7 @@ def encode_plain(job: NewJob, share: float | None) -> tuple[object, ...]:
 
 
 class PackedChunk(NamedTuple):
-    """Jobs encoded for Redis: HSET arguments for two hashes, and ``packed`` backlog entries."""
+    """Encoded jobs: HSET arguments for the task and meta hashes, and their order (``packed``)."""
 
     ids: list[str]
     tasks: list[str]
@@ -178,7 +178,7 @@ class PackedChunk(NamedTuple):
 
 
 def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) -> PackedChunk:
-    """Encode similar jobs as compact blocks, at backlog positions from ``first_tick`` onward."""
+    """Encode jobs of one task and tenant compactly, numbering them in order from ``first_tick``."""
     key = jobs[0].partition_key
     tasks: list[str] = []
     metas: list[str] = []
@@ -196,7 +196,7 @@ def encode_packed(jobs: Sequence[NewJob], first_tick: int, share: float | None) 
 
 
 def encode_slots(request: LeaseRequest, n: int, config: QueueConfig) -> str:
-    """Encode how many worker slots are outside ``RESERVE``, and the slot of each of ``n`` jobs."""
+    """Encode the number of slots outside ``RESERVE`` (or -1), then which slot gets each job."""
     unreserved, sizes = request.unreserved(config), request.prefetches
     slots = assign_slots(sizes, n) if len(sizes) < min(n, sum(sizes)) else ()
     return " ".join(map(str, (-1 if unreserved is None else unreserved, *slots)))
@@ -362,7 +362,8 @@ def decode_entry(fields: Sequence[Any] | Mapping[Any, Any]) -> EndedJob:
 class Match(NamedTuple):
     """An existing job with the id or msg_id of the job at ``position`` in a script's arguments.
 
-    ``value`` is a live job's task JSON, or when an ended job's stream entry was added, in seconds.
+    If it is waiting or running (``live``), ``value`` is the JSON of its task name and arguments.
+    Otherwise it is when the job was added to the Redis stream of finished jobs, in seconds.
     """
 
     position: int

@@ -146,7 +146,7 @@ class RedisEngine(BuiltinEngine):
 
     @contextmanager
     def _report_errors(self) -> Iterator[None]:
-        """Report StoreUnavailable instead of raising it, so the caller gets earlier results."""
+        """Pass StoreUnavailable to ``on_left_undone``, so that work already done is returned."""
         try:
             yield
         except StoreUnavailable as error:

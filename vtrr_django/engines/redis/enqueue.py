@@ -15,7 +15,7 @@ from vtrr_django.exceptions import StoreUnavailable
 
 
 class Enqueuer:
-    """Stores one queue's new and requeued jobs in Redis. ``rerun`` allows finished jobs' ids."""
+    """Stores a queue's new and requeued jobs. ``rerun`` lets jobs reuse finished jobs' ids."""
 
     def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool) -> None:
         self._commands = commands
@@ -108,7 +108,7 @@ class Enqueuer:
     def _insert(
         self, jobs: Sequence[NewJob], shares: str, ignored: set[str], *, rerun: bool = False
     ) -> list[codec.Match]:
-        """Store all jobs, or none and return conflicts. Ended jobs in ``ignored`` don't count."""
+        """Store all jobs, or none and return duplicates, except finished jobs in ``ignored``."""
         if not jobs:
             return []
         args = codec.encode_jobs(jobs), shares, codec.encode_ids(ignored), int(rerun)

@@ -44,7 +44,7 @@ def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
 
 
 def due(commands: Commands, depth: QueueStats) -> Due:
-    """Return whether ready jobs are blocked or scheduled ones overdue, given recent statistics."""
+    """Return whether pauses or limits block all ready jobs, and if a scheduled job is overdue."""
     keys = commands.keys
     now = 0 if depth.now is None else to_microseconds(depth.now)
     candidates, overdue, blocked, unblocked = commands.read(
@@ -77,7 +77,7 @@ def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
 
 
 def standings(commands: Commands, keys: Collection[str], job: LeasedJob | None) -> Standings:
-    """Return which of ``keys`` are paused, who is served next, and a running ``job``'s charges."""
+    """Return the paused ``keys``, the next tenants to run, and ``job``'s tenant's virtual time."""
     lease = ("", "") if job is None else (job.id, job.token)
     paused, waiting, *details = commands.run("standings", MAX_WAITING, *lease, *keys)
     found = Standings(set(map(text, paused)), list(map(_standing, chunked(waiting, 6))))
@@ -131,7 +131,7 @@ def partitions(
 
 
 def _split(record: str) -> list[str]:
-    """Split a record from ``partition_stats``. Its last value, the limits, contains spaces."""
+    """Split a partition's space-separated statistics. The last value may itself contain spaces."""
     return record.split(" ", _VALUES_PER_PARTITION - 1)
 
 

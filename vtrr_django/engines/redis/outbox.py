@@ -127,7 +127,7 @@ class Outbox:
         return [known.match(job) for job in jobs]
 
     def kept(self, ended: Mapping[str, str]) -> set[str]:
-        """Return the keys of ``ended`` (job ids) whose finished jobs are still in Redis or SQL."""
+        """Return the job ids in ``ended`` that the history or Redis still has as finished jobs."""
         ids = {job.id for job in self.unarchived(ended)}
         for table in _TABLES:
             rows = self._store.call(partial(self._history.find, table=table, ids=sorted(ended)))
@@ -177,10 +177,10 @@ class Outbox:
         limit: int,
         store: Callable[[Sequence[NewJob]], list[NewJob]],
     ) -> tuple[list[NewJob], int]:
-        """Pass failed jobs to ``store``. Return those it stored and the number of rows found.
+        """Enqueue failed jobs with ``store``. Return those it stored and the number of rows found.
 
-        After a crash before the commit, a job is both live and failed. The row is deleted by the
-        next requeue or when the job ends.
+        It takes ``ids``, or the oldest ``limit``. After a crash before the commit, a job is both
+        enqueued and failed. Its failed row is deleted by the next requeue or when the job ends.
         """
         requeued: dict[str, NewJob] = {}
 
@@ -201,7 +201,7 @@ class Outbox:
     def discard(self, ids: Sequence[str]) -> list[str]:
         """Delete failed jobs, including those still in Redis, and return their ids.
 
-        Their ids can stay in Redis, where they only count while the history has the job.
+        Redis may remember the ids, but rejects a duplicate only while the history has the job.
         """
 
         def work(cursor: Cursor) -> list[str]:
@@ -225,7 +225,10 @@ class Outbox:
         }
 
     def _reconcile(self, cursor: Cursor, failed: dict[int, NewJob]) -> list[NewJob]:
-        """Delete Redis's copies of ``failed`` rows. Return the jobs that have not failed again."""
+        """Delete the Redis stream entries of ``failed``, jobs that are already in the SQL history.
+
+        Return those jobs, except any whose entry is for a newer failure. That entry is kept.
+        """
         seqs = {job.id: seq for seq, job in failed.items()}
         archived = []
         for entry_id, fields in self._entries("failed") if failed else ():

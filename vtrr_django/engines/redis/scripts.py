@@ -52,7 +52,7 @@ def read_source(name: str) -> str:
 
 
 def read_header(source: str) -> dict[str, list[str]]:
-    """Parse a file's ``NEEDS``, ``USES`` and ``KEYS``."""
+    """Parse a Lua file's dependency comments: ``-- NEEDS a b`` gives ``{"NEEDS": ["a", "b"]}``."""
     return {word: values.replace("--", "").split() for word, values in _HEADER.findall(source)}
 
 

@@ -68,7 +68,7 @@ class Arrivals:
     blocked_for: int | None = None
 
     def wait(self, waits: dict[str, int], *, has_jobs: bool) -> Wait | None:
-        """Return when to lease again, if known. ``waits`` maps partitions to microseconds."""
+        """Return how long a rate or throttle blocks jobs. ``waits`` has microseconds by tenant."""
         if self.paused:
             wait = Wait(min(self.throttled_for, MAX_WAIT) / SECOND, whole_queue=True)
             return wait if self.throttled_for else None
@@ -81,7 +81,11 @@ class Arrivals:
 
 
 class _Statements(NamedTuple):
-    """SQL for the queue's ``state`` columns, new jobs' FROM clause (``marked``), and both."""
+    """SQL fragments for what a lease reads first.
+
+    ``state`` selects the queue's pause and next due times, ``marked`` is the FROM clause for jobs
+    that no lease has seen yet, and ``arrivals`` is the full query for both.
+    """
 
     state: str
     marked: str
@@ -131,7 +135,7 @@ def _statements(dialect: Dialect, limit: int) -> _Statements:
 def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arrivals:
     """Read the queue's state and the new jobs that no lease has seen yet, without locking.
 
-    Omit those jobs if at least ``unless_behind`` partitions are ahead of them. 0 never omits them.
+    If ``unless_behind`` isn't 0, omit those jobs when that many partitions would run before them.
     """
     dialect = store.dialect
     statements = _statements(dialect, MAX_ARRIVALS)

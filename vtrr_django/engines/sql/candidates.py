@@ -79,10 +79,10 @@ def lock_candidates(
     *,
     busy: Collection[str] = (),
 ) -> tuple[list[Candidate], int]:
-    """Lock the next ``n`` runnable partitions, and the ``outdated`` ones, whose rows are stale.
+    """Lock the next ``n`` partitions that can run a job, and ``outdated`` ones, to update them.
 
-    Also return the counter of virtual time resets. Rows locked elsewhere are skipped if there are
-    others. ``busy`` partitions hold slots and may be passed over, so they don't count in ``n``.
+    Also return the counter of virtual time resets. This waits for a lock only if all are locked.
+    ``busy`` partitions have running jobs and may be passed over, so they don't count in ``n``.
     """
     by_id: dict[int, Candidate] = {}
     period, current, has_eligible = 0, 0.0, True
@@ -130,8 +130,8 @@ def _front(cursor: Cursor, queue: str, n: int, busy: Collection[str]) -> list[Ro
 def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
     """Lock and return the rows of these partitions, except paused or already locked ones.
 
-    To save queries, each row starts with the queue's reset counter, its virtual time, and whether
-    any partition can run a job.
+    To save queries, each row starts with the queue's counter of virtual time resets, its virtual
+    time, and whether any partition can run a job.
     """
     using = cursor.dialect.using
     columns = (

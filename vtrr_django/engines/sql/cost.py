@@ -42,7 +42,7 @@ class Charges:
     def apply(
         self, cursor: Cursor, stuck: StuckPartitions, locked: Sequence[PartitionRow] = ()
     ) -> None:
-        """Add the run time to virtual times. The caller saves the rows that it has ``locked``."""
+        """Add jobs' run times to their tenants' virtual times. The caller saves ``locked`` rows."""
         if not self._jobs:
             return
         rows = {row.partition_key: row for row in locked}

@@ -64,7 +64,7 @@ def find_existing(
 
 
 def keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[str]]:
-    """Return the "id" and "msg_id" values to seek in ``table``. ``rerun`` omits finished ids."""
+    """Return the ids and msg_ids to look for in ``table``. ``rerun`` skips ids in the history."""
     is_live = table == JOB
     msg_ids = [job.msg_id for job in jobs if job.msg_id is not None]
     return {

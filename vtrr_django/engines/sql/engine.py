@@ -131,7 +131,7 @@ class SQLEngine(BuiltinEngine):
 
     @contextlib.contextmanager
     def _report_errors(self, done: bool) -> Iterator[None]:
-        """Report the block's errors instead of raising them, if earlier work is ``done``.
+        """Pass the block's errors to ``on_left_undone`` if jobs were leased or ended (``done``).
 
         The caller must learn which jobs it leased or finished, and the next reclaim does the rest.
         Inside the caller's transaction nothing is committed yet, so errors are raised.

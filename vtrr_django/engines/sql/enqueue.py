@@ -61,7 +61,10 @@ _CONFLICT = "Another transaction added a job with the same id or msg_id to queue
 
 
 class _Inserted(NamedTuple):
-    """New jobs. The next lease updates partitions if ``marked``; ``changed`` ones need it now."""
+    """Inserted jobs. If ``marked``, the next lease updates their partitions' rows.
+
+    ``changed`` has the partitions to update after the commit, or None if they are not known yet.
+    """
 
     jobs: Sequence[NewJob]
     marked: bool = False
@@ -234,7 +237,7 @@ class Enqueuer:
 
     @contextlib.contextmanager
     def _named_locks(self, cursor: Cursor, jobs: Sequence[NewJob]) -> Iterator[None]:
-        """Serialize enqueues of the same keys on MySQL. Bulk imports rarely race and skip this."""
+        """On MySQL, lock the jobs' ids and msg_ids. Bulk imports rarely race, and skip this."""
         names: list[str] = []
         if cursor.dialect.named_locks and len(jobs) <= _MAX_LOCKS:
             prefix = f"{self.store.connection.settings_dict['NAME']}/{self.name}"
@@ -284,7 +287,10 @@ class Enqueuer:
 def _precedences(
     jobs: Sequence[NewJob], shares: Mapping[str, float], *, marked: bool
 ) -> dict[str, int | None]:
-    """Map partitions to their new ready jobs' lowest negated priority. ``marked`` ignores jobs."""
+    """Map each partition to the highest priority of its ready ``jobs``, negated.
+
+    If it has none, or the next lease will update it (``marked``), it maps to None if in ``shares``.
+    """
     precedences: dict[str, int | None] = {}
     for job in jobs:
         key = job.partition_key

@@ -98,7 +98,7 @@ class Exchange:
         return self.partitions.uses_procedures and not self.finisher.queue_lock.is_stuck
 
     def _step(self, request: LeaseRequest, arrivals: Arrivals | None) -> _Transaction:
-        """Finish and lease in one transaction. Without ``arrivals``, look for new jobs first."""
+        """Save outcomes and lease jobs in one transaction. Read the new jobs unless given them."""
         has_waited = False
         if self._uses_procedures:
             try:
@@ -113,7 +113,7 @@ class Exchange:
         return self._transact(request, arrivals or self._prepare(request), has_waited)
 
     def _call(self, request: LeaseRequest, arrivals: Arrivals | None) -> _Transaction | None:
-        """Finish and lease by stored procedure. Return None if due or new jobs need work first."""
+        """Save outcomes and lease by stored procedure. None means call :meth:`_prepare` first."""
         data = calls.encode_exchange(self.config, request, arrivals)
         reply = self.partitions.procedures.call("finish_and_lease", data, gives_up=True)
         if reply is None:

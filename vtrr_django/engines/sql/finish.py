@@ -42,8 +42,8 @@ class FinishResult:
     """The effects of ending leases. ``done`` says whether each outcome was accepted.
 
     ``freed`` has the partitions in which a lease ended, and ``returned`` those that got a ready job
-    or a rate token back. ``ended`` has the accepted jobs, and ``unstarted`` those whose rate token
-    is refunded. ``refunds`` has the weight of each partition's jobs released without starting.
+    or part of their rate back. ``ended`` has the accepted jobs, and ``unstarted`` those that stop
+    counting against a rate. ``refunds`` has the weight of each partition's jobs released unstarted.
     """
 
     done: list[bool] = field(default_factory=list)
@@ -84,14 +84,14 @@ class Finisher:
         return result
 
     def settle(self, cursor: Cursor, finished: FinishResult) -> None:
-        """Charge partitions for run time, and refund the rate tokens of unstarted jobs."""
+        """Add run times to virtual times, and stop counting unstarted jobs against rates."""
         if finished.ended and self.config.cost == "runtime":
             self.settle_for_lease(cursor, finished).apply(cursor, self.stuck)
         elif finished.unstarted:
             finished.returned |= self._refund(cursor, finished.unstarted)
 
     def settle_for_lease(self, cursor: Cursor, finished: FinishResult) -> Charges:
-        """Refund unstarted jobs' rate tokens. Return run time charges for the lease to apply."""
+        """Stop counting unstarted jobs against rates. Return run times to add to virtual times."""
         charges = Charges(Front(), ())
         if finished.ended and self.config.cost == "runtime":
             charges = Charges(self.queue_lock.acquire_for_charge(cursor), finished.ended)
@@ -196,7 +196,7 @@ class Finisher:
         return accepted
 
     def _refund(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> set[str]:
-        """Refund unstarted jobs' rate tokens. Lock and return only partitions that have a rate."""
+        """Stop counting unstarted jobs against their partitions' rates. Return those partitions."""
         spent = _HAS_BUCKET.rows(cursor, self.name, [job.partition_key for job in jobs])
         rows, _ = self.stuck.lock(cursor, [key for (key,) in spent])
         now = max(job.ended_at for job in jobs)
@@ -253,7 +253,7 @@ class Finisher:
         return done
 
     def _charge_running(self, cursor: Cursor, jobs: Iterable[EndedJob]) -> None:
-        """Charge for the run time so far. Once no other partition waits, the rest is free."""
+        """Add running jobs' time so far to virtual times, until no other partition is waiting."""
         if owing := [job for job in jobs if UNCONTESTED < job.charged < job.runtime]:
             front = self.queue_lock.acquire_for_charge(cursor)
             contested = [job for job in owing if is_contested(job, front)]

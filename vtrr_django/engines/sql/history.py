@@ -262,7 +262,6 @@ class History:
                 _delete(cursor, FAILED, [seq])
 
     def failed_before(self, cursor: Cursor, seq: int, job: EndedJob) -> bool:
-        """Return whether a failed row is from an earlier run than ``job``."""
         sql = f"SELECT seq FROM {FAILED} WHERE seq = %s AND failed_at < %s"
         return bool(cursor.rows(sql, [seq, self.store.adapt_time(job.ended_at)]))
 

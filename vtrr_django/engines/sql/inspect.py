@@ -211,7 +211,7 @@ def _is_configured(row: PartitionRow, now: int) -> bool:
 
 
 def _queue_state(store: Store, queue: str, most: int) -> tuple[int, float, int, int]:
-    """Return the reset counter, virtual time, microsecond clock and tenant count (to ``most``)."""
+    """Return the count of virtual time resets, the virtual time, the clock and the tenant count."""
     period = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
     [(number, tag, now, stored)] = store.read(
         f"SELECT {period}, (SELECT leased_tag FROM {PARTITION} WHERE queue = %s "
@@ -219,7 +219,7 @@ def _queue_state(store: Store, queue: str, most: int) -> tuple[int, float, int, 
         f"(SELECT COUNT(*) FROM (SELECT 1 FROM {PARTITION} WHERE queue = %s LIMIT {most:d}) found)",
         [queue, queue, queue, *store.dialect.clock_params(), queue],
     )
-    return number or 1, max(FIRST_TAG, tag or 0.0), int(now), stored
+    return number or 1, max(FIRST_TAG, tag or 0.0), int(now), stored  # now is in microseconds.
 
 
 def throttle(store: Store, queue: str) -> tuple[int, int]:

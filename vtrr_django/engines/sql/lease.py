@@ -91,7 +91,7 @@ class Leaser:
     def lease(
         self, cursor: Cursor, request: LeaseRequest, arrivals: Arrivals, charges: Charges
     ) -> LeaseResult:
-        """Apply run time charges, lease jobs, and update the partitions that have new jobs."""
+        """Add ended jobs' run times to virtual times, lease jobs, and update the partition rows."""
         n, measured = request.count, self.config.cost == "runtime"
         reserves = request.unreserved(self.config) is not None
         held = read_held(cursor, self.name) if measured or reserves else None
@@ -131,7 +131,6 @@ class Leaser:
         return result
 
     def _apply_limits(self, cursor: Cursor, candidates: Sequence[Candidate]) -> None:
-        """Set how many more jobs each locked partition's concurrency limit allows."""
         limited = {}
         for candidate in candidates:
             if (limit := candidate.effective_limit(self.config)) is not None:

@@ -100,9 +100,9 @@ def for_each(values: Sequence[str], select: str, params: Sequence[Any]) -> tuple
 
 
 def select_jobs(dialect: Dialect, columns: str, listed: str, where: str = "") -> str:
-    """Return a query for the jobs whose ``seq`` is in a comma-separated list.
+    """Return a query for the jobs whose primary key, ``seq``, is in ``listed``, such as "1,2".
 
-    The conditions in ``where`` must not suggest another index, so write ``state + 0``.
+    ``where`` adds "AND" conditions. Write ``state + 0`` there, or the planner may use its index.
     """
     seqs = f"= ANY(ARRAY[{listed}]::bigint[])" if dialect.order_selects_index else f"IN ({listed})"
     table = JOB + dialect.using("PRIMARY")
@@ -122,7 +122,7 @@ def update_each(cursor: Cursor, assignments: str, rows: Sequence[Sequence[Any]])
 def update_all(
     cursor: Cursor, assignments: str, params: Sequence[Any], seqs: Collection[int], where: str = ""
 ) -> int:
-    """Update the jobs in ``seqs`` and return the count. Check it if they weren't locked."""
+    """Update jobs by primary key. Return how many matched, which can be fewer if not locked."""
     dialect = cursor.dialect
     if dialect.serial:  # SQLite may scan the table for a list, but never for one key.
         rows = [(*params, seq) for seq in seqs]

@@ -68,8 +68,8 @@ class PartitionRow(TenantLimits):
     ) -> PartitionUpdate:
         """Return the column values to save, without saving them.
 
-        ``head`` is the next job's id and negated priority, ``full`` whether it is at its limit,
-        ``period`` the queue's reset counter, and ``blocked`` when to check its rate again.
+        ``head`` is the next job's id and negated priority, ``full`` means at the concurrency limit,
+        ``period`` counts virtual time resets, and ``blocked`` is when to check the rate again.
         """
         head_id, head_precedence = head or ("", 0)
         full = full or blocked is not None
@@ -119,7 +119,7 @@ def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
 
 
 def current_virtual_time(cursor: Cursor, queue: str, period: int) -> float:
-    """Return the queue's virtual time: the highest at any lease since reset number ``period``."""
+    """Return the highest virtual time of any tenant at a lease. ``period`` counts its resets."""
     rows = cursor.rows(
         f"SELECT leased_tag FROM {PARTITION}{cursor.dialect.using('vtrr_partition_tag')} "
         "WHERE queue = %s AND period = %s ORDER BY leased_tag DESC LIMIT 1",

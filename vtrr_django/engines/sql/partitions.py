@@ -134,7 +134,7 @@ class Partitions:
         shares: Mapping[str, float] | None = None,
         refunds: Mapping[str, int] | None = None,
     ) -> None:
-        """Recompute whether partitions can run a job. ``refunds`` has job weights to give back."""
+        """Save whether partitions can run a job. ``refunds`` (job weights) reduce virtual times."""
         shares, refunds = dict(shares or {}), dict(refunds or {})
         pending = sorted(set(keys))
         while pending:
@@ -216,7 +216,7 @@ class Partitions:
             self.refresh(self._recheck(changes))
 
     def before_lease(self, cursor: Cursor, finished: FinishResult) -> None:
-        """Make partitions runnable if ``finished`` freed their limit or gave them ready jobs."""
+        """Update partitions that ``finished`` took below their limit, or that got jobs back."""
         inactive = _INACTIVE.rows(cursor, self.name, finished.freed) if self.seen_limit else []
         full = {key for key, at_limit in inactive if at_limit}
         if changed := sorted(full | finished.returned):
@@ -326,7 +326,7 @@ class Partitions:
         return {key: (job_id, precedence) for key, job_id, precedence in rows}
 
     def _recheck(self, changes: _Changes) -> list[str]:
-        """Wake workers, and return the partitions that concurrent transactions made stale."""
+        """Wake workers if needed. Return partitions to update again after concurrent changes."""
         # A lease in a test's transaction must not leave on_commit() callbacks. Enqueues get here
         # after their commit, and polling covers the rest.
         if (changes.activated or changes.blocked) and not self.store.in_transaction:
@@ -334,7 +334,7 @@ class Partitions:
         return self.stranded(changes.deactivated) + self.stale(changes.activated, changes.period)
 
     def stale(self, activated: list[str], period: int) -> list[str]:
-        """Return the partitions just made runnable if virtual times were reset after ``period``."""
+        """Return ``activated`` if the count of virtual time resets has passed ``period``, or []."""
         if not activated or self.store.dialect.serial:
             return []
         rows = self.store.read(f"SELECT period FROM {QUEUE} WHERE queue = %s", [self.name])
@@ -347,14 +347,11 @@ class Partitions:
         return self.outdated(self.store.call(lambda cursor: self._heads(cursor, deactivated)))
 
     def outdated(self, keys: Collection[str]) -> list[str]:
-        """Return partitions wrongly saved as unable to run, or whose virtual time wasn't reset.
-
-        All of ``keys`` must have ready jobs. Nothing is locked.
-        """
+        """Return which ``keys``, all with ready jobs, need :meth:`refresh`. Nothing is locked."""
         return self.store.call(partial(self.outdated_in, keys=keys)) if keys else []
 
     def outdated_in(self, cursor: Cursor, keys: Collection[str]) -> list[str]:
-        """Of ``keys`` with ready jobs, return those saved as unable to run or not yet reset."""
+        """Return ``keys`` wrongly saved as unable to run, or whose virtual time wasn't reset."""
         outdated, limits = set(keys), {}
         for key, eligible, held, *own, stale in _FLAGS.rows(cursor, self.name, keys, [self.name]):
             if held or (eligible and not stale):
@@ -406,10 +403,10 @@ class Partitions:
         return rows[0][0] if rows else None
 
     def prune(self, cursor: Cursor, chunk: int) -> int:
-        """Delete up to ``chunk`` idle partitions that equal new ones, and return how many.
+        """Delete up to ``chunk`` idle partitions with nothing to remember, and return how many.
 
-        Partitions with scheduled jobs are kept, because promoting a job doesn't look up its share.
-        So are those whose token bucket may not be full yet.
+        Those with settings or a lead are kept, as are those whose recent jobs may still count
+        against a rate. So are those with scheduled jobs, as making a job ready looks up no share.
         """
         period = current_period(cursor, self.name)
         current = current_virtual_time(cursor, self.name, period)

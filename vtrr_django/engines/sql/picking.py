@@ -31,7 +31,7 @@ class Pick(NamedTuple):
 
 @dataclass(slots=True)
 class _Prefetch:
-    """The payload bytes of the jobs chosen for one slot, and the ``kind`` that they must share."""
+    """The payload size of one slot's jobs so far, and the ``prefetch_kind()`` they all have."""
 
     size: int = 0
     kind: object = None

@@ -32,7 +32,7 @@ from vtrr_django.models.tables import CLEAR_LEASE, JOB, LEASED, NOT_ACTIVATED, R
 
 @dataclass
 class Reclaimer:
-    """Makes due jobs and expired leases ready, and repairs partitions that leases wrongly skip."""
+    """Makes due jobs ready, reclaims leases, and fixes partition rows that hide ready jobs."""
 
     name: str
     config: QueueConfig
@@ -139,7 +139,7 @@ class Reclaimer:
         ]
 
     def sweep(self) -> list[str]:
-        """Check the next chunk of partitions with ready jobs. Repair and return the stale ones."""
+        """Fix and return the next partitions whose rows don't reflect that they have ready jobs."""
         heads = self.store.call(self._ready.next)
         keys = self.partitions.outdated({head.partition_key for head in heads})
         self.partitions.refresh(keys)

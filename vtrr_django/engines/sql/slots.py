@@ -37,7 +37,7 @@ def read_held(cursor: Cursor, queue: str) -> Held:
 
 
 class Front(NamedTuple):
-    """The queue's virtual time, and enough waiting partitions to tell if more than one waits."""
+    """The queue's virtual time, and its waiting partitions' keys. It may list only two of them."""
 
     virtual_time: float = FIRST_TAG
     waiting: frozenset[str] = frozenset()

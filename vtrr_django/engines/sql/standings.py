@@ -28,7 +28,7 @@ _PROMOTIONS = 200
 def read_standings(
     partitions: Partitions, reclaimer: Reclaimer, keys: Collection[str], job: LeasedJob | None
 ) -> Standings:
-    """Return which of ``keys`` are paused, who is served next, and a running ``job``'s charges."""
+    """Return the paused ``keys``, the next tenants to run, and ``job``'s tenant's virtual time."""
     store, queue = partitions.store, partitions.name
     arrivals = read_arrivals(store, queue)
     if arrivals.paused and not arrivals.throttled_for:

@@ -43,7 +43,7 @@ class StuckPartitions:
 
     @contextmanager
     def waiting_for(self, keys: Collection[str]) -> Iterator[None]:
-        """Stop waiting for ``keys`` if the block hits a lock timeout. The store retries it."""
+        """If the block hits a lock timeout, remember not to wait for these partitions again."""
         try:
             yield
         except OperationalError as error:
@@ -66,7 +66,7 @@ class StuckPartitions:
             raise
 
     def lock(self, cursor: Cursor, keys: Sequence[str]) -> tuple[list[PartitionRow], set[str]]:
-        """Lock and return existing partitions, and the keys that others keep locked, to skip."""
+        """Lock partitions. Return their rows, and the keys skipped because others hold the lock."""
         doubtful, stuck = self.doubtful().intersection(keys), set()
         with self.waiting_for(keys):
             rows = lock_partitions(cursor, self._queue, [k for k in keys if k not in doubtful])

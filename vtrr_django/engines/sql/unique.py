@@ -20,7 +20,10 @@ _TAKEN = "Another job took the same msg_id."
 def take_msg_id(
     cursor: Cursor, *, queue: str, job_id: str, token: str, msg_id: str, spare: str
 ) -> bool:
-    """Set a leased job's ``msg_id``, or return False. A waiting holder gets ``spare`` + its id."""
+    """Give a leased job ``msg_id``. Return False if its lease is lost or a leased job has it.
+
+    If a waiting job has it, that job's ``msg_id`` becomes ``spare`` plus its own id.
+    """
     own = Lookup(JOB, "id", "seq, token", lock=cursor.dialect.lock_wait)
     seqs = [seq for seq, current in own.rows(cursor, queue, [job_id]) if current == token]
     if not seqs:

@@ -58,7 +58,7 @@ def encode_job(job: NewJob) -> list[Any]:
 def encode_exchange(
     config: QueueConfig, request: LeaseRequest, arrivals: Arrivals | None
 ) -> dict[str, Any]:
-    """Return the JSON to finish and lease jobs. Without ``arrivals``, SQL finds the new jobs."""
+    """Return the ``finish_and_lease`` procedure's argument. ``arrivals`` has new jobs, if read."""
     encoded = [_encode_outcome(index, one) for index, one in enumerate(request.outcomes)]
     # Jobs are locked in this order. Of two outcomes for a job, one that ends it wins.
     encoded.sort(key=lambda one: (one["id"], one["kind"] not in ("ack", "fail")))
