@@ -38,9 +38,9 @@ class SharedBucket:
 
     Attributes:
         empty_at: When the bucket was empty. It has gained tokens at the rate since then.
-        reserved: The number of tokens and the expiry of each reservation.
+        reserved: The (tokens, expiry) set aside for each lease request in progress, by its id.
         virtual_time, tags: The virtual time of the bucket, and of each queue that shares it.
-        waiting: For each queue that was denied a token, when its turn expires.
+        waiting: For each queue that was denied a token, until when tokens are kept for it.
         active: The same for queues that got tokens and may have more jobs. They may have no free
             worker, so only half of the burst is kept for them.
         wakeup_at: When the next Celery trigger arrives for jobs that a limit is holding back.

@@ -156,7 +156,7 @@ class Raised:
         return text if is_equal and len(text) <= MAX_LENGTH else ""
 
     def can_replay(self) -> bool:
-        """Return False if the exception, or a part that its handler may read, was not saved."""
+        """Return whether a later run can raise this again, with all that ``except`` may read."""
         traceback = self.error.__traceback__
         names = _names_in(traceback.tb_frame) if traceback else set()
         if not self.saved.value or names & {"__cause__", "__context__"}:

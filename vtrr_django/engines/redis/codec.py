@@ -116,7 +116,7 @@ def encode_ids(ids: Iterable[str]) -> str:
 
 
 def chunks(jobs: Sequence[NewJob], packable: bool | None = None) -> Iterator[list[NewJob]]:
-    """Split jobs into chunks for one script each. ``packable`` is ``is_packable()``, if known."""
+    """Split jobs into chunks for one script each. Plain jobs (``packable``) get larger chunks."""
     size = (
         PACKED_CHUNK_JOBS if (is_packable(jobs) if packable is None else packable) else CHUNK_JOBS
     )

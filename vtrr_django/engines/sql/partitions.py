@@ -347,7 +347,7 @@ class Partitions:
         return self.outdated(self.store.call(lambda cursor: self._heads(cursor, deactivated)))
 
     def outdated(self, keys: Collection[str]) -> list[str]:
-        """Return which ``keys``, all with ready jobs, need :meth:`refresh`. Nothing is locked."""
+        """Return the ``keys`` whose partition's row doesn't reflect its ready jobs yet."""
         return self.store.call(partial(self.outdated_in, keys=keys)) if keys else []
 
     def outdated_in(self, cursor: Cursor, keys: Collection[str]) -> list[str]:

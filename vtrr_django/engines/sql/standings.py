@@ -77,7 +77,7 @@ def _read(cursor: Cursor, queue: str, keys: Collection[str], job: LeasedJob | No
 
 
 def advance(cursor: Cursor, stuck: StuckPartitions, key: str, amount: float) -> None:
-    """Add ``amount`` to a partition's virtual time, unless its row stays locked."""
+    """Add ``amount`` to a partition's virtual time, or drop it if the row stays locked."""
     for row in stuck.lock(cursor, [key])[0]:
         sql = f"UPDATE {PARTITION} SET virtual_time = %s WHERE id = %s"
         cursor.run(sql, [row.virtual_time + amount, row.id])
