@@ -5,7 +5,7 @@ import pytest
 from tests.admin.helpers import get_page, job_url, logged, post_forms, queue_url, submit
 from tests.batches.helpers import Tasks
 from tests.steps.test_state import recording, run_slice
-from vtrr_django.domain.job.progress import ProgressReport
+from vtrr_django.domain.job.progress import Report
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -22,7 +22,7 @@ def test_a_running_job_shows_its_progress_and_can_be_stopped(queue, root, staff)
     batch, [job_id] = Tasks(queue).batch("ok")
     [job], url = queue.lease(1), job_url(queue, job_id)
     queue.source.save_progress(
-        [ProgressReport(job.id, job.token, job.enqueued_at, "a", (1500, 3000, TEXT))]
+        [Report(job.id, job.token, job.enqueued_at, "a", (1500, 3000, TEXT))]
     )
     for page_url in (url, queue_url(queue, "jobs", "leased")):
         page = get_page(root, page_url)

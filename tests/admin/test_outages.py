@@ -1,5 +1,7 @@
 """The admin when a store or database is down, or the settings are invalid."""
 
+from unittest.mock import Mock
+
 import pytest
 from django.db import ProgrammingError, connections
 from django.test import override_settings
@@ -96,6 +98,14 @@ def test_queue_pages_report_the_outage(offline, root, name, cause):
         page = get_page(root, queue_url(get_queue(name), *args))
         assert cause in alerts(page)[0]
         assert not post_forms(page)
+
+
+def test_a_long_error_is_shown_in_full(queue, root, monkeypatch):
+    error = StoreUnavailable(f"{'Long. ' * 100}The hint.")
+    monkeypatch.setattr(type(queue.engine), "depths", Mock(side_effect=error))
+    monkeypatch.setattr(queue.engine, "depth", Mock(side_effect=error))
+    for url in (QUEUES, queue_url(queue)):
+        assert "The hint." in alerts(get_page(root, url))[0]
 
 
 def test_queue_actions_report_the_outage(offline, root):

@@ -10,7 +10,7 @@ from django.test import Client
 
 from tests.api.signing import staff
 from vtrr_django import get_queue
-from vtrr_django.domain.job.progress import ProgressReport
+from vtrr_django.domain.job.progress import Report
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.usefixtures("site")]
 
@@ -61,9 +61,7 @@ def test_error_texts_need_the_permission_that_they_need_in_the_admin():
     queue = get_queue()
     queue.put_all([{"task": "t"}])
     [job] = queue.lease()
-    queue.source.save_progress(
-        [ProgressReport(job.id, job.token, job.enqueued_at, "", (1, 2, CANARY))]
-    )
+    queue.source.save_progress([Report(job.id, job.token, job.enqueued_at, "", (1, 2, CANARY))])
     queue.fail(job, CANARY)
 
     assert CANARY not in staff("view_queuestate").get(f"/default/jobs/{job.id}").text

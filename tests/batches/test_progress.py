@@ -18,7 +18,7 @@ from tests.errors import invalid
 from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.worker.fakes import Running
 from vtrr_django import JobStopped, RetryPolicy, Snooze, StoreUnavailable, current_job
-from vtrr_django.domain.job.progress import ProgressReport
+from vtrr_django.domain.job.progress import Report
 from vtrr_django.execution.monitor import MAX_AGE
 from vtrr_django.models import JobProgress, QueueTotals, StopRequest
 from vtrr_django.testing import run_jobs
@@ -56,7 +56,7 @@ def shown(queue, job_id):
 
 
 def report(job, done):
-    return ProgressReport(job.id, job.token, job.enqueued_at, job.partition_key, (done, None, ""))
+    return Report(job.id, job.token, job.enqueued_at, job.partition_key, (done, None, ""))
 
 
 def stop_elsewhere(queue, job_id):

@@ -148,3 +148,16 @@ def test_a_worker_of_several_queues_does_not_wait(api):
 def test_an_invalid_wait_is_refused(api, wait):
     with pytest.raises(ConfigurationError, match="wait"):
         api.queue().worker(wait=wait)
+
+
+def test_a_worker_calls_a_subclass_that_overrides_finish_and_lease(api):
+    queue, counts = api.queue(), []
+
+    class Counting(RemoteQueue):
+        def finish_and_lease(self, outcomes, n, *, worker_id):
+            counts.append(n)
+            return super().finish_and_lease(outcomes, n, worker_id=worker_id)
+
+    queue.__class__ = Counting
+    assert queue.worker(burst=True).run().succeeded == 0
+    assert counts[0] == 1

@@ -1,7 +1,9 @@
 """Custom engines that only know the released methods still get everything in a lease request."""
 
 import time
+from dataclasses import replace
 from importlib import import_module
+from unittest import mock
 
 import pytest
 
@@ -41,7 +43,7 @@ def overriding(name, engine, calls=None):
     return engine
 
 
-@pytest.mark.parametrize("kind", ["wrapper", "lease", "finish_and_lease", "reclaim"])
+@pytest.mark.parametrize("kind", ["wrapper", "finish_and_lease", "reclaim"])
 def test_a_request_and_its_reply_pass_through_released_methods(store, kind):
     inner = store.engine(reserve=1)
     engine = wrapper_of(inner) if kind == "wrapper" else overriding(kind, inner)
@@ -87,6 +89,29 @@ def test_an_engine_can_import_what_the_released_contract_names(package):
     methods = dict.fromkeys(Engine.__abstractmethods__) | {"lease": staticmethod(lease)}
     engine = type("Custom", (Engine,), methods)("custom", QueueConfig())
     fields = {"token_prefix": "ours", "reclaim_deadline": 5.0, "prefetches": (2, 1), "capacity": 4}
-    assert exchange(engine, 3, **fields) == LeaseReply(wait=Wait(2.0))
+    assert exchange(engine, 3, lease_only=True, **fields) == LeaseReply(wait=Wait(2.0))
     assert seen == ["ours", "ours", 5.0, [0, 1, 0], 3]
-    assert tokens.PREFIX.get() == ""
+    assert (tokens.PREFIX.get(), len(tokens.new_prefix())) == ("", 12)
+    assert waits.wait_of(waits.with_wait([], Wait(1.0))) == Wait(1.0)
+
+
+@pytest.mark.parametrize(("name", "is_used"), [("lease", False), ("finish_and_lease", True)])
+def test_a_worker_calls_a_patched_finish_and_lease_but_not_lease(make_queue, name, is_used):
+    queue = make_queue()
+    queue.task(lambda self: None, name="t").enqueue(partition_key="a")
+    with mock.patch.object(queue.engine, name, wraps=getattr(queue.engine, name)) as method:
+        assert queue.worker(burst=True).run().succeeded == 1
+    assert method.called == is_used
+
+
+def test_an_overridden_exchange_can_call_finish(store):
+    engine = store.engine()
+
+    class Split(type(engine)):
+        def exchange(self, request):
+            accepted = self.finish(request.outcomes)
+            return replace(super().exchange(replace(request, outcomes=())), accepted=accepted)
+
+    engine.__class__ = Split
+    ids = put(engine, "a")
+    assert [job.id for job in exchange(engine).jobs] == ids

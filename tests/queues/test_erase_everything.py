@@ -13,7 +13,7 @@ from django.contrib.auth.models import User
 from tests.admin.helpers import log_in, run
 from tests.contract.jobs import ack_all, end, job, put, take_prefetches
 from tests.races.roles import Note
-from vtrr_django.domain.job.progress import ProgressReport
+from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.leasing.steps_turns import Standing
 from vtrr_django.domain.steps.state import Saved
 from vtrr_django.engines.redis.codec import text
@@ -120,7 +120,7 @@ def use_everything(store, queue, key, admin):
     store.lapse(queue.name, "dead")
     [running] = queue.lease(1)
     queue.source.save_progress(
-        [ProgressReport(running.id, running.token, running.enqueued_at, key, (1, 2, key))]
+        [Report(running.id, running.token, running.enqueued_at, key, (1, 2, key))]
     )
     assert queue.source.steps().save([(running, {key: Saved(json.dumps(key))})])
     assert queue.source.steps()._claim(Standing(key, 1.0, 1.0, head_id=key))

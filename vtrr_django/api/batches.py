@@ -9,12 +9,7 @@ from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.responses import ApiError
 from vtrr_django.api.tokens import decode_token
 from vtrr_django.domain.job.batch_status import BatchStatus
-from vtrr_django.domain.job.progress import (
-    UNKNOWN_TIME,
-    ProgressReport,
-    check_progress,
-    has_stop_option,
-)
+from vtrr_django.domain.job.progress import UNKNOWN_TIME, Report, check_progress, has_stop_option
 from vtrr_django.domain.payloads.payload import load_options
 
 
@@ -53,9 +48,7 @@ def progress(call: ApiCall) -> dict[str, Any]:
         if job is not None and lease is not None and "done" in item:
             values = check_progress(item["done"], item.get("total"), item.get("text"))
             enqueued_at = job.enqueued_at or UNKNOWN_TIME
-            reports.append(
-                ProgressReport(job.id, lease.token, enqueued_at, job.partition_key, values)
-            )
+            reports.append(Report(job.id, lease.token, enqueued_at, job.partition_key, values))
     if reports:
         call.queue.source.save_progress(reports)
     return {"stop": stopping}

@@ -15,7 +15,7 @@ from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.domain.http import protocol as limits
 from vtrr_django.domain.http.protocol import outcome_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
-from vtrr_django.domain.job.progress import MAX_TEXT_LENGTH, ProgressReport
+from vtrr_django.domain.job.progress import MAX_TEXT_LENGTH, Report
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.values import Duration, Key, check_integer, check_seconds, check_worker_id
@@ -119,10 +119,15 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
     ) -> tuple[list[bool], list[LeasedJob]]:
         seconds = self.config.lease_seconds
-        return released.call_exchange(self.exchange, outcomes, n, worker_id, seconds)
+        return released.call_exchange(self._exchange, outcomes, n, worker_id, seconds)
 
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         """Report outcomes and lease more jobs, usually in one HTTP request."""
+        if released.is_replaced(self, RemoteLeases, "finish_and_lease"):
+            return super().exchange(request)
+        return self._exchange(request)
+
+    def _exchange(self, request: LeaseRequest) -> LeaseReply:
         self._worker_id, n = request.worker_id, min(request.count, limits.MAX_CLAIMED)
         claim = self._claim(n, request.worker_id, None) if n else None
         if claim and not request.outcomes:
@@ -157,7 +162,7 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
             raise ValidationError("atomic", "A remote queue cannot run atomic tasks.")
         super()._register(runnable)
 
-    def save_progress(self, reports: Sequence[ProgressReport]) -> None:
+    def save_progress(self, reports: Sequence[Report]) -> None:
         """Report the progress of running jobs."""
         items = [
             {"id": job_id, "token": token, "done": done, "total": total, "text": text}

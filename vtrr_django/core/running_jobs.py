@@ -25,7 +25,7 @@ from vtrr_django.domain.job.progress import (
     STOP_OPTION,
     UNKNOWN_TIME,
     Progress,
-    ProgressReport,
+    Report,
 )
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import change_options
@@ -59,7 +59,7 @@ class RunningJobs:
         times = map(to_microseconds, (enqueued_at, datetime.now(UTC)))
         return [self.engine.name, job_id, partition_key, *times]
 
-    def save_progress(self, reports: Sequence[ProgressReport]) -> None:
+    def save_progress(self, reports: Sequence[Report]) -> None:
         """Save the progress reports, except those whose lease was lost."""
         wanted = {report.job_id: report for report in reports}
 

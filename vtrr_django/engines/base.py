@@ -172,14 +172,14 @@ class Engine(ABC):
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         """Save the request's outcomes and then lease jobs, in one round trip if possible.
 
-        Queues lease only through this method. The default calls :meth:`finish_and_lease`, or just
-        :meth:`lease` if there are no outcomes. The request's other fields go in context variables.
+        Queues lease only through this method, but may also save outcomes with :meth:`finish`. The
+        default calls :meth:`finish_and_lease`, or :meth:`lease` for a ``lease_only`` request.
         """
         outcomes, n, worker_id = request.outcomes, request.count, request.worker_id
 
         def call() -> released.Result:
             seconds = request.lease_seconds
-            if n and not outcomes:
+            if request.lease_only:
                 return [], self.lease(n, worker_id=worker_id, lease_seconds=seconds)
             return self.finish_and_lease(outcomes, n, worker_id=worker_id, lease_seconds=seconds)
 
@@ -191,6 +191,7 @@ class Engine(ABC):
 
         This first makes a limited number of due scheduled jobs ready, and reclaims expired leases.
         One partition's due jobs must not keep another's from becoming ready.
+        Use ``new_token()`` and ``with_wait()`` of ``domain.leasing.released`` for tokens and waits.
         """
 
     @abstractmethod

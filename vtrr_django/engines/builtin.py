@@ -25,13 +25,17 @@ class BuiltinEngine(Engine):
         """Reclaim up to ``limit`` expired leases, but none after the monotonic ``deadline``."""
 
     def exchange(self, request: LeaseRequest) -> LeaseReply:
-        kind, ours = type(self), BuiltinEngine
-        if kind.lease is ours.lease and kind.finish_and_lease is ours.finish_and_lease:
-            return self._exchange(request)
-        return super().exchange(request)
+        calls_lease = request.lease_only and self._is_replaced("lease")
+        if calls_lease or self._is_replaced("finish_and_lease"):
+            return super().exchange(request)
+        return self._exchange(request)
+
+    def _is_replaced(self, name: str) -> bool:
+        return released.is_replaced(self, BuiltinEngine, name)
 
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        return self.exchange(LeaseRequest(outcomes)).accepted
+        # Not self.exchange(), because a subclass's version may call this method.
+        return BuiltinEngine.exchange(self, LeaseRequest(outcomes)).accepted
 
     def lease(self, n: int, *, worker_id: str, lease_seconds: float) -> list[LeasedJob]:
         return self.finish_and_lease([], n, worker_id=worker_id, lease_seconds=lease_seconds)[1]
@@ -42,9 +46,9 @@ class BuiltinEngine(Engine):
         return released.call_exchange(self._exchange, outcomes, n, worker_id, lease_seconds)
 
     def reclaim_before(self, deadline: float) -> list[Reclaimed]:
-        if type(self).reclaim is BuiltinEngine.reclaim:
-            return self._reclaim(1000, deadline)
-        return super().reclaim_before(deadline)
+        if self._is_replaced("reclaim"):
+            return super().reclaim_before(deadline)
+        return self._reclaim(1000, deadline)
 
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         return self._reclaim(limit, released.RECLAIM_DEADLINE.get())

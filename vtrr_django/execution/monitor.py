@@ -14,7 +14,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, Final, TypeVar
 
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.job.progress import LISTENERS, ProgressReport, Values, has_stop_option
+from vtrr_django.domain.job.progress import LISTENERS, Report, Values, has_stop_option
 from vtrr_django.exceptions import JobStopped, StoreUnavailable
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.hooks import WorkerHooks
@@ -40,10 +40,8 @@ class JobWatch:
     saved: Values | None = None
     noticed: bool = False
 
-    def report(self, values: Values, token: str | None) -> ProgressReport:
-        return ProgressReport(
-            self.job.id, token, self.job.enqueued_at, self.job.partition_key, values
-        )
+    def report(self, values: Values, token: str | None) -> Report:
+        return Report(self.job.id, token, self.job.enqueued_at, self.job.partition_key, values)
 
 
 class Monitor(BackgroundThread):

@@ -11,7 +11,7 @@ from typing import Any, Protocol, TypeVar
 
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
-from vtrr_django.domain.job.progress import ProgressReport
+from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.outage_grace import Contact
@@ -112,7 +112,7 @@ class JobSource(ABC):
         """Return the job's task or handler, or None if it is unknown."""
 
     @abstractmethod
-    def save_progress(self, reports: Sequence[ProgressReport]) -> None:
+    def save_progress(self, reports: Sequence[Report]) -> None:
         """Save the progress of jobs whose leases are still held."""
 
     @abstractmethod

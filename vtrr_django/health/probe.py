@@ -77,11 +77,12 @@ def overviews(queues: Sequence[Queue], *, completed: bool = False) -> list[Probe
 class ProbeSession:
     """The state shared by the probes of one check, so that each store times out at most once.
 
-    It first replaces broken connections, except for a page, whose request has just done that.
+    It first replaces broken connections, and it shortens errors, except for an admin or API page.
     """
 
     def __init__(self, *, is_page: bool = False) -> None:
         self._outages: dict[Hashable, str] = {}
+        self._is_page = is_page
         try:
             if not is_page:
                 DjangoHooks().before_store()
@@ -127,7 +128,7 @@ class ProbeSession:
             message = " ".join(str(error).split())
         else:  # Other messages may contain sensitive data.
             message = f"{type(error).__name__} was raised."
-        if len(message) > _MAX_ERROR_LENGTH:
+        if len(message) > _MAX_ERROR_LENGTH and not self._is_page:
             message = message[:_MAX_ERROR_LENGTH] + "…"
         if isinstance(error, _CONNECTION_ERRORS):
             return self._outages.setdefault(key.outage_key(error), message)

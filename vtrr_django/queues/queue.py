@@ -182,7 +182,7 @@ class Queue(ControlledQueue, FinishMixin):
         else:
             worker_id = checks.check_worker_id(worker_id, "worker_id")
         seconds = self.source.lease_seconds(lease_seconds)
-        return self.source.lease(LeaseRequest((), n, worker_id, seconds)).jobs
+        return self.source.lease(LeaseRequest((), n, worker_id, seconds, lease_only=True)).jobs
 
     def renew(
         self, job: Leased, *, runtime: Duration | None = None, lease_seconds: Duration | None = None

@@ -25,7 +25,7 @@ from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.successors import FAN_OUT_OPTION, is_fan_out
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.job.progress import ProgressReport
+from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.outage_grace import Contact
@@ -240,7 +240,7 @@ class LocalSource(JobSource):
     def members_ended(self, batch_ids: Iterable[str]) -> None:
         self.queue.engine.changed_batches.update(batch_ids)
 
-    def save_progress(self, reports: Sequence[ProgressReport]) -> None:
+    def save_progress(self, reports: Sequence[Report]) -> None:
         self.running_jobs().save_progress(reports)
 
     def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]:

@@ -45,7 +45,7 @@ class Progress:
         return int(min(100, 100 * self.done / self.total)) if self.total else None
 
 
-class ProgressReport(NamedTuple):
+class Report(NamedTuple):
     """A job's (done, total, text) to save. ``token`` is its lease's, or None if that just ended."""
 
     job_id: str

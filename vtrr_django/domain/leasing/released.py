@@ -56,12 +56,16 @@ def in_context(request: LeaseRequest) -> Iterator[Demand]:
         DEMAND.reset(outer)
 
 
+def is_replaced(instance: object, owner: type, name: str) -> bool:
+    """Return whether a subclass or a patch has replaced the method that ``owner`` defines."""
+    return getattr(getattr(instance, name), "__func__", None) is not vars(owner)[name]
+
+
 def call_released(request: LeaseRequest, method: Callable[[], Result]) -> LeaseReply:
     """Implement ``exchange()`` by calling an older method, such as ``finish_and_lease()``."""
     with in_context(request) as demand:
         accepted, jobs = method()
-    wait = jobs.wait if isinstance(jobs, _JobsWithWait) else None
-    return LeaseReply(accepted, list(jobs), wait, demand.busy)
+    return LeaseReply(accepted, list(jobs), wait_of(jobs), demand.busy)
 
 
 def call_exchange(
@@ -96,3 +100,8 @@ def with_wait(jobs: list[LeasedJob], wait: Wait | None) -> list[LeasedJob]:
     limited = _JobsWithWait(jobs)
     limited.wait = wait._replace(seconds=max(0.0, wait.seconds))
     return limited
+
+
+def wait_of(jobs: list[LeasedJob]) -> Wait | None:
+    """Return the wait that :func:`with_wait` has attached to these jobs, if any."""
+    return jobs.wait if isinstance(jobs, _JobsWithWait) else None

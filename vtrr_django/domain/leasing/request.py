@@ -35,6 +35,7 @@ class LeaseRequest:
             process dies or the reply is lost.
         reclaim_deadline: After this ``time.monotonic()``, the engine must not reclaim expired
             leases. The request has hung, so their workers may have been cut off too.
+        lease_only: It comes from ``Queue.lease()`` or an HTTP claim, which never save outcomes.
     """
 
     outcomes: Sequence[Outcome] = ()
@@ -45,6 +46,7 @@ class LeaseRequest:
     capacity: int = 0
     token_prefix: str = ""
     reclaim_deadline: float = math.inf
+    lease_only: bool = False
 
     def unreserved(self, config: QueueConfig) -> int | None:
         """Return how many slots may be busy before ``RESERVE`` applies. None means all."""
