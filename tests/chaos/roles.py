@@ -12,6 +12,7 @@ from tests.chaos.journaled_queue import ChaosMessage, JournaledQueue
 from tests.races.child import Part
 from vtrr_django import Discard, RetryPolicy, Snooze
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.leasing.request import LeaseRequest
 
 MOST_HELD = 8
 MSG_IDS = 30
@@ -111,7 +112,8 @@ class RandomClient:
             for job in self.held
         ]
         n = self.rng.randint(0, 4)
-        _, self.held = self.journaled.exchange(outcomes, n, worker_id=self.name)
+        request = LeaseRequest(outcomes, n, self.name, self.journaled.queue.config.lease_seconds)
+        self.held = self.journaled.exchange(request).jobs
 
     def renew(self) -> None:
         self.journaled.renew_many(
