@@ -104,6 +104,13 @@ def test_a_worker_calls_a_patched_finish_and_lease_but_not_lease(make_queue, nam
     assert method.called == is_used
 
 
+def test_a_worker_polls_a_custom_engine_through_finish_and_lease(store):
+    engine = wrapper_of(store.engine())
+    with mock.patch.object(engine, "finish_and_lease", return_value=([], [])) as method:
+        exchange(engine)
+    assert method.call_count == 1
+
+
 def test_an_overridden_exchange_can_call_finish(store):
     engine = store.engine()
 

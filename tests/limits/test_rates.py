@@ -11,7 +11,7 @@ from django.utils.http import http_date
 from tests.contract.stores import STORES, every_store, one_sql_store
 from tests.errors import invalid
 from tests.races.roles import Note, enqueue_notes
-from vtrr_django import ConfigurationError, Snooze, StoreUnavailable, get_queue
+from vtrr_django import ConfigurationError, JobExpired, Snooze, StoreUnavailable, get_queue
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.domain.settings.rates import SECOND
@@ -199,3 +199,18 @@ def test_run_jobs_only_skips_limits_with_skip_delays(make_queue):
     queue.task(name="call")(lambda self: queue.throttle(3600)).queue("a", [{}] * 4)
     assert run_jobs(queue).succeeded == 1
     assert run_jobs(queue, skip_delays=True).succeeded == 3
+
+
+@pytest.mark.parametrize(
+    ("reason", "runtime", "refunded"),
+    [(JobExpired("late"), 0, True), (JobExpired("late"), 1, False), (ValueError(), 0, False)],
+)
+def test_failing_a_job_by_hand_returns_its_rate_if_it_never_started(
+    make_queue, reason, runtime, refunded
+):
+    queue = make_queue(RATE="1/h burst 2")
+    enqueue_notes(queue, "a", 4)
+    job, _ = queue.lease(2)
+    assert queue.fail(job, reason, runtime=runtime)
+    advance_rate(queue, 60)
+    assert len(queue.lease()) == refunded

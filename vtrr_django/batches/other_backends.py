@@ -53,9 +53,7 @@ def has_other_backend(task: Any) -> bool:
 
 def runs_immediately(task: Any) -> bool:
     """Return whether a value is a Django task that uses either package's ``ImmediateBackend``."""
-    backend = (
-        task.get_backend() if hasattr(task, "module_path") else None
-    )  # This imports its class.
+    backend = task.get_backend() if hasattr(task, "module_path") else None
     modules = (sys.modules.get(f"{package}.backends.immediate") for package in _PACKAGES)
     return any(isinstance(backend, module.ImmediateBackend) for module in modules if module)
 

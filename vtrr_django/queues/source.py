@@ -85,9 +85,8 @@ class LocalSource(JobSource):
         for _ in range(MAX_LEASE_ATTEMPTS):
             reply = self._send(request)
             self.contact.begin()
-            self.queue.recorder.leased(
-                leased := reply.jobs, request.worker_id, request.lease_seconds
-            )
+            leased = reply.jobs
+            self.queue.recorder.leased(leased, request.worker_id, request.lease_seconds)
             reply.jobs = self.startable(leased)
             if reply.jobs or not leased:
                 break

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Protocol
+from typing import Any, Protocol
 
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.values import Duration, as_text, check_delay, describe
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import JobExpired, JobStopped, ValidationError
 from vtrr_django.execution.error_text import describe_exception, given_reason
 
 
@@ -146,7 +146,9 @@ def _outcome(
     delay = check_delay(delay, "delay")
     runtime = _runtime(runtime)
     if isinstance(reason, BaseException):
-        details = describe_exception(reason)
+        details: dict[str, Any] = describe_exception(reason)
+        is_early = isinstance(reason, (JobExpired, JobStopped, ValidationError))
+        details["before_start"] = is_early and runtime == 0
     else:
         details = {"reason": given_reason(reason)}
     return Outcome(
