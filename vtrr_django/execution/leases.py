@@ -127,6 +127,7 @@ class LeaseTracker:
         slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
         is_stopping: Returns whether resumable jobs should yield, so that the worker can exit.
         interrupts: Whether resumable jobs yield at every opportunity, for tests.
+        is_costly: Whether the store's last reply asked for fewer and larger leases.
     """
 
     def __init__(
@@ -147,6 +148,7 @@ class LeaseTracker:
         self.slots = 0
         self.is_stopping: Callable[[], bool] = lambda: False
         self.interrupts = False
+        self.is_costly = False
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
         self.monitor = Monitor(source, hooks, worker_id, self.log_extra)
@@ -255,6 +257,7 @@ class LeaseTracker:
         now = time.monotonic()
         leases = [Lease(job, self, now) for job in reply.jobs]
         self.settle(finished, outcomes, reply.accepted, leases)
+        self.is_costly = reply.is_costly
         if reply.wait:
             self.on_wait(reply.wait)
         return leases

@@ -20,6 +20,7 @@ from vtrr_django.execution.run import Runner
 from vtrr_django.execution.shutdown_marks import uncounted_wait
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.fetcher import ExecutorState, Fetcher, Turn
+from vtrr_django.worker.prefetch_size import largest_size
 from vtrr_django.worker.shared_store import SharedStore
 
 PREFETCH_SECONDS = 0.05
@@ -46,8 +47,8 @@ class WatchingParent(Protocol):
 class Executor(threading.Thread):
     """A thread that runs jobs one at a time. Each store call saves outcomes and leases more jobs.
 
-    The jobs leased together are a *prefetch*. Its size doubles from 1 up to ``PREFETCH`` while it
-    takes under half of ``PREFETCH_SECONDS``. A prefetch that exceeds ``PREFETCH_SECONDS`` is
+    The jobs leased together are a *prefetch*. Its size doubles from 1 up to :func:`largest_size`
+    while it takes under half of ``PREFETCH_SECONDS``. One that exceeds ``PREFETCH_SECONDS`` is
     *broken up*: its outcomes are saved, its unstarted jobs are released, and the size returns to 1.
     The lease renewer does this if a job is still running, so a slow job barely delays the others.
 
@@ -131,6 +132,8 @@ class Executor(threading.Thread):
         self._fetcher.succeeded(turn, len(leases), released=count_released(finished))
         if leases:
             self._run_prefetch(leases, turn)
+        elif turn.count > (usual := int(tracker.config.prefetch)):
+            self._state.prefetch_sizes[tracker] = usual  # The next jobs may be long.
 
     def _finish_batches(self, tracker: LeaseTracker) -> None:
         """Enqueue the batch callbacks that are due, so that a burst runs them before it ends."""
@@ -197,11 +200,16 @@ class Executor(threading.Thread):
 
     def _resize(self, size: int, seconds: float, turn: Turn) -> None:
         tracker = turn.queue.tracker
+        wanted = self._state.prefetch_sizes.get(tracker, 1)
         if seconds > PREFETCH_SECONDS or self._singles:
-            self._state.prefetch_sizes[tracker] = 1
+            wanted = 1
             self._singles = max(0, self._singles - 1)
-        elif size == turn.count and seconds * 2 <= PREFETCH_SECONDS:
-            self._state.prefetch_sizes[tracker] = min(tracker.config.prefetch, size * 2)
+        elif size < turn.count:  # The backlog or a limit has run out, and other jobs may follow.
+            wanted = min(wanted, max(int(tracker.config.prefetch), size * 2))
+        elif seconds * 2 <= PREFETCH_SECONDS:
+            wanted = size * 2
+        most = largest_size(tracker, seconds / size, turn.queue.executors)
+        self._state.prefetch_sizes[tracker] = min(wanted, most)
 
     def _release_waiting(self) -> None:
         for lease in drain(self.waiting):

@@ -72,12 +72,14 @@ class LeaseReply:
         accepted: For each outcome, whether it was saved. False means that its lease was lost.
         wait: When a rate or throttle lets the next job start, if one is holding jobs back.
         busy_slots: The slots in use by all workers, if the engine counted them for ``RESERVE``.
+        is_costly: Each request slows down the later ones, so fewer and larger ones are better.
     """
 
     accepted: list[bool] = field(default_factory=list)
     jobs: list[LeasedJob] = field(default_factory=list)
     wait: Wait | None = None
     busy_slots: int = 0
+    is_costly: bool = False
 
 
 def assign_slots(prefetches: Sequence[int], n: int) -> list[int]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from enum import IntEnum
 from typing import Any, Literal, NamedTuple
 
 from vtrr_django.domain.settings.per_tenant import PerTenant, varies
@@ -13,6 +14,12 @@ from vtrr_django.domain.settings.retry import RetryPolicy
 Shares = Mapping[str, float] | Callable[[str], float | None]
 
 DEFAULT_MAX_PAYLOAD_BYTES = 1024 * 1024
+
+
+class Prefetch(IntEnum):
+    """The default ``PREFETCH``. Unlike an explicit 10, it lets very short jobs exceed that."""
+
+    BY_TIME = 10
 
 
 class QueueRate(NamedTuple):
@@ -62,7 +69,7 @@ class QueueConfig:
     time_limit: float | None = None
     soft_time_limit: float | None = None
     time_slice: float | None = 30.0
-    prefetch: int = 10
+    prefetch: int = Prefetch.BY_TIME
     notify: bool = True
     health_max_ready: int | None = None
     health_max_wait: float | None = None
