@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.procedures import Declined
@@ -24,6 +24,7 @@ from vtrr_django.engines.sql.history import EndedJob
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.procedures import calls
+from vtrr_django.engines.sql.procedures.positions import Positions
 from vtrr_django.engines.sql.reclaim import Reclaimer
 
 _RECLAIMS_PER_LEASE = 200
@@ -57,6 +58,7 @@ class Exchange:
     reclaim: Callable[[int, float], object]
     report_errors: Callable[[bool], AbstractContextManager[None]]
     _in_flood: bool = field(default=False, init=False)
+    _positions: Positions = field(default_factory=Positions, init=False)
 
     def __post_init__(self) -> None:
         self.name, self.config = self.partitions.name, self.partitions.config
@@ -77,7 +79,7 @@ class Exchange:
             with self.report_errors(any(done)):
                 self._retry_lease(leased, arrivals, replace(request, outcomes=()))
         wait = arrivals.wait(leased.waits, has_jobs=bool(leased.jobs))
-        return LeaseReply(done, leased.jobs, wait, leased.busy_slots)
+        return LeaseReply(done, leased.jobs, wait, leased.busy_slots, self._positions.are_needed)
 
     def charge(self, job: EndedJob) -> None:
         """Charge a partition for the run time of an atomic job, after its transaction commits."""
@@ -115,6 +117,8 @@ class Exchange:
     def _call(self, request: LeaseRequest, arrivals: Arrivals | None) -> _Transaction | None:
         """Save outcomes and lease by stored procedure. None means call :meth:`_prepare` first."""
         data = calls.encode_exchange(self.config, request, arrivals)
+        if positions := self._positions.current():
+            data["positions"] = positions
         reply = self.partitions.procedures.call("finish_and_lease", data, gives_up=True)
         if reply is None:
             return None
@@ -126,6 +130,7 @@ class Exchange:
             leased.deactivated = result["deactivated"] or []
             leased.unknown_plans = result["unknown_plans"] or []
             leased.contended = reply["has_eligible"] and not leased.kept_reserve
+            self._update_positions(positions, reply["positions"], leased)
             if data["unreserved"] is not None:
                 leased.busy_slots = result["busy"]
         if reply["batches"]:
@@ -139,6 +144,17 @@ class Exchange:
                 self.partitions.end_busy_period()
         done = [index in accepted for index in range(len(request.outcomes))]
         return _Transaction(done, leased, arrivals or calls.decode_arrivals(reply["arrivals"]))
+
+    def _update_positions(
+        self, used: dict[str, Any] | None, found: dict[str, int] | None, leased: LeaseResult
+    ) -> None:
+        if not (keys := {job.partition_key for job in leased.jobs}):
+            if not leased.contended:
+                self._positions.forget()
+        elif used:
+            self._positions.record_use(used, keys)
+        else:
+            self._positions.record_full_scan(found, keys)
 
     def _transact(
         self, request: LeaseRequest, arrivals: Arrivals, has_waited: bool

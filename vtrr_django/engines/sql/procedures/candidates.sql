@@ -5,6 +5,7 @@ CREATE FUNCTION vtrr_v_arrivals(config jsonb, n int) RETURNS jsonb LANGUAGE plpg
 DECLARE
     name text := config ->> 'queue';
     now bigint := vtrr_v_now(config);
+    since bigint := vtrr_v_position(config, 'since');
     facts record;
     marked record;
     unblocked text[] := '{}';
@@ -12,15 +13,14 @@ DECLARE
     arrivals jsonb;
 BEGIN
     SELECT q.paused, GREATEST(0, q.throttled_until - now) AS throttled_for, (
-        SELECT scheduled_at FROM vtrr_django_job WHERE queue = name AND state = :SCHEDULED
+        SELECT scheduled_at FROM vtrr_django_job
+        WHERE queue = name AND state = :SCHEDULED AND scheduled_at BETWEEN since AND now
         ORDER BY scheduled_at LIMIT 1
     ) AS due, (
         SELECT lease_expires_at FROM vtrr_django_job
-        WHERE queue = name AND lease_expires_at > :NOT_ACTIVATED ORDER BY lease_expires_at LIMIT 1
+        WHERE queue = name AND lease_expires_at BETWEEN GREATEST(since, :NOT_ACTIVATED + 1) AND now
+        ORDER BY lease_expires_at LIMIT 1
     ) AS expires, (
-        SELECT true FROM vtrr_django_job
-        WHERE queue = name AND lease_expires_at <= :NOT_ACTIVATED ORDER BY lease_expires_at LIMIT 1
-    ) AS has_marks, (
         SELECT blocked_until FROM vtrr_django_partition
         WHERE queue = name AND blocked_until > 0 AND NOT paused ORDER BY blocked_until LIMIT 1
     ) AS blocked_until
@@ -50,22 +50,16 @@ BEGIN
     arrivals := jsonb_build_object(
         'unblocked', unblocked, 'outdated', unblocked, 'blocked_for', blocked_until_ - now
     );
-    IF facts.has_marks IS NULL THEN
-        RETURN arrivals;
-    END IF;
 
     SELECT count(*) AS jobs, bool_or(p.id IS NULL) AS has_missing,
         COALESCE(jsonb_object_agg(seq, key), '{}') AS keys,
         array_agg(DISTINCT key) FILTER (
             WHERE NOT (at_limit OR paused OR (eligible AND head_precedence <= precedence))
         ) AS outdated
-    INTO marked FROM (
-        SELECT seq, partition_key::text AS key, precedence FROM vtrr_django_job
-        WHERE queue = name AND lease_expires_at <= :NOT_ACTIVATED
-        ORDER BY lease_expires_at LIMIT :MAX_ARRIVALS
-    ) j LEFT JOIN LATERAL (
+    INTO marked FROM vtrr_v_marked(config) j LEFT JOIN LATERAL (
         SELECT id, at_limit, paused, eligible, head_precedence FROM vtrr_django_partition
-        WHERE queue = name AND partition_key BETWEEN key AND key ORDER BY partition_key
+        WHERE queue = name AND partition_key BETWEEN key AND key
+        ORDER BY partition_key DESC LIMIT 1
     ) p ON true;
     IF marked.has_missing OR marked.jobs = :MAX_ARRIVALS THEN
         RETURN NULL;

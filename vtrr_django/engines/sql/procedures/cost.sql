@@ -8,6 +8,9 @@ DECLARE
     current_tag float8 := vtrr_v_virtual_time(name);
     waiting text[];
     tenant vtrr_django_partition;
+    tenants vtrr_django_partition[] := '{}';
+    known text[] := '{}';  -- Their keys.
+    own int;
     is_alone boolean;
 BEGIN
     waiting := ARRAY(
@@ -15,21 +18,21 @@ BEGIN
         ORDER BY virtual_time, head_id LIMIT 2
     );
     IF cardinality(waiting) < 2 THEN  -- A partition with a new job may be waiting too.
-        waiting := waiting || vtrr_v_outdated(config, ARRAY(
-            SELECT DISTINCT partition_key::text FROM (
-                SELECT partition_key FROM vtrr_django_job
-                WHERE queue = name AND lease_expires_at <= :NOT_ACTIVATED
-                ORDER BY lease_expires_at LIMIT :MAX_ARRIVALS
-            ) marked
-        ), 3);
+        waiting := waiting
+            || vtrr_v_outdated(config, ARRAY(SELECT DISTINCT key FROM vtrr_v_marked(config)), 3);
     END IF;
     FOR i IN 1..cardinality(keys) LOOP
         is_alone := keys[i] = ALL(waiting);
         CONTINUE WHEN charged[i] = :UNCONTESTED AND NOT is_alone;
-        IF tenant.partition_key IS DISTINCT FROM keys[i] THEN
+        own := array_position(known, keys[i]);
+        tenant := tenants[own];
+        IF own IS NULL THEN
             SELECT * INTO tenant FROM vtrr_django_partition
-            WHERE queue = name AND partition_key BETWEEN keys[i] AND keys[i] ORDER BY partition_key;
+            WHERE queue = name AND partition_key BETWEEN keys[i] AND keys[i]
+            ORDER BY partition_key DESC LIMIT 1;
             CONTINUE WHEN NOT FOUND;
+            known := known || keys[i];
+            own := cardinality(known);
         END IF;
         tenant.virtual_time := vtrr_v_after_charge(
             tenant.virtual_time, runtimes[i] - GREATEST(0, charged[i]), runtimes[i],
@@ -42,10 +45,9 @@ BEGIN
             current_tag := tenant.virtual_time;
             tenant.leased_tag := current_tag;
         END IF;
-        UPDATE vtrr_django_partition
-        SET virtual_time = tenant.virtual_time, leased_tag = tenant.leased_tag, quick = tenant.quick
-        WHERE id = tenant.id;
+        tenants[own] := tenant;
     END LOOP;
+    PERFORM vtrr_v_save(tenants);
 END $$;
 
 CREATE FUNCTION vtrr_v_lock_and_charge(config jsonb, job jsonb)

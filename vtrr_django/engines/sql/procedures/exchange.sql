@@ -20,8 +20,15 @@ DECLARE
     jobs json;
     result json;
     unsure text[];
+    entries bigint;
+    positions json;
 BEGIN
     :READ_COMMITTED
+    IF request ? 'positions' THEN
+        config := config || jsonb_build_object('positions', request -> 'positions');
+    ELSE
+        entries := vtrr_v_entries_read();
+    END IF;
     IF arrivals IS NULL THEN
         arrivals := vtrr_v_arrivals(config, n);
         IF arrivals IS NULL THEN
@@ -41,6 +48,9 @@ BEGIN
         );
         unsure := leased.activated || leased.deactivated
             || ARRAY(SELECT unnest(unsure) EXCEPT SELECT unnest(leased.still_active));
+        IF jobs IS NOT NULL AND vtrr_v_entries_read() - entries > :MANY_ENTRIES THEN
+            positions := vtrr_v_new_positions(config, request ? 'arrivals');
+        END IF;
     END IF;
     COMMIT AND CHAIN;
 
@@ -49,7 +59,7 @@ BEGIN
     reply := json_build_object(
         'done', finished.done, 'batches', finished.batches, 'wakes', finished.wakes,
         'unknown_plans', finished.unknown_plans, 'arrivals', arrivals - 'jobs',
-        'jobs', jobs, 'leased', result,
+        'jobs', jobs, 'leased', result, 'positions', positions,
         'outdated', CASE WHEN unsure <> '{}' THEN vtrr_v_recheck(config, unsure) END,
         'has_eligible', jobs IS NOT NULL OR vtrr_v_has_eligible(config ->> 'queue')
     );

@@ -227,11 +227,11 @@ BEGIN
     END IF;
     returned := returned || ARRAY(
         SELECT key FROM (SELECT DISTINCT unnest(freed) AS key) keys, LATERAL (
-            SELECT FROM vtrr_django_partition
+            SELECT at_limit, blocked_until FROM vtrr_django_partition
             WHERE queue = name AND partition_key BETWEEN key AND key
-                AND at_limit AND blocked_until IS NULL
-            ORDER BY partition_key
+            ORDER BY partition_key DESC LIMIT 1
         ) p
+        WHERE at_limit AND blocked_until IS NULL
     );
     IF returned <> '{}' THEN
         SELECT r.changed, r.unknown_plans, r.wakes INTO changed, unknown_plans, wakes

@@ -40,11 +40,11 @@ BEGIN
     ));
 END $$;
 
--- Read up to "most" jobs of each partition that come after a position in its backlog. "owners" has
--- the index of each job's key.
+-- Read up to "most" jobs of each partition that come after a position in its backlog, or from the
+-- start if that is NULL. "owners" has the index of each job's key.
 CREATE FUNCTION vtrr_v_next_jobs(
     name text, keys text[], most int,
-    after_precedence smallint, after_time bigint, after_seq bigint,
+    after_precedences smallint[], after_times bigint[], after_seqs bigint[],
     OUT owners int[], OUT ids text[], OUT seqs bigint[], OUT precedences smallint[],
     OUT times bigint[], OUT weights int[], OUT sizes int[]
 ) LANGUAGE plpgsql AS $$
@@ -56,7 +56,10 @@ BEGIN
         SELECT id, seq, precedence, scheduled_at, weight, octet_length(payload) AS size
         FROM vtrr_django_job
         WHERE queue = name AND state = :READY AND partition_key = key
-            AND (precedence, scheduled_at, seq) > (after_precedence, after_time, after_seq)
+            AND (precedence, scheduled_at, seq) > (
+                COALESCE(after_precedences[owner], '-32768'), COALESCE(after_times[owner], 0),
+                COALESCE(after_seqs[owner], 0)
+            )
         ORDER BY precedence, scheduled_at, seq LIMIT most
     ) jobs;
 END $$;
@@ -104,6 +107,7 @@ DECLARE
     saved vtrr_django_partition[];
     most int;
     rate bigint[];
+    start record;
 
     -- These have an element for each job that has been read.
     job_owners int[];
@@ -119,6 +123,9 @@ DECLARE
     -- These have an element for each candidate.
     tenants vtrr_django_partition[] := '{}';
     keys text[] := '{}';
+    after_precedences smallint[];
+    after_times bigint[];
+    after_seqs bigint[];
     tags float8[];
     leased_tags float8[];
     shares float8[];
@@ -163,7 +170,8 @@ BEGIN
         INTO busy, holders FROM (
             SELECT DISTINCT * FROM (
                 SELECT claimed_at, partition_key FROM vtrr_django_job
-                WHERE queue = name AND lease_expires_at > :NOT_ACTIVATED ORDER BY lease_expires_at
+                WHERE queue = name AND lease_expires_at > vtrr_v_position(config, 'oldest_lease')
+                ORDER BY lease_expires_at
             ) leased
         ) slots_held;
     END IF;
@@ -176,10 +184,18 @@ BEGIN
 
     FOREACH tenant IN ARRAY tenants LOOP
         keys := keys || tenant.partition_key::text;
+        IF config -> 'positions' -> 'keys' ? tenant.partition_key
+            AND tenant.partition_key <> ALL(outdated)
+        THEN
+            start := vtrr_v_before_head(config, tenant.head_id);
+            after_precedences[cardinality(keys)] := start.precedence;
+            after_times[cardinality(keys)] := start.at;
+            after_seqs[cardinality(keys)] := start.seq;
+        END IF;
     END LOOP;
     IF keys <> '{}' THEN
-        most := GREATEST(2, n / cardinality(keys) + 1);
-        more := vtrr_v_next_jobs(name, keys, most, '-32768', 0, 0);
+        most := (n - 1) / cardinality(keys) + 2;  -- An equal part, rounded up, and the next head.
+        more := vtrr_v_next_jobs(name, keys, most, after_precedences, after_times, after_seqs);
         job_owners := more.owners;
         job_ids := more.ids;
         job_seqs := more.seqs;
@@ -292,7 +308,8 @@ BEGIN
         IF taken[own] = fetched[own] THEN
             most := n - cardinality(seqs) + 1;
             more := vtrr_v_next_jobs(
-                name, keys[own:own], most, job_precedences[job], job_times[job], job_seqs[job]
+                name, keys[own:own], most,
+                job_precedences[job:job], job_times[job:job], job_seqs[job:job]
             );
             fetched[own] := fetched[own] + most;
             next_jobs[own] := CASE WHEN more.ids IS NOT NULL THEN cardinality(job_ids) + 1 END;

@@ -1,4 +1,7 @@
 -- Keep partitions consistent with their jobs. This repeats partitions.py and partition_rows.py.
+--
+-- An old snapshot keeps every version of a partition's row in its indexes. The newest is usually
+-- last, so frequent lookups scan backwards and stop at the first match.
 
 CREATE FUNCTION vtrr_v_virtual_time(name text) RETURNS float8 LANGUAGE plpgsql AS $$
 BEGIN
@@ -15,7 +18,7 @@ BEGIN
     PERFORM FROM (SELECT DISTINCT one COLLATE "C" AS key FROM unnest(keys) one ORDER BY 1) sorted,
     LATERAL (
         SELECT FROM vtrr_django_partition WHERE queue = name AND partition_key BETWEEN key AND key
-        ORDER BY partition_key FOR NO KEY UPDATE
+        ORDER BY partition_key DESC LIMIT 1 FOR NO KEY UPDATE
     ) p;
 END $$;
 
@@ -26,9 +29,12 @@ BEGIN
     SET eligible = t.eligible, at_limit = t.at_limit, head_id = t.head_id,
         head_precedence = t.head_precedence, virtual_time = t.virtual_time,
         leased_tag = t.leased_tag, period = t.period, empty_at = t.empty_at,
-        blocked_until = t.blocked_until
+        blocked_until = t.blocked_until, quick = t.quick
     FROM unnest(tenants) t
-    WHERE p.id = t.id AND p.id = ANY(ARRAY(SELECT id FROM unnest(tenants)));
+    WHERE p.ctid = (
+        SELECT ctid FROM vtrr_django_partition WHERE id BETWEEN t.id AND t.id
+        ORDER BY id DESC LIMIT 1
+    );
 END $$;
 
 -- Lock partitions in the order of their keys, create missing ones, and recompute their flags.

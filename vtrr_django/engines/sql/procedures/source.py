@@ -26,13 +26,14 @@ from vtrr_django.domain.settings import rates
 from vtrr_django.engines.sql import arrivals, history
 from vtrr_django.engines.sql.candidates import ReadyJob
 from vtrr_django.engines.sql.notify import CHANNEL
+from vtrr_django.engines.sql.procedures import positions
 from vtrr_django.models import Job, batches, tables
 
 logger = logging.getLogger("vtrr_django.queue")
 
 _FILES = (
-    *("limits", "fairness", "partitions", "cost", "finish", "candidates", "lease", "exchange"),
-    *("enqueue", "buckets"),
+    *("limits", "fairness", "positions", "partitions", "cost", "finish", "candidates", "lease"),
+    *("exchange", "enqueue", "buckets"),
 )
 _CONSTANT = re.compile(r"(?<!:):([A-Z][A-Z_]+)\b")
 _CREATE = re.compile(r"CREATE (FUNCTION|PROCEDURE) ")
@@ -62,6 +63,7 @@ def _constants() -> dict[str, object]:
         "MAX_LEAD_SECONDS",
         rate_bucket: "RESERVATION RETRY MIN_HOLD MAX_HOLD CREDIT WAKEUP_PRECISION",
         rates: "MAX_WAIT MAX_REFILL",
+        positions: "MANY_ENTRIES MARGIN",
         arrivals: "MAX_ARRIVALS UNBLOCKED_IN_LEASE",
     }
     found = {name: getattr(one, name) for one, names in modules.items() for name in names.split()}

@@ -1,0 +1,64 @@
+-- Skip the index entries that an old snapshot keeps alive. See positions.py.
+--
+-- A lease's config may have "positions". An earlier lease has seen the jobs that were enqueued or
+-- due before "since", and no lease expires before "oldest_lease". The backlogs of "keys" were read
+-- from the start after "read_at".
+
+CREATE FUNCTION vtrr_v_position(config jsonb, name text) RETURNS bigint LANGUAGE sql AS $$
+    SELECT COALESCE((config -> 'positions' ->> name)::bigint, 0)
+$$;
+
+-- Return a counter of the entries that this session has read. It only grows within a transaction.
+CREATE FUNCTION vtrr_v_entries_read() RETURNS bigint LANGUAGE sql AS $$
+    SELECT pg_stat_get_xact_tuples_returned(to_regclass('vtrr_job_line'))
+        + pg_stat_get_xact_tuples_returned(to_regclass('vtrr_job_lease'))
+        + pg_stat_get_xact_tuples_returned(to_regclass('vtrr_job_due'))
+$$;
+
+-- If the worker had to prepare the lease, it may have left some new, due or expired jobs.
+CREATE FUNCTION vtrr_v_new_positions(config jsonb, prepared boolean)
+RETURNS json LANGUAGE plpgsql :SETTINGS AS $$
+DECLARE
+    name text := config ->> 'queue';
+    started bigint := (config -> 'started')::bigint;
+BEGIN
+    RETURN json_build_object(
+        'since', CASE WHEN prepared THEN 0 ELSE started - :MARGIN END,
+        'read_at', started - :MARGIN,
+        'oldest_lease', COALESCE((
+            SELECT lease_expires_at FROM vtrr_django_job
+            WHERE queue = name AND lease_expires_at > started ORDER BY lease_expires_at LIMIT 1
+        ), started) - :MARGIN
+    );
+END $$;
+
+-- Return the first marked jobs. All marks are equal in their own index, so it has no position.
+CREATE FUNCTION vtrr_v_marked(config jsonb)
+RETURNS TABLE (seq bigint, key text, precedence smallint) LANGUAGE plpgsql ROWS 10 AS $$
+DECLARE
+    name text := config ->> 'queue';
+    since bigint := vtrr_v_position(config, 'since');
+BEGIN
+    IF since = 0 THEN
+        RETURN QUERY SELECT j.seq, partition_key::text, j.precedence FROM vtrr_django_job j
+        WHERE queue = name AND lease_expires_at <= :NOT_ACTIVATED
+        ORDER BY lease_expires_at LIMIT :MAX_ARRIVALS;
+    ELSE
+        RETURN QUERY SELECT j.seq, partition_key::text, j.precedence FROM vtrr_django_job j
+        WHERE queue = name AND state = :READY AND scheduled_at >= since
+            AND lease_expires_at + 0 = :NOT_ACTIVATED
+        ORDER BY scheduled_at LIMIT :MAX_ARRIVALS;
+    END IF;
+END $$;
+
+-- Return a position before a partition's saved head, or NULLs if that job is no longer ready.
+CREATE FUNCTION vtrr_v_before_head(
+    config jsonb, head_id text, OUT precedence smallint, OUT at bigint, OUT seq bigint
+) LANGUAGE plpgsql AS $$
+DECLARE
+    name text := config ->> 'queue';
+BEGIN
+    SELECT j.precedence, LEAST(scheduled_at, vtrr_v_position(config, 'read_at')), j.seq - 1
+    INTO precedence, at, seq FROM vtrr_django_job j
+    WHERE queue = name AND id BETWEEN head_id AND head_id AND state + 0 = :READY ORDER BY id;
+END $$;
