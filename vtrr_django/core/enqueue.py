@@ -38,6 +38,8 @@ from vtrr_django.tasks.items import Items
 CHUNK = 500
 """The number of jobs that ``Exempt.ALL_OR_NONE`` stores at a time."""
 
+_NOTHING_DECLARED = Declared({}, {})
+
 
 class Exempt(Flag):
     """Flags that each turn off one part of an enqueue, such as the backlog limit."""
@@ -162,8 +164,8 @@ class Insertion:
     ) -> None:
         self.queue, self.engine, self.jobs, self._exempt = queue, queue.engine, jobs, exempt
         self._dispatcher = queue.dispatcher  # Fail now if Celery is missing.
-        if declared is None:
-            config = self.engine.config
+        config = self.engine.config
+        if declared is None and (config.shares is not None or config.has_plans):
             if callable(config.shares) or config.has_plans:  # A function may query the database.
                 self.engine.lock_for_writing()
             keys = {job.partition_key for job in jobs}
@@ -171,7 +173,8 @@ class Insertion:
                 declared = Declared(self.engine.shares_of(keys), {})
             else:
                 declared = read_declared(config, keys)
-        self._declared = declared
+        self._declared = declared or _NOTHING_DECLARED
+        self._has_msg_ids = any(job.msg_id is not None for job in jobs)
         self.ids: list[str] = []
         self.stored_ids: list[str] = []
 
@@ -205,7 +208,7 @@ class Insertion:
         engine, (shares, plans) = self.engine, self._declared
         if self.jobs and engine.config.rerun_finished_ids and Exempt.RERUN in self._exempt:
             self.jobs = _unknown(self.jobs, engine.known(self.jobs))
-        has_unique = any(is_unique(job.msg_id) for job in self.jobs)
+        has_unique = self._has_msg_ids and any(is_unique(job.msg_id) for job in self.jobs)
         if has_unique and not engine.has_unique_jobs:
             problem = f"The ENGINE of queue {engine.name!r} doesn't support unique jobs."
             raise ConfigurationError(problem)
@@ -221,13 +224,13 @@ class Insertion:
         if not self.ids:
             return []
         queue, jobs, ids, alias = self.queue, self.jobs, self.ids, self.engine.transaction_alias
-        if any(job.msg_id is not None for job in jobs):
+        if self._has_msg_ids:
             repeat_after_commit(self.engine, jobs, ids, self._run_for)
             _warn_of_conflicts(queue, jobs, ids)
             ids = list(map(str, ids))  # A MatchedId would carry another tenant's key to the caller.
         events.enqueued(queue, jobs, ids, alias)
         if Exempt.TASK_ENQUEUED not in self._exempt:
-            events.django_tasks_enqueued(queue, self.new_jobs)
+            events.django_tasks_enqueued(queue, jobs, ids)
         if self._dispatcher is not None:
             dispatch_on_commit(self._dispatcher, jobs, alias)
         return ids
@@ -236,7 +239,9 @@ class Insertion:
 def must_wait(engine: Engine, on_commit: bool) -> bool:
     """Return whether ``on_commit`` defers storing jobs until the default database commits."""
     alias = engine.transaction_alias
-    if not on_commit or (alias is not None and in_transaction(connections[alias])):
+    if not on_commit or alias == DEFAULT_DB_ALIAS:
+        return False
+    if alias is not None and in_transaction(connections[alias]):
         return False
     default = connections[DEFAULT_DB_ALIAS]
     # With "AUTOCOMMIT": False, only atomic() shows that a transaction is intended.

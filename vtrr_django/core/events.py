@@ -40,7 +40,7 @@ def enqueued(
     queue: TaskRegistry, jobs: Sequence[NewJob], ids: Sequence[str], alias: str | None
 ) -> None:
     """Send ``job_enqueued`` once database ``alias`` commits, or now if that is None."""
-    if not signals.job_enqueued.has_listeners(queue):
+    if not _is_heard(signals.job_enqueued, queue):
         return
     ids = list(ids)  # The caller may change its list before the commit.
 
@@ -56,17 +56,17 @@ def enqueued(
     after_commit(alias, send)
 
 
-def django_tasks_enqueued(queue: TaskRegistry, jobs: Sequence[NewJob]) -> None:
-    """Send Django's ``task_enqueued`` for the jobs that belong to its tasks."""
-    for job in jobs:
-        if metadata := read_metadata(job.payload):
+def django_tasks_enqueued(queue: TaskRegistry, jobs: Sequence[NewJob], ids: Sequence[str]) -> None:
+    """Send Django's ``task_enqueued`` for its tasks' jobs, unless ``ids`` shows a duplicate."""
+    for job, job_id in zip(jobs, ids, strict=True):
+        if job.id == job_id and (metadata := read_metadata(job.payload)):
             with _logging_errors("task_enqueued", queue, job.id):
                 integrations.django_tasks().send_enqueued(queue.name, job, metadata)
 
 
 def started(queue: TaskRegistry, job: LeasedJob, worker_id: str) -> None:
     """Send ``job_started``."""
-    if signals.job_started.has_listeners(queue):
+    if _is_heard(signals.job_started, queue):
         _send(signals.job_started, queue, job=job, worker_id=worker_id)
 
 
@@ -97,6 +97,8 @@ def finished(
     """
     send_finished = signals.job_finished.has_listeners(queue)
     send_retried = signals.job_retried.has_listeners(queue)
+    if not (send_finished or send_retried):
+        return
     for outcome, accepted in zip(outcomes, done, strict=True):
         is_final = outcome.kind in _STATUS
         if not (accepted and (send_finished if is_final else send_retried)):
@@ -166,6 +168,10 @@ def _logging_errors(signal: str, queue: TaskRegistry, job_id: str) -> Iterator[N
     except (Exception, SystemExit):  # noqa: BLE001 - a module can raise anything
         extra = {"queue": queue.name, "job_id": job_id}
         worker_logger.exception("Could not send %s for job %s.", signal, job_id, extra=extra)
+
+
+def _is_heard(signal: Signal, queue: TaskRegistry) -> bool:
+    return bool(signal.receivers) and signal.has_listeners(queue)
 
 
 def _send(signal: Signal, queue: TaskRegistry, **details: Any) -> None:

@@ -102,7 +102,8 @@ class Cursor:
         """
         if self.dialect is MYSQL:
             check_packet(self._connection, sql, params, reserve)
-        allow_for(self._connection, len(sql) + text_length(params))
+        if not self.dialect.serial:
+            allow_for(self._connection, len(sql) + text_length(params))
         try:
             self._execute(sql, params)
         except (DataError, OperationalError) as error:
@@ -174,6 +175,8 @@ class Cursor:
 
 def _convert_query(sql: str, *, param_names: None = None) -> str:
     """Replace the method of Django's SQLite cursor, whose regular expression is slow."""
+    if "%%" not in sql:
+        return sql.replace("%s", "?")
     return "%".join(part.replace("%s", "?") for part in sql.split("%%"))
 
 

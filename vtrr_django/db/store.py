@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from functools import cache, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Literal, TypeVar
 
 from django.conf import settings
 from django.db import connections, transaction
@@ -127,7 +127,8 @@ class Store:
 
     def call(self, work: Callable[[Cursor], T]) -> T:
         """Call ``work`` with a cursor, retrying on contention. This starts no transaction."""
-        return self.with_retries(partial(self.in_cursor, work))
+        connection = self.connection
+        return self.with_retries(lambda: self._in_cursor(connection, work), connection)
 
     def read(self, sql: str, params: Sequence[Any] = ()) -> list[Row]:
         """Run one query without starting a transaction."""
@@ -165,11 +166,11 @@ class Store:
             if in_transaction(connection):
                 self.lock_for_writing()
                 with transaction.atomic(using=self.alias):
-                    return self.in_cursor(work)
+                    return self._in_cursor(connection, work)
             driver, began, committing = connection.connection, time.monotonic(), False
             try:
                 with begin(connection, own, durable=durable):
-                    result = self.in_cursor(work, owns_transaction=True)
+                    result = self._in_cursor(connection, work, "store")
                     committing = True
             except NoReply:
                 raise
@@ -181,7 +182,7 @@ class Store:
                 raise
             return result
 
-        result = self.with_retries(attempt)
+        result = self.with_retries(attempt, connection)
         _locked.discard(self.alias)
         return result
 
@@ -201,11 +202,17 @@ class Store:
         adapt = connection.ops.adapt_datetimefield_value
         return cache(lambda microseconds: adapt(field_time(microseconds)))
 
-    def in_cursor(self, work: Callable[[Cursor], T], *, owns_transaction: bool = False) -> T:
+    def in_cursor(self, work: Callable[[Cursor], T]) -> T:
         """Run ``work`` with a cursor, in whatever transaction is open."""
-        connection = self.connection
+        return self._in_cursor(self.connection, work)
+
+    def _in_cursor(
+        self,
+        connection: BaseDatabaseWrapper,
+        work: Callable[[Cursor], T],
+        owner: Literal["store", "caller"] = "caller",
+    ) -> T:
         with connection.cursor() as raw:
-            owner: Final = "store" if owns_transaction else "caller"
             cursor = Cursor(
                 raw, connection, self.dialect, owner if in_transaction(connection) else None
             )
@@ -213,11 +220,15 @@ class Store:
             cursor.restore_settings()  # After an error, the rollback does this.
             return result
 
-    def with_retries(self, attempt: Callable[[], T]) -> T:
+    def with_retries(
+        self, attempt: Callable[[], T], connection: BaseDatabaseWrapper | None = None
+    ) -> T:
         """Retry ``attempt`` on contention, up to ``MAX_ATTEMPTS`` and the :func:`lock_timeout`."""
-        connection = self.connection
+        connection = connection or self.connection  # Looking it up is slow.
         if in_transaction(connection):
             return self._retry_in_transaction(attempt)
+        if connection.vendor == "sqlite":  # It has no network, and its sequences are never behind.
+            return self._retry(attempt)
         with own_calls(connection):
             return self._retry(partial(self._with_valid_sequences, attempt))
 

@@ -25,7 +25,14 @@ from vtrr_django.tasks.task import Handler, Runnable, Task, same_function
 from vtrr_django.tasks.using import P, R
 from vtrr_django.tasks.validation import new_jobs
 
-_NO_CONTEXT = nullcontext()
+
+@contextmanager
+def _validating(
+    capture: AbstractContextManager[Mapping[str, Any] | None],
+    validate: Callable[[Mapping[str, Any] | None], list[NewJob]],
+) -> Iterator[list[NewJob]]:
+    with capture as captured:
+        yield validate(captured)
 
 
 class TaskRegistry(ABC):
@@ -51,7 +58,6 @@ class TaskRegistry(ABC):
         """What is carried from the code that enqueues a job to the job."""
         return ()
 
-    @contextmanager
     def build(
         self,
         items: Items,
@@ -61,8 +67,8 @@ class TaskRegistry(ABC):
         partition_key: Key = "",
         runnable: Runnable | None = None,
         context: bool = True,
-    ) -> Iterator[list[NewJob]]:
-        """Yield the validated jobs of these items. Store them in the block, which may be traced.
+    ) -> AbstractContextManager[list[NewJob]]:
+        """Return a block with these items' validated jobs. Store them in it, as it may be traced.
 
         Args:
             items: Dicts as in :meth:`Task.queue`. Without ``task``, each also has a ``task`` name
@@ -73,12 +79,9 @@ class TaskRegistry(ABC):
             runnable: What the items name, if it may not be registered.
             context: Whether the jobs get the caller's context.
         """
-        capture: AbstractContextManager[Mapping[str, Any] | None] = _NO_CONTEXT
-        if context and items and (propagators := self.propagators):
-            name = task.name if task else str(items[0].get("task")) if len(items) == 1 else ""
-            capture = capturing(propagators, self.name, name, len(items))
-        with capture as captured:
-            yield new_jobs(
+
+        def validate(captured: Mapping[str, Any] | None) -> list[NewJob]:
+            return new_jobs(
                 items,
                 max_bytes=self.config.max_payload_bytes,
                 path=path,
@@ -87,6 +90,11 @@ class TaskRegistry(ABC):
                 context=captured,
                 resolve=self.resolve if runnable is None else lambda name: runnable,
             )
+
+        if not (context and items and (propagators := self.propagators)):
+            return nullcontext(validate(None))
+        name = task.name if task else str(items[0].get("task")) if len(items) == 1 else ""
+        return _validating(capturing(propagators, self.name, name, len(items)), validate)
 
     @abstractmethod
     def put(self, task: Task | None, items: Items, partition_key: Key, **options: Any) -> list[str]:

@@ -128,7 +128,8 @@ def _reports_mistakes(enqueue: _Method) -> _Method:
 
     @functools.wraps(enqueue)
     def wrapper(self: Task, *args: Any, **keywords: Any) -> str:
-        self._parameters.warn_shadowed([{**keywords, "args": args}])
+        if self._parameters.shadowed:
+            self._parameters.warn_shadowed([{**keywords, "args": args}])
         if "partition_key" not in keywords:
             keywords["partition_key"] = task_tenant(CURRENT, self._parameters.celery_hint(keywords))
         return enqueue(self, *args, **keywords)
@@ -250,7 +251,8 @@ class Task(Runnable, Generic[P, R]):
             StoreUnavailable: The database or Redis is unavailable.
         """
         item: dict[str, Any] = {"args": list(args), "kwargs": merge_kwargs(kwargs, task_kwargs)}
-        item |= {"weight": weight, "priority": priority}
+        if not (type(weight) is type(priority) is int and weight == 1 and priority == 0):
+            item |= {"weight": weight, "priority": priority}
         if not (delay is scheduled_at is msg_id is parent_id is id is None):
             item |= {"delay": delay, "scheduled_at": scheduled_at}
             item |= {"msg_id": msg_id, "parent_id": parent_id, "id": id}

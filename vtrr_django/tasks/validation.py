@@ -61,7 +61,7 @@ def new_jobs(
             )
         args, kwargs = item.get("args", []), item.get("kwargs", {})
         options, stored = _checked_options(item, prefix), shared
-        if "context" in item or not options.keys().isdisjoint(_PAYLOAD):
+        if "context" in item or (options and not options.keys().isdisjoint(_PAYLOAD)):
             stored = (shared or {}) | _payload_options(options, item.get("context"), prefix)
         payload = dump_payload(args, kwargs, max_bytes=max_bytes, path=item_path, options=stored)
         if jobs and payload == jobs[-1].payload:
@@ -69,7 +69,7 @@ def new_jobs(
         job = NewJob(
             job_id, name, payload, key, options.get("weight", 1), options.get("priority", 0)
         )
-        if options.keys() - _REQUIRED:
+        if options and options.keys() - _REQUIRED:
             job = _with_options(job, options, prefix)
         if task is not None:
             task.check_call(args, kwargs, item_path)

@@ -75,7 +75,7 @@ class Parameters:
         self._name = name
         self._signature = signature
         self._valid_shapes: set[object] = set()
-        self._shadowed = [
+        self.shadowed = [
             (index, param)
             for index, param in enumerate(signature.parameters.values())
             if param.name in options
@@ -118,7 +118,7 @@ class Parameters:
         ``items`` are the jobs, and ``shared`` the options of all of them (None if not passed). Call
         this directly from the public method, so that the warning points at its caller.
         """
-        if not self._shadowed:
+        if not self.shadowed:
             return
         names = {
             param.name
@@ -140,7 +140,7 @@ class Parameters:
             return []  # rejected when the payload is validated
         return [
             param
-            for index, param in self._shadowed
+            for index, param in self.shadowed
             if param.name not in kwargs and (param.kind is param.KEYWORD_ONLY or index >= len(args))
         ]
 

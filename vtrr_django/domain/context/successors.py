@@ -51,5 +51,5 @@ def is_successor(parent: LeasedJob | None, ids: list[str]) -> bool:
 
 def is_fan_out(job: LeasedJob, *, has_snoozed: bool) -> bool:
     """Return whether a job added to a full backlog and then snoozed or tried to add more jobs."""
-    used = _granted.get(_key(job))
+    used = _granted.get(_key(job)) if _granted else None
     return used is not None and used.token == job.token and (used.is_fan_out or has_snoozed)

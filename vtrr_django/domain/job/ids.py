@@ -38,17 +38,17 @@ class IdGenerator:
     def take(self, n: int) -> list[str]:
         if n < 1:
             return []
-        steps = unpack(f"<{n}I", self._entropy(4 * n))
         with self._lock:
-            first = self._last + 1 + steps[0]
             now = self._clock() // 1_000_000
             if now > self._last >> _RANDOM_BITS:
-                first = now << _RANDOM_BITS | self._random_bits()
-            numbers = [first]
-            for step in steps[1:]:
-                numbers.append(numbers[-1] + 1 + step)
+                numbers = [now << _RANDOM_BITS | self._random_bits()]
+            else:
+                numbers = [self._last + 1 + int.from_bytes(self._entropy(4))]
+            if n > 1:
+                for step in unpack(f"<{n - 1}I", self._entropy(4 * (n - 1))):
+                    numbers.append(numbers[-1] + 1 + step)
             self._last = numbers[-1]
-        return [_format(number) for number in numbers]
+        return list(map(_format, numbers))
 
     def after_fork(self) -> None:
         """Diverge from the parent's sequence, and replace a lock that may be held."""
@@ -63,8 +63,8 @@ class IdGenerator:
 def _format(number: int) -> str:
     """Format 122 bits as a UUID with version 7 and variant 2."""
     high, low = number >> 62, number & (1 << 62) - 1 | 2 << 62
-    time_hex, low_hex = f"{high:015x}", f"{low:016x}"
-    return f"{time_hex[:8]}-{time_hex[8:12]}-7{time_hex[12:]}-{low_hex[:4]}-{low_hex[4:]}"
+    time_hex, low_hex = (high << 4).to_bytes(8).hex(), low.to_bytes(8).hex()
+    return f"{time_hex[:8]}-{time_hex[8:12]}-7{time_hex[12:15]}-{low_hex[:4]}-{low_hex[4:]}"
 
 
 _generator = IdGenerator()

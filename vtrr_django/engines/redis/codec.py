@@ -46,6 +46,8 @@ _EPOCH = 1_577_836_800_000_000  # as in clock.lua
 _DECODE_ERRORS: Final = (ValueError, LookupError, TypeError, RecursionError)
 """The exceptions that decoding a corrupt task can raise."""
 
+_decode_start = json.JSONDecoder().raw_decode
+
 
 def text(value: Any) -> str:
     """Convert part of a reply to text, replacing invalid bytes."""
@@ -70,7 +72,7 @@ def split_task(task: str) -> tuple[str, str]:
     prefix = '{"task_name":'
     try:
         if task.startswith(f'{prefix}"'):
-            name, end = json.JSONDecoder().raw_decode(task, len(prefix))
+            name, end = _decode_start(task, len(prefix))
             return _valid_unicode(name), "{" + task[end + 1 :]
         body = json.loads(task)
         name, rest = str(body["task_name"]), {"args": body["args"], "kwargs": body["kwargs"]}
@@ -310,6 +312,8 @@ def read_meta(meta: str) -> tuple[str, int, int, int, int]:
 
 def read_details(details: str) -> tuple[int, str | None, str | None]:
     """Return the delivery count, parent_id and msg_id, or defaults if the record is corrupt."""
+    if not details:
+        return 0, None, None
     try:
         deliveries, _, parent, msg_id = details.split(" ", 3)
         return int(deliveries), parent or None, msg_id or None

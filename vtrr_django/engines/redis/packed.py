@@ -55,5 +55,8 @@ def _disconnect(connection: Any, error: Exception) -> None:
 
 
 def _pack(args: Sequence[Any]) -> bytes:
-    values = [arg if type(arg) is bytes else str(arg).encode() for arg in args]
-    return b"".join([b"$%d\r\n%b\r\n" % (len(value), value) for value in values])
+    parts = []
+    for arg in args:
+        value = arg if type(arg) is bytes else str(arg).encode()
+        parts.append(b"$%d\r\n%b\r\n" % (len(value), value) if value else b"$0\r\n\r\n")
+    return b"".join(parts)

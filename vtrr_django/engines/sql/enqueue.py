@@ -10,15 +10,17 @@ import contextlib
 import hashlib
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from functools import partial
+from dataclasses import dataclass, field
+from functools import cache, partial
 from typing import Any, NamedTuple
 
 from django.db import IntegrityError
 
 from vtrr_django.db.cursor import Cursor, insert_chunks, placeholders
+from vtrr_django.db.dialect import Dialect
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.procedures import Declined
+from vtrr_django.db.sqlite_lock import wait_until_unlocked
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
@@ -55,6 +57,9 @@ _MAX_CALL_BYTES, _ROW_BYTES = 8 * 1024 * 1024, 150
 _MAX_CALL_JOBS = 10_000
 """Limited because a project's ``statement_timeout`` applies to the whole procedure call."""
 
+_LOOP_SECONDS = 0.001
+"""An enqueue that follows another this soon expects that SQLite is still unlocked."""
+
 _MAX_CLOCK_SKEW = 60_000_000  # microseconds
 _MAX_LOCKS, _LOCK_SECONDS = 20, 10
 _CONFLICT = "Another transaction added a job with the same id or msg_id to queue {}."
@@ -79,15 +84,23 @@ class Enqueuer:
     config: QueueConfig
     store: Store
     partitions: Partitions
+    _stored_at: float = field(default=0.0, init=False)
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
+        if self.store.dialect.serial and time.monotonic() > self._stored_at + _LOOP_SECONDS:
+            self._wait_for_sqlite()
         ids, inserted = self._store_all(jobs, shares)
+        self._stored_at = time.monotonic()
         if precedences := _precedences(inserted.jobs, shares, marked=inserted.marked):
             # If this fails, Django logs the error and the next reclaim activates the partitions.
             after_commit(self.store.alias, lambda: self._activate(inserted, precedences, shares))
         elif inserted.marked:
             self._notify()
         return ids
+
+    def _wait_for_sqlite(self) -> None:
+        if not self.store.in_transaction:
+            self.store.call(lambda cursor: wait_until_unlocked(self.store.connection))
 
     def _activate(
         self, inserted: _Inserted, precedences: dict[str, int | None], shares: Mapping[str, float]
@@ -107,10 +120,12 @@ class Enqueuer:
         self, jobs: Sequence[NewJob], shares: Mapping[str, float]
     ) -> tuple[list[str], _Inserted]:
         """Insert the jobs that are not duplicates. Also return each job's new or existing id."""
-        if len(jobs) == 1 and not _has_keys(jobs):
-            marked = _can_mark(jobs[0])
-            self.store.call(partial(self._insert_one, job=jobs[0], mark=marked))
-            return [jobs[0].id], _Inserted(jobs, marked)
+        if len(jobs) == 1 and (job := jobs[0]).msg_id is None and not job.given_id:
+            if _can_mark(job):
+                self.store.call(lambda cursor: self._insert_marked(cursor, job))
+                return [job.id], _Inserted(jobs, marked=True)
+            self.store.call(lambda cursor: self._insert_all(cursor, jobs))
+            return [job.id], _Inserted(jobs)
         size = sum(len(job.payload) + _ROW_BYTES for job in jobs)
         if (
             size <= _MAX_CALL_BYTES
@@ -123,9 +138,11 @@ class Enqueuer:
         work = partial(self._store, jobs=jobs, insert=self._insert_new)
         return self.store.transact(work, timeouts=slow(len(jobs)))
 
-    def _insert_one(self, cursor: Cursor, job: NewJob, *, mark: bool) -> None:
-        target, params = self._values_sql(cursor, [job], mark=mark)
-        cursor.run(f"INSERT INTO {target}", params, reserve=_HISTORY_BYTES)
+    def _insert_marked(self, cursor: Cursor, job: NewJob) -> None:
+        params = [*self._values(job), *cursor.dialect.clock_params() * 2]
+        if cursor.dialect.serial:
+            params += self.name, job.partition_key, -job.priority
+        cursor.run(_insert_marked_sql(cursor.dialect), params, reserve=_HISTORY_BYTES)
 
     def _insert_all(self, cursor: Cursor, jobs: Sequence[NewJob], *, new_only: bool = False) -> int:
         """Insert jobs and return how many were stored. ``new_only`` skips conflicting rows."""
@@ -155,11 +172,8 @@ class Enqueuer:
             rows.append((*self._values(job), state, max(due, now), now, 0, 0.0))
         return rows
 
-    def _values_sql(
-        self, cursor: Cursor, jobs: Sequence[NewJob], *, mark: bool = False
-    ) -> tuple[str, list[Any]]:
+    def _values_sql(self, cursor: Cursor, jobs: Sequence[NewJob]) -> tuple[str, list[Any]]:
         """Return the SQL that follows INSERT INTO, and its parameters."""
-        expires = NOT_ACTIVATED if mark else "NULL"
         clock, clock_params = cursor.dialect.clock, cursor.dialect.clock_params()
         values: list[str] = []
         params: list[Any] = []
@@ -174,9 +188,9 @@ class Enqueuer:
             elif after := _delay(job):
                 state = f"{SCHEDULED}"
                 due, due_params = f"{clock} + %s", [*clock_params, after]
-            values.append(f"({_OWN_PLACEHOLDERS}, {state}, {due}, {clock}, 0, 0.0, {expires})")
+            values.append(f"({_OWN_PLACEHOLDERS}, {state}, {due}, {clock}, 0, 0.0)")
             params += [*self._values(job), *due_params, *clock_params]
-        return f"{JOB} ({_COLUMNS}, lease_expires_at) VALUES {', '.join(values)}", params
+        return f"{JOB} ({_COLUMNS}) VALUES {', '.join(values)}", params
 
     def _values(self, job: NewJob) -> tuple[Any, ...]:
         return (
@@ -282,6 +296,25 @@ class Enqueuer:
     def in_use(self, cursor: Cursor, column: str, values: Sequence[str]) -> set[str]:
         """Return the ``values`` that live jobs have in ``column``, which is "id" or "msg_id"."""
         return {value for (value,) in Lookup(JOB, column, column).rows(cursor, self.name, values)}
+
+
+@cache
+def _insert_marked_sql(dialect: Dialect) -> str:
+    """Return the INSERT for a ready job whose partition the next lease activates.
+
+    A job behind another needs no mark. Only SQLite ensures that the other isn't leased meanwhile.
+    """
+    mark = f"{NOT_ACTIVATED}"
+    if dialect.serial:
+        mark = (
+            f"CASE WHEN NOT EXISTS (SELECT 1 FROM {JOB}{dialect.using('vtrr_job_line')} "
+            f"WHERE queue = %s AND state = {READY} AND partition_key = %s AND precedence <= %s) "
+            f"THEN {mark} END"
+        )
+    return (
+        f"INSERT INTO {JOB} ({_COLUMNS}, lease_expires_at) "
+        f"VALUES ({_OWN_PLACEHOLDERS}, {READY}, {dialect.clock}, {dialect.clock}, 0, 0.0, {mark})"
+    )
 
 
 def _precedences(

@@ -142,6 +142,8 @@ class Finisher:
                 [*params, *tokens, *dialect.clock_params()],
             )
             jobs = [EndedJob(*row) for row in rows]
+            if len(jobs) == len(ids):
+                return jobs
         # On PostgreSQL, that statement misses a job whose lease is being renewed.
         locked = self._lock(cursor, ids - {job.id for job in jobs}, ENDED_COLUMNS).values()
         ours = [job for job in locked if job.token in tokens]

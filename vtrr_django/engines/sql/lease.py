@@ -111,7 +111,7 @@ class Leaser:
         if candidates:
             self._apply_limits(cursor, candidates)
             result.has_limits = any(one.capacity < math.inf for one in candidates)
-            now = self._fetch_jobs(cursor, candidates, max(2, n // len(candidates) + 1))
+            now = self._fetch_jobs(cursor, candidates, math.ceil(n / len(candidates)) + 1)
             for candidate in candidates:
                 if candidate.is_timed(self.config):
                     tokens = candidate.tokens(self.config, now)

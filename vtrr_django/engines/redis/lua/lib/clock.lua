@@ -24,9 +24,16 @@ local now = tonumber(clock[1]) * 1000000 + tonumber(clock[2]) -- microseconds
 
 local sequence -- The last tick allocated by this call.
 
--- tostring() would keep only 14 digits.
+-- tostring() would keep only 14 digits. Formatting is slow, also when Redis does it for a command's
+-- argument, and a call's jobs share most numbers.
+local texts = {}
 local function text(number)
-  return string.format(number % 1 == 0 and number < 1e15 and '%d' or '%.17g', number)
+  local found = texts[number]
+  if not found then
+    found = string.format(number % 1 == 0 and number < 1e15 and '%d' or '%.17g', number)
+    if number == number then texts[number] = found end -- A table refuses NaN as an index.
+  end
+  return found
 end
 
 local virtual_time

@@ -61,7 +61,8 @@ local function send_to_history(job, details, timeouts, runtime, failure, result)
     entry = call('XADD', key.outbox_results, '*', 'job', record)
   elseif rule_outbox_size then
     -- Completed jobs far beyond the retention would be pruned anyway.
-    entry = call('XADD', key.outbox_completed, 'MAXLEN', '~', rule_outbox_size, '*', 'job', record)
+    entry = call('XADD', key.outbox_completed, 'MAXLEN', '~', text(rule_outbox_size), '*',
+      'job', record)
   else
     entry = call('XADD', key.outbox_completed, '*', 'job', record)
   end

@@ -17,8 +17,10 @@ local function range_of(name)
 end
 
 local function unpack_uuid(member, from)
-  return string.format('%02x%02x%02x%02x-%02x%02x-%02x%02x-%02x%02x-%02x%02x%02x%02x%02x%02x',
-    string.byte(member, from, from + 15))
+  local a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p = string.byte(member, from, from + 15)
+  -- Each conversion is slow, so it takes several bytes.
+  return string.format('%08x-%04x-%04x-%04x-%06x%06x', ((a * 256 + b) * 256 + c) * 256 + d,
+    e * 256 + f, g * 256 + h, i * 256 + j, (k * 256 + l) * 256 + m, (n * 256 + o) * 256 + p)
 end
 
 local function id_of(member, name_length)
@@ -46,7 +48,7 @@ end
 -- Return a partition's first `count` ready jobs, unpacking blocks as needed.
 local function first_ready(part, count)
   local from, to = range_of(part.name)
-  local first = call('ZRANGEBYLEX', key.line, from, to, 'LIMIT', 0, count)
+  local first = call('ZRANGEBYLEX', key.line, from, to, 'LIMIT', '0', text(count))
   while part.packed > 0 and not (first[count] and goes_before(first[count], part)) do
     backlog().unpack_block(part)
     first = call('ZRANGEBYLEX', key.line, from, to, 'LIMIT', 0, count)

@@ -51,10 +51,11 @@ local function save_leases(jobs, expires, worker, token)
     local pair = 2 * index - 1
     ids[index] = job.id
     ends[pair], ends[pair + 1] = expires, job.id
-    tokens[pair], tokens[pair + 1] = job.id, token .. index
-    job.claimed = string.format('%d', now - (counts_slots and job.slot or 0))
+    job.token = token .. text(index)
+    tokens[pair], tokens[pair + 1] = job.id, job.token
+    job.claimed = text(now - (counts_slots and job.slot or 0))
     local charged = measured and cost().start(partition_of(job.name)) or 0
-    infos[pair], infos[pair + 1] = job.id, string.format('%s %d %s', job.claimed, charged, worker)
+    infos[pair], infos[pair + 1] = job.id, job.claimed .. ' ' .. text(charged) .. ' ' .. worker
   end
   if counts_slots then slots().record(jobs, 1) end
   local tasks = call('HMGET', key.task, unpack(ids))
@@ -73,7 +74,7 @@ end
 -- Return the `queue` entry to lease for a slot, or nil. Also return the lowest virtual time.
 local function next_entry(slot, reserved)
   if not (measured or reserved) then
-    local first = call('ZRANGE', key.queue, 0, 0, 'WITHSCORES')
+    local first = call('ZRANGE', key.queue, '0', '0', 'WITHSCORES')
     local tag = tonumber(first[2] or '')
     return tag and { id = first[1], tag = tag, job = read_meta(first[1]) }, tag
   end
@@ -147,8 +148,9 @@ local function lease(n, worker, seconds, token, demand)
       details = call('HGET', key.details, job.id) or ''
       log = call('HGET', key.attempts, job.id) or ''
     end
-    local fields = { job.id, tasks[index], job.meta, timeouts, details, log, token .. index }
-    for _, field in ipairs(fields) do reply[#reply + 1] = field end
+    local at = 7 * (index - 1)
+    reply[at + 1], reply[at + 2], reply[at + 3] = job.id, tasks[index], job.meta
+    reply[at + 4], reply[at + 5], reply[at + 6], reply[at + 7] = timeouts, details, log, job.token
   end
   return reply
 end

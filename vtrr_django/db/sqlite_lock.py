@@ -1,0 +1,42 @@
+"""Find a gap between a busy worker's transactions on SQLite.
+
+SQLite doesn't queue its writers. One that finds the database locked sleeps for longer each time, up
+to 0.1 seconds, and so can keep missing the few milliseconds in which a worker runs its short jobs.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Any
+
+MAX_MILLISECONDS = 200
+"""A lock that is held for longer is left to SQLite's own waiting."""
+
+
+def wait_until_unlocked(connection: Any) -> None:
+    """Poll the write lock each millisecond until it is free. Do nothing inside a transaction."""
+    # The driver's connection keeps this out of assertNumQueries().
+    driver = connection.connection
+    with connection.wrap_database_errors:
+        if driver.in_transaction:
+            return
+        [(timeout,)] = driver.execute("PRAGMA busy_timeout").fetchall()
+        attempts = min(timeout, MAX_MILLISECONDS)
+        try:
+            driver.execute("PRAGMA busy_timeout = 1")
+            while attempts and not _is_unlocked(driver):
+                attempts -= 1
+        finally:
+            driver.execute(f"PRAGMA busy_timeout = {timeout:d}")
+
+
+def _is_unlocked(driver: sqlite3.Connection) -> bool:
+    try:
+        driver.execute("BEGIN IMMEDIATE")
+    except sqlite3.OperationalError as error:
+        if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY:
+            raise
+        return False
+    finally:
+        driver.rollback()
+    return True
