@@ -25,6 +25,7 @@ from benchmarks import (
     rates,
     replay,
     shares,
+    snapshot,
     workers,
 )
 from benchmarks.databases import SQL_STORES, STORES
@@ -36,6 +37,8 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "latency": (latency.measure, ["postgres", "mariadb"]),
     "pickup": (workers.pickup, list(workers.PEERS)),
     "waits": (workers.waits, list(workers.PEERS)),
+    "short-waits": (workers.short_waits, STORES),
+    "snapshot": (snapshot.measure, ["postgres", "mariadb"]),
     "replay": (replay.measure, STORES),
     "shares": (shares.measure, STORES),
     "slots": (workers.slots, STORES),
@@ -81,7 +84,9 @@ def main() -> int:
                 continue
             print(f"{store}: {name} ...", flush=True)
             played = Replay(options.trace, options.every, options.slots, options.speed)
-            bench = Bench(store, options.scale, options.rounds, options.only, played)
+            bench = Bench(
+                store, options.scale, options.rounds, options.only, played, options.baseline
+            )
             try:
                 results += [(store, result) for result in measure(bench)]
             except BenchmarkFailed as error:  # Print the other results anyway.
@@ -123,9 +128,12 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--only",
         default="",
-        help="use only the parts of pages, rates, neighbors, batches, latency, replay or shares "
-        "with this in their names; "
+        help="use only the parts of pages, rates, neighbors, batches, latency, replay, shares or "
+        "snapshot, or the peers of throughput, with this in their names; "
         "make_fair limits waits to Celery with and without make_fair()",
+    )
+    parser.add_argument(
+        "--baseline", type=Path, help="another checkout to compare with in throughput"
     )
     parser.add_argument(
         "--chart",
@@ -150,6 +158,8 @@ def _parse() -> argparse.Namespace:
     for name in ("scale", "rounds", "every", "slots", "speed"):
         if not getattr(options, name) > 0:
             parser.error(f"--{name} must be positive")
+    if options.baseline and not (options.baseline / "vtrr_django").is_dir():
+        parser.error(f"--baseline {options.baseline} has no folder vtrr_django")
     options.names = options.names or list(BENCHMARKS)
     return options
 

@@ -39,6 +39,7 @@ class Library:
         is_peer: Whether it runs in the peers' virtual environment.
         has_broker: Whether it needs Redis as Celery's broker, whatever the store.
         settings: The rest of ``VTRR``.
+        checkout: The folder with another version of vtrr-django to use.
     """
 
     name: str
@@ -47,6 +48,7 @@ class Library:
     is_peer: bool = False
     has_broker: bool = False
     settings: Mapping[str, Any] = field(default_factory=dict)
+    checkout: str = ""
 
 
 class Deployment:
@@ -63,6 +65,7 @@ class Deployment:
             "databases": {name: stack.enter_context(databases.create(store)) for name in aliases},
             "queues": {name: engine | queue for name, queue in library.queues.items()},
             "settings": library.settings,
+            "checkout": library.checkout,
             "redis": redis_url,
             "logs": str(self.logs),
         }
@@ -140,6 +143,7 @@ class Bench:
     rounds: int
     only: str
     replay: Replay
+    baseline: Path | None = None
 
     def size(self, full: int, step: int = 1, least: int = 1) -> int:
         """Apply ``--scale`` to a count, and round it to a multiple of ``step``."""

@@ -56,6 +56,8 @@ def _requirements() -> list[str]:
         wanted.append("django-ox~=1.9.0")
     if django.VERSION < (6, 0):
         wanted.append("django-tasks>=0.12,<0.13")  # Django's own Tasks come with 6.0
+    else:
+        wanted.append("dj-queue~=0.14.2")
     for driver in ("psycopg", "psycopg-binary", "mysqlclient", "PyMySQL", "redis", "hiredis"):
         try:
             wanted.append(f"{driver}=={metadata.version(driver)}")

@@ -11,18 +11,21 @@ from collections.abc import Iterator
 from itertools import accumulate
 from statistics import median
 
+import django
+
 from benchmarks import chart, databases
 from benchmarks.chart import Point
 from benchmarks.harness import REPORT_EVERY, Bench, Deployment, Library, Measurements, per_second
 from benchmarks.results import BenchmarkFailed, Result, compare, megabytes, milliseconds, p99, rate
 
 VTRR = Library("vtrr-django", "vtrr")
-TUNED = Library("tuned", "vtrr", {"default": {"PREFETCH": 100, "COMPLETED_RETENTION": 0}})
+RUNTIME = Library('COST="runtime"', "vtrr", {"default": {"COST": "runtime"}})
 HUEY = Library("Huey", "huey", is_peer=True)
 PROCRASTINATE = Library("Procrastinate", "procrastinate", is_peer=True)
 PGQUEUER = Library("PgQueuer", "pgqueuer", is_peer=True)
 AWA = Library("awa-pg", "awa", is_peer=True)
 OX = Library("django-ox", "ox", is_peer=True)
+DJ_QUEUE = Library("dj-queue", "dj_queue", is_peer=True)
 TASKS_DB = Library("django-tasks-db", "tasks_db", is_peer=True)
 CELERY = Library("Celery", "celery", has_broker=True)
 FAIR_CELERY = Library(chart.FAIR_CELERY, "fair_celery", has_broker=True)
@@ -35,6 +38,8 @@ PEERS = {
     "postgres": [PGQUEUER, AWA, PROCRASTINATE, *([OX] if sys.version_info >= (3, 12) else [])],
     "redis": [HUEY, CELERY],
 }
+if django.VERSION >= (6, 0):
+    PEERS["postgres"].append(DJ_QUEUE)
 
 # django-tasks-db keeps all its results, so vtrr-django does too when they are compared.
 FULL_HISTORY = {"default": {"COMPLETED_RETENTION": None}}
@@ -54,12 +59,15 @@ def throughput(bench: Bench) -> Iterator[Result]:
             times = deployment.all_reports(jobs // REPORT_EVERY)
             return {"enqueue": jobs / seconds, "run": per_second(times), "MB": worker.megabytes()}
 
-    runs = bench.measure([VTRR, TUNED, *PEERS[bench.store]], run)
-    for peer in PEERS[bench.store]:
-        ours, tuned, theirs = runs[VTRR], runs[TUNED], runs[peer]
+    peers = [peer for peer in PEERS[bench.store] if bench.only in peer.name]
+    if bench.baseline:
+        peers.append(Library("baseline", "vtrr", checkout=str(bench.baseline.resolve())))
+    runs = bench.measure([RUNTIME, VTRR, *peers], run)
+    for peer in peers:
+        ours, measured, theirs = runs[VTRR], runs[RUNTIME], runs[peer]
         yield compare("enqueue one job", rate, ours["enqueue"], peer.name, theirs["enqueue"])
         yield compare("run no-op jobs", rate, ours["run"], peer.name, theirs["run"])
-        yield compare("run no-op jobs, tuned", rate, tuned["run"], peer.name, theirs["run"])
+        yield compare(f"the same, {RUNTIME.name}", rate, measured["run"], peer.name, theirs["run"])
         yield compare("worker memory", megabytes, ours["MB"], peer.name, theirs["MB"])
 
 
@@ -128,6 +136,26 @@ def waits(bench: Bench) -> Iterator[Result]:
     if FAIR_CELERY in libraries:
         for pool in CELERY_POOLS:
             yield from _beside_celery(bench, pool, bench.size(300, least=10), 0.02, ["run"])
+
+
+def short_waits(bench: Bench) -> Iterator[Result]:
+    """Measure a small tenant's p99 wait behind no-op and 1 ms jobs, which are prefetched."""
+    small_jobs = bench.size(200, least=2)
+
+    def run(seconds: float) -> Measurements:
+        producer = deployment.producer
+        producer.call("trickle", n=1, pause=0, seconds=0)  # This shows that the worker has started.
+        producer.call("flood", n=small_jobs * (50 if seconds else 250), seconds=seconds)
+        with deployment.worker():
+            deployment.all_reports(1, name="waits")
+            producer.call("trickle", n=small_jobs, pause=0.01, seconds=seconds)
+            return {"p99": p99(deployment.all_reports(1 + small_jobs, name="waits")[1:])}
+
+    with bench.deploy(VTRR) as deployment:
+        runs = bench.alternate([0, JOB_SECONDS], run)
+    for seconds, found in runs.items():
+        what = f"small tenant's p99 wait behind {'1 ms' if seconds else 'no-op'} jobs"
+        yield Result(what, milliseconds(median(found["p99"])))
 
 
 def make_fair(bench: Bench) -> Iterator[Result]:

@@ -59,7 +59,8 @@ def timed(tenant: str, sent_at: float, seconds: float) -> None:
     """Sleep. A job of the small tenant first reports how long it waited."""
     if tenant == "small":
         report(time.time() - sent_at, "waits")
-    time.sleep(seconds)
+    if seconds:
+        time.sleep(seconds)
 
 
 def played(tenant: str, sent_at: float, seconds: float) -> None:

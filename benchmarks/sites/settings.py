@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import sys
 
 from tests.services import install_mysql_driver
 
 _config = json.loads(os.environ["VTRR_BENCH"])
+if _config.get("checkout"):
+    sys.path.insert(0, _config["checkout"])
 
 MODULE, REDIS_URL, LOGS = _config["module"], _config["redis"], _config["logs"]
 VTRR = {"QUEUES": _config["queues"], **_config["settings"]}
@@ -20,6 +23,7 @@ if DATABASES["default"]["ENGINE"].endswith("mysql"):
 _APPS = {
     "awa": [],
     "celery": [],
+    "dj_queue": ["dj_queue"],
     "huey": [],
     "ox": ["django_ox"],
     "pgqueuer": [],
@@ -30,12 +34,16 @@ _APPS = {
 INSTALLED_APPS = _APPS.get(MODULE, ["vtrr_django"])
 
 _TASK_BACKENDS = {
+    "dj_queue": "dj_queue.backend.DjQueueBackend",
     "fair_backend": "vtrr_django.backend.FairBackend",
     "ox": "django_ox.backend.OxBackend",
     "tasks_db": "django_tasks_db.DatabaseBackend",
 }
 if MODULE in _TASK_BACKENDS:
-    TASKS = {"default": {"BACKEND": _TASK_BACKENDS[MODULE]}}
+    TASKS: dict[str, dict[str, object]] = {"default": {"BACKEND": _TASK_BACKENDS[MODULE]}}
+if MODULE == "dj_queue":
+    _WORKER = {"threads": 4, "prefetch_multiplier": 10, "polling_interval": 0.01}
+    TASKS["default"]["OPTIONS"] = {"workers": [_WORKER], "preserve_finished_jobs": False}
 
 if MODULE == "pages":
     _CONTRIB = "django.contrib"

@@ -51,6 +51,19 @@ def gather_statistics() -> None:
                 cursor.execute("VACUUM ANALYZE")
 
 
+def hold_snapshot() -> None:
+    """Begin a transaction that keeps seeing the database as it is now."""
+    connection.set_autocommit(False)
+    with connection.cursor() as cursor:
+        cursor.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        cursor.execute("SELECT count(*) FROM django_migrations")
+
+
+def drop_snapshot() -> None:
+    connection.rollback()
+    connection.set_autocommit(True)
+
+
 @functools.cache
 def redis_client() -> Any:
     import redis  # noqa: PLC0415 - it is optional

@@ -67,9 +67,9 @@ def flood(n: int, seconds: float) -> None:
     timed.queue("large", [{"args": ["large", 0, seconds]}] * n)
 
 
-def send_no_ops(n: int) -> None:
-    for tenant in range(10):
-        no_op.queue(f"tenant {tenant}", [{}] * (n // 10))
+def send_no_ops(n: int, tenants: int = 10) -> None:
+    for tenant in range(tenants):
+        no_op.queue(f"tenant {tenant}", [{}] * (n // tenants))
 
 
 def send_waits(n: int, seconds: float) -> None:
