@@ -25,7 +25,7 @@ def postgres_url() -> str:
 
 
 def _tables() -> list[str]:
-    return [model._meta.db_table for model in apps.get_models()]
+    return [model._meta.db_table for model in apps.get_models() if model._meta.managed]
 
 
 def empty_tables() -> None:

@@ -16,7 +16,7 @@ def test_it_polls_until_the_lock_is_free_or_the_time_is_up(tmp_path, timeout, fr
     tried = []
 
     def trace(sql):
-        if sql.startswith("BEGIN"):
+        if sql.startswith("DELETE"):
             tried.append(sql)
             if len(tried) == free_at:
                 writer.rollback()
@@ -25,6 +25,7 @@ def test_it_polls_until_the_lock_is_free_or_the_time_is_up(tmp_path, timeout, fr
         closing(sqlite3.connect(tmp_path / "db", isolation_level=None)) as writer,
         closing(sqlite3.connect(tmp_path / "db", timeout / 1000, isolation_level=None)) as driver,
     ):
+        driver.execute("CREATE TABLE vtrr_django_queuestate (queue)")
         writer.execute("BEGIN IMMEDIATE")
         driver.set_trace_callback(trace)
         wait_until_unlocked(SimpleNamespace(connection=driver, wrap_database_errors=nullcontext()))
@@ -33,8 +34,10 @@ def test_it_polls_until_the_lock_is_free_or_the_time_is_up(tmp_path, timeout, fr
         assert driver.execute("PRAGMA busy_timeout").fetchall() == [(timeout,)]
 
 
-def test_a_transaction_that_django_does_not_know_of_is_kept():
+def test_a_write_whose_rows_are_being_iterated_is_kept():
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as driver:
-        driver.execute("BEGIN")
+        driver.execute("CREATE TABLE vtrr_django_queuestate (queue)")
+        driver.execute("CREATE TABLE own (id)")
+        rows = driver.execute("INSERT INTO own VALUES (1), (2) RETURNING id")
         wait_until_unlocked(SimpleNamespace(connection=driver, wrap_database_errors=nullcontext()))
-        assert driver.in_transaction
+        assert list(rows) == list(driver.execute("SELECT id FROM own")) == [(1,), (2,)]

@@ -9,17 +9,18 @@ from __future__ import annotations
 import sqlite3
 from typing import Any
 
+TAKE_LOCK = "DELETE FROM vtrr_django_queuestate WHERE 0"
+"""Unlike BEGIN, this needs no ROLLBACK, which would undo a write that the caller is iterating."""
+
 MAX_MILLISECONDS = 200
 """A lock that is held for longer is left to SQLite's own waiting."""
 
 
 def wait_until_unlocked(connection: Any) -> None:
-    """Poll the write lock each millisecond until it is free. Do nothing inside a transaction."""
+    """Poll the write lock each millisecond until it is free."""
     # The driver's connection keeps this out of assertNumQueries().
     driver = connection.connection
     with connection.wrap_database_errors:
-        if driver.in_transaction:
-            return
         [(timeout,)] = driver.execute("PRAGMA busy_timeout").fetchall()
         attempts = min(timeout, MAX_MILLISECONDS)
         try:
@@ -32,11 +33,9 @@ def wait_until_unlocked(connection: Any) -> None:
 
 def _is_unlocked(driver: sqlite3.Connection) -> bool:
     try:
-        driver.execute("BEGIN IMMEDIATE")
+        driver.execute(TAKE_LOCK)
     except sqlite3.OperationalError as error:
         if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY:
             raise
         return False
-    finally:
-        driver.rollback()
     return True

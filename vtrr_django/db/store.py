@@ -34,6 +34,7 @@ from vtrr_django.db.deadlines import NoReply, own_calls
 from vtrr_django.db.dialect import Dialect, dialect_of
 from vtrr_django.db.failover import discard, error_code, expire, is_read_only
 from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.sqlite_lock import TAKE_LOCK
 from vtrr_django.db.timeouts import QUICK, Timeouts, begin, is_idle_timeout
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
@@ -120,7 +121,7 @@ class Store:
         try:
             # The driver's connection keeps this out of assertNumQueries().
             with connection.wrap_database_errors:
-                connection.connection.execute("DELETE FROM vtrr_django_queuestate WHERE 0")
+                connection.connection.execute(TAKE_LOCK)
         except OperationalError as error:
             if not is_missing_table(error):  # The admin log's database may not have the table.
                 raise
