@@ -8,7 +8,7 @@ from unittest import mock
 
 from vtrr_django.db import dialect
 from vtrr_django.engines.redis import commands, scripts
-from vtrr_django.engines.sql import arrivals
+from vtrr_django.engines.sql import arrivals, enqueue
 
 
 class Clock:
@@ -27,6 +27,7 @@ class Clock:
             shifted = f"({sql} + {self.offset}000000)" if self.offset else sql
             object.__setattr__(one, "clock", shifted)
         arrivals._statements.cache_clear()
+        enqueue._insert_marked_sql.cache_clear()
 
     @contextmanager
     def installed(self):
