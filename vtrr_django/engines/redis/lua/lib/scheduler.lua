@@ -44,13 +44,24 @@ local function unblock()
   end
 end
 
+-- To insert into a small sorted set, Redis parses every score before the new member. Adding the
+-- last member first avoids that.
+local function save_expiry(ids, expires)
+  local sorted, members = { unpack(ids) }, {}
+  table.sort(sorted)
+  for index = #sorted, 1, -1 do
+    members[#members + 1] = expires
+    members[#members + 1] = sorted[index]
+  end
+  call('ZADD', key.inflight, unpack(members))
+end
+
 -- Store the leases and return the jobs' tasks.
 local function save_leases(jobs, expires, worker, token)
-  local ids, taken, ends, tokens, infos = {}, {}, {}, {}, {}
+  local ids, taken, tokens, infos = {}, {}, {}, {}
   for index, job in ipairs(jobs) do
     local pair = 2 * index - 1
     ids[index] = job.id
-    ends[pair], ends[pair + 1] = expires, job.id
     job.token = token .. text(index)
     tokens[pair], tokens[pair + 1] = job.id, job.token
     job.claimed = text(now - (counts_slots and job.slot or 0))
@@ -65,7 +76,7 @@ local function save_leases(jobs, expires, worker, token)
   end
   call('HDEL', key.task, unpack(ids))
   call('HSET', key.inflight_task, unpack(taken))
-  call('ZADD', key.inflight, unpack(ends))
+  save_expiry(ids, expires)
   call('HSET', key.lease, unpack(tokens))
   call('HSET', key.lease_info, unpack(infos))
   return tasks
