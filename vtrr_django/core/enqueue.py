@@ -230,7 +230,7 @@ class Insertion:
             ids = list(map(str, ids))  # A MatchedId would carry another tenant's key to the caller.
         events.enqueued(queue, jobs, ids, alias)
         if Exempt.TASK_ENQUEUED not in self._exempt:
-            events.django_tasks_enqueued(queue, jobs, ids)
+            events.django_tasks_enqueued(queue, self.new_jobs)
         if self._dispatcher is not None:
             dispatch_on_commit(self._dispatcher, jobs, alias)
         return ids

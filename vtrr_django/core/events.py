@@ -40,7 +40,7 @@ def enqueued(
     queue: TaskRegistry, jobs: Sequence[NewJob], ids: Sequence[str], alias: str | None
 ) -> None:
     """Send ``job_enqueued`` once database ``alias`` commits, or now if that is None."""
-    if not _is_heard(signals.job_enqueued, queue):
+    if not _has_receivers(signals.job_enqueued, queue):
         return
     ids = list(ids)  # The caller may change its list before the commit.
 
@@ -56,17 +56,17 @@ def enqueued(
     after_commit(alias, send)
 
 
-def django_tasks_enqueued(queue: TaskRegistry, jobs: Sequence[NewJob], ids: Sequence[str]) -> None:
-    """Send Django's ``task_enqueued`` for its tasks' jobs, unless ``ids`` shows a duplicate."""
-    for job, job_id in zip(jobs, ids, strict=True):
-        if job.id == job_id and (metadata := read_metadata(job.payload)):
+def django_tasks_enqueued(queue: TaskRegistry, jobs: Sequence[NewJob]) -> None:
+    """Send Django's ``task_enqueued`` for those of the new jobs that are its tasks."""
+    for job in jobs:
+        if metadata := read_metadata(job.payload):
             with _logging_errors("task_enqueued", queue, job.id):
                 integrations.django_tasks().send_enqueued(queue.name, job, metadata)
 
 
 def started(queue: TaskRegistry, job: LeasedJob, worker_id: str) -> None:
     """Send ``job_started``."""
-    if _is_heard(signals.job_started, queue):
+    if _has_receivers(signals.job_started, queue):
         _send(signals.job_started, queue, job=job, worker_id=worker_id)
 
 
@@ -170,7 +170,7 @@ def _logging_errors(signal: str, queue: TaskRegistry, job_id: str) -> Iterator[N
         worker_logger.exception("Could not send %s for job %s.", signal, job_id, extra=extra)
 
 
-def _is_heard(signal: Signal, queue: TaskRegistry) -> bool:
+def _has_receivers(signal: Signal, queue: TaskRegistry) -> bool:
     return bool(signal.receivers) and signal.has_listeners(queue)
 
 
