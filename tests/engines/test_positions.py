@@ -7,9 +7,10 @@ import pytest
 from django.db import connections, transaction
 
 from tests.clock import Clock
-from tests.contract.jobs import ack_all, drain, end, exchange, ids_of, put, take, take_prefetches
+from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, exchange, ids_of, put, take
 from tests.races.threads import Background
 from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.engines.sql.procedures import positions
 from vtrr_django.engines.sql.procedures.source import prefix
 
@@ -65,10 +66,11 @@ def committed_afterwards(store, engine, *keys, **fields):
         thread.result()
 
 
-def entries_read(store):
+def entries_skipped(store):
     with connections[store.alias].cursor() as cursor:
         cursor.execute(
-            f"SELECT {prefix()}entries_read() + sum(idx_tup_read) FROM pg_stat_user_indexes "
+            f"SELECT {prefix()}entries_skipped() + sum(idx_tup_read - idx_tup_fetch) "
+            "FROM pg_stat_user_indexes "
             "WHERE indexrelname IN ('vtrr_job_line', 'vtrr_job_lease', 'vtrr_job_due')"
         )
         return cursor.fetchone()[0]
@@ -76,9 +78,9 @@ def entries_read(store):
 
 def test_a_lease_skips_the_finished_jobs(store, bloat):
     engine = store.engine()
-    backlog, before = bloat(engine), entries_read(store)
+    backlog, before = bloat(engine), entries_skipped(store)
     assert [take(engine)[0].id for _ in range(10)] == backlog[:10]
-    assert 0 < entries_read(store) - before < positions.MANY_ENTRIES
+    assert entries_skipped(store) - before < positions.MANY_ENTRIES < before
 
 
 @pytest.mark.parametrize(
@@ -130,10 +132,19 @@ def test_other_changes_apply_at_once(store, bloat, cost):
     assert ids_of(take(engine, 200)) == [*backlog[3:], retried.id]
 
 
-def test_reserved_slots_are_still_counted(store, bloat):
+def test_a_reserve_counts_leases_that_are_shorter_than_the_earlier_ones(store, bloat):
     engine = store.engine(reserve=1, max_concurrency=1000)
     bloat(engine)
-    assert [len(take_prefetches(engine, 1, capacity=3)) for _ in range(3)] == [1, 1, 0]
+    request = LeaseRequest((), 1, "w", LEASE_SECONDS / 2, prefetches=(1,), capacity=3)
+    assert [len(engine.exchange(request).jobs) for _ in range(3)] == [1, 1, 0]
+
+
+def test_many_running_jobs_are_not_mistaken_for_a_snapshot(store):
+    engine = store.engine(cost="runtime")
+    put(engine, *["big"] * (positions.MANY_ENTRIES + 600))
+    for _ in range(positions.MANY_ENTRIES // 500 + 1):
+        assert len(take(engine, 500)) == 500
+    assert [exchange(engine).is_costly for _ in range(3)] == [False] * 3
 
 
 def test_a_flood_of_due_jobs_is_not_left_behind(store, bloat, clock):

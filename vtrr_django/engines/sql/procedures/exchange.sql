@@ -27,7 +27,7 @@ BEGIN
     IF request ? 'positions' THEN
         config := config || jsonb_build_object('positions', request -> 'positions');
     ELSE
-        entries := vtrr_v_entries_read();
+        entries := vtrr_v_entries_skipped();
     END IF;
     IF arrivals IS NULL THEN
         arrivals := vtrr_v_arrivals(config, n);
@@ -48,7 +48,7 @@ BEGIN
         );
         unsure := leased.activated || leased.deactivated
             || ARRAY(SELECT unnest(unsure) EXCEPT SELECT unnest(leased.still_active));
-        IF jobs IS NOT NULL AND vtrr_v_entries_read() - entries > :MANY_ENTRIES THEN
+        IF jobs IS NOT NULL AND vtrr_v_entries_skipped() - entries > :MANY_ENTRIES THEN
             positions := vtrr_v_new_positions(config, request ? 'arrivals');
         END IF;
     END IF;

@@ -170,7 +170,9 @@ BEGIN
         INTO busy, holders FROM (
             SELECT DISTINCT * FROM (
                 SELECT claimed_at, partition_key FROM vtrr_django_job
-                WHERE queue = name AND lease_expires_at > vtrr_v_position(config, 'oldest_lease')
+                WHERE queue = name AND lease_expires_at > vtrr_v_position(
+                    config, CASE WHEN unreserved IS NULL THEN 'oldest_lease' ELSE 'since' END
+                )
                 ORDER BY lease_expires_at
             ) leased
         ) slots_held;

@@ -6,7 +6,9 @@ remembered positions instead: a tenant's saved head, a recent time for new and d
 oldest lease.
 
 A job can appear behind a position, as when its transaction commits late. Positions are therefore
-forgotten after ``KEEP_SECONDS``, and whenever a lease finds nothing. Limits never depend on them.
+forgotten after ``KEEP_SECONDS``, and whenever a lease finds nothing.
+Until then, ``COST="runtime"`` may not count the slot of a new lease that is shorter than the rest.
+Concurrency limits, rates and ``RESERVE`` stay exact.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from collections.abc import Collection
 from typing import Any
 
 MANY_ENTRIES = 5000
-"""A lease that reads fewer index entries than this has little to gain from positions."""
+"""A lease that reads fewer dead index entries than this has little to gain from positions."""
 
 KEEP_SECONDS = 1.0
 

@@ -1,18 +1,24 @@
 -- Skip the index entries that an old snapshot keeps alive. See positions.py.
 --
 -- A lease's config may have "positions". An earlier lease has seen the jobs that were enqueued or
--- due before "since", and no lease expires before "oldest_lease". The backlogs of "keys" were read
--- from the start after "read_at".
+-- due before "since", and no lease that expires before "oldest_lease". A newer and shorter lease can
+-- expire sooner, so RESERVE doesn't rely on that. The backlogs of "keys" were read from the start
+-- after "read_at".
 
 CREATE FUNCTION vtrr_v_position(config jsonb, name text) RETURNS bigint LANGUAGE sql AS $$
     SELECT COALESCE((config -> 'positions' ->> name)::bigint, 0)
 $$;
 
--- Return a counter of the entries that this session has read. It only grows within a transaction.
-CREATE FUNCTION vtrr_v_entries_read() RETURNS bigint LANGUAGE sql AS $$
-    SELECT pg_stat_get_xact_tuples_returned(to_regclass('vtrr_job_line'))
-        + pg_stat_get_xact_tuples_returned(to_regclass('vtrr_job_lease'))
-        + pg_stat_get_xact_tuples_returned(to_regclass('vtrr_job_due'))
+CREATE FUNCTION vtrr_v_skipped_in(index regclass) RETURNS bigint LANGUAGE sql AS $$
+    SELECT pg_stat_get_xact_tuples_returned(index) - pg_stat_get_xact_tuples_fetched(index)
+$$;
+
+-- Count the entries that this session has read without fetching a live row. The counter only grows
+-- within a transaction.
+CREATE FUNCTION vtrr_v_entries_skipped() RETURNS bigint LANGUAGE sql AS $$
+    SELECT vtrr_v_skipped_in(to_regclass('vtrr_job_line'))
+        + vtrr_v_skipped_in(to_regclass('vtrr_job_lease'))
+        + vtrr_v_skipped_in(to_regclass('vtrr_job_due'))
 $$;
 
 -- If the worker had to prepare the lease, it may have left some new, due or expired jobs.
