@@ -1,6 +1,7 @@
 """The default prefetch is bounded by the time that its jobs take."""
 
 import time
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -71,10 +72,19 @@ def test_a_slow_job_after_many_fast_ones_keeps_no_other_job(monkeypatch, blocked
     for number in range(2200):
         source.put(number == 2000)
     with running([source]):
-        wait_until(lambda: blocked.began.is_set() and len(source.leased) == 1)
-        assert sum(one.kind is OutcomeKind.ACK for one in source.outcomes) == 2000
-        assert max(call.found for call in source.calls) > 10
-        blocked.go.set()
+        try:
+            wait_until(lambda: blocked.began.is_set() and len(source.leased) == 1)
+            assert sum(one.kind is OutcomeKind.ACK for one in source.outcomes) == 2000
+            assert max(call.found for call in source.calls) > 10
+        finally:
+            blocked.go.set()
+
+
+def test_a_stores_reply_can_ask_for_larger_prefetches(source_of):
+    source = source_of([0.0001] * 450)
+    exchange = source.exchange
+    source.exchange = lambda request: replace(exchange(request), is_costly=True)
+    assert max(sizes(source)) == 90
 
 
 @pytest.mark.parametrize(
