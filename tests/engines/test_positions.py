@@ -97,11 +97,15 @@ def test_a_late_commit_runs_when_the_positions_expire(store, bloat, clock, keys,
     assert ids_of(take(engine, len(late))) == late
 
 
-def test_a_late_commit_runs_at_once_if_nothing_else_can(store, bloat):
+@pytest.mark.parametrize(("key", "delay"), [("big", 0), ("small", 0), ("small", 1)])
+def test_a_late_commit_runs_at_once_if_nothing_else_can(store, bloat, key, delay):
     engine = store.engine()
-    with committed_afterwards(store, engine, "big") as late:
+    with committed_afterwards(store, engine, key, delay=delay) as late:
         backlog = bloat(engine)
-    assert ids_of(drain(engine, 50)) == backlog + late
+    found = ids_of(drain(engine, 50))
+    if delay:  # The empty lease has dropped the positions.
+        found += ids_of(take(engine))
+    assert found == backlog + late
 
 
 def test_a_late_commit_runs_although_the_full_scan_served_another_tenant(store, bloat, clock):
