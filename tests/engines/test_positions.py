@@ -145,9 +145,11 @@ def test_a_reserve_counts_leases_that_are_shorter_than_the_earlier_ones(store, b
 
 def test_many_running_jobs_are_not_mistaken_for_a_snapshot(store):
     engine = store.engine(cost="runtime")
-    put(engine, *["big"] * (positions.MANY_ENTRIES + 600))
-    for _ in range(positions.MANY_ENTRIES // 500 + 1):
+    for number in range(positions.MANY_ENTRIES // 500 + 1):
+        # Another test's transaction can keep dead entries, so no tenant may have many.
+        put(engine, *[f"tenant {number}"] * 500)
         assert len(take(engine, 500)) == 500
+    put(engine, *["new"] * 3)
     assert [exchange(engine).is_costly for _ in range(3)] == [False] * 3
 
 
