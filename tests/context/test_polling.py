@@ -71,7 +71,8 @@ def test_only_the_projects_code_is_traced(tmp_path, request, sdk, runner, store)
         worker.terminate()
         worker.end()
 
-    calls = [call["text"] for call in site.read("calls")]
+    # Sentry sends each trace's spans together, so they can arrive in another order.
+    calls = [call["text"] for call in sorted(site.read("calls"), key=lambda call: call["at"])]
     start, end = calls.index("SELECT 'job'"), calls.index("SELECT 'enqueued'")
     assert start <= 2, calls  # These check the store at startup.
     assert calls[end + 1 :] == ([] if runner == "remote" else ["SELECT 'receiver'"])

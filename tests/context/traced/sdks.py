@@ -22,7 +22,7 @@ def sentry():
                     for span in data["items"]:
                         op = span["attributes"].get("sentry.op", {}).get("value", "")
                         if op.startswith(("db", "http.client")):
-                            write("calls", text=span["name"])
+                            write("calls", text=span["name"], at=span["end_timestamp"])
 
     integrations = [LoggingIntegration(event_level="ERROR")]
     sentry_sdk.init(transport=Files(), traces_sample_rate=1, integrations=integrations)
@@ -31,7 +31,7 @@ def sentry():
 def opentelemetry():
     class File(SpanProcessor):
         def on_end(self, span):
-            write("calls", text=span.attributes.get("db.statement", span.name))
+            write("calls", text=span.attributes.get("db.statement", span.name), at=span.end_time)
 
     provider.add_span_processor(File())
     for name in ("SQLite3", "Redis", "HTTPXClient"):
