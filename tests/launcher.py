@@ -218,6 +218,7 @@ def _serve(preload=None):
         until(lambda: os.getsid(server) == server, "the server's session")
         os._exit(0)
     os.setsid()
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # Under nohup, the children would ignore it.
 
     *streams, descriptor = _fork_on_request()
     os.setsid()
