@@ -1,14 +1,17 @@
 """Connections that stop answering without being closed, and statements that are only slow."""
 
+import time
 from queue import SimpleQueue
 
 import pytest
 from django.db import connections
 
+from tests.clock import Clock
 from tests.network.conftest import SECONDS, SLEEP
 from tests.races.waiting import until
 from vtrr_django import StoreUnavailable
 from vtrr_django.db import activity, sessions
+from vtrr_django.domain.leasing import outage_grace
 from vtrr_django.execution.listening import ListenerThread
 from vtrr_django.health import check_health
 from vtrr_django.models.tables import BUCKET, JOB
@@ -113,6 +116,23 @@ class TestInAnyProcess:
                 site.enqueue("acme")
             assert site.queue.depth().ready == 1
         until(lambda: not is_connected(connection, session), "the session to end", SECONDS)
+
+    @pytest.mark.parametrize(("is_silent", "seconds"), [(True, 25), (False, 3)])
+    def test_an_outage_that_only_the_connections_check_noticed_gets_the_full_grace_period(
+        self, site, monkeypatch, is_silent, seconds
+    ):
+        site.configure(LEASE_SECONDS=6)
+        source, granted = site.queue.source, []
+        monkeypatch.setattr(site.queue.engine, "grant_grace", lambda span, _: granted.append(span))
+        monkeypatch.setattr(source.contact, "_reached_at", time.monotonic())
+        with site.relayed() as connection:
+            site.enqueue("acme")
+            if is_silent:
+                site.relay.silence()
+            assert connection.is_usable() is not is_silent
+        monkeypatch.setattr(outage_grace, "time", Clock(time.monotonic() + 30))
+        source.with_grace(source.reclaim_before)
+        assert granted == [seconds]
 
     def test_a_slow_statement_completes(self, site):
         sleep = SLEEP[site.store.name].format(4)

@@ -18,6 +18,7 @@ from vtrr_django.core.atomic import Call
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.unique.merging import set_options
 from vtrr_django.core.unique.starting import settle_postponed, start_unique
+from vtrr_django.db.failover import last_expiry
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
@@ -55,7 +56,7 @@ class LocalSource(JobSource):
 
     def __init__(self, queue: BaseQueue, maintained: Maintained) -> None:
         self.queue, self.name, self.maintained = queue, queue.name, maintained
-        self.contact = Contact(self._grant_grace)
+        self.contact = Contact(self._grant_grace, lambda: last_expiry(self.config.database))
         self._reserve = Reserve()
 
     def _grant_grace(self, seconds: float, gap: float) -> None:

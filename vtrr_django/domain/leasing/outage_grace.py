@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from typing import Final, TypeVar
@@ -27,10 +28,17 @@ class Contact:
     After an error or a long gap, other workers may have been cut off too, so their leases get a
     grace period. It is saved in the store, so that other processes respect it as well. Threads need
     no lock, because each one that notices the gap grants the same grace period.
+
+    A connection's health check can outlast an outage and reconnect without an error. ``lost_at``
+    therefore returns the ``time.monotonic()`` when this process last gave up a connection.
     """
 
-    def __init__(self, grant_grace: Callable[[float, float], object]) -> None:
-        self._grant_grace = grant_grace
+    def __init__(
+        self,
+        grant_grace: Callable[[float, float], object],
+        lost_at: Callable[[], float] = lambda: -math.inf,
+    ) -> None:
+        self._grant_grace, self._lost_at = grant_grace, lost_at
         self._reached_at: float | None = None
         self._failed = False
 
@@ -49,6 +57,7 @@ class Contact:
         The operation gets the ``time.monotonic()`` after which it must not reclaim any more.
         """
         now = time.monotonic()
+        was_cut_off = self._reached_at is not None and self._lost_at() > self._reached_at
         if self._reached_at is None:
             self._reached_at = now - STARTUP_GAP_SECONDS - config.lease_seconds
         # A healthy lease always has half of its time left.
@@ -56,7 +65,7 @@ class Contact:
         try:
             if self._failed or (gap > max_gap and config.heartbeat):
                 # Reconnecting after a real outage takes time, however short the leases are.
-                is_long = self._failed and gap > config.lease_seconds
+                is_long = (self._failed or was_cut_off) and gap > config.lease_seconds
                 seconds = gap if is_long else config.lease_seconds / 2
                 self._grant_grace(min(GRACE_SECONDS, seconds), gap)
                 self._failed = False
