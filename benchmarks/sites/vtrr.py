@@ -72,6 +72,16 @@ def send_no_ops(n: int, tenants: int = 10) -> None:
         no_op.queue(f"tenant {tenant}", [{}] * (n // tenants))
 
 
+def send_blocked(n: int) -> None:
+    """Enqueue jobs that wait for a lock whose holder will retry in an hour."""
+    no_op.queue("large", [{"lock": "blocked", "ordered": True}] * (n + 1))
+    queue.retry(queue.lease()[0], 3600)
+
+
+def send_ordered(n: int) -> None:
+    no_op.queue("large", [{"lock": "free", "ordered": True}] * n)
+
+
 def send_waits(n: int, seconds: float) -> None:
     for tenant in range(10):
         wait.queue(f"tenant {tenant}", [{"args": [seconds]}] * (n // 10))

@@ -22,13 +22,15 @@ queue = get_queue("uploads")
 GIVEN_UP = "This file could not be processed. Please ask an administrator to retry it."
 
 
-@queue.task(soft_time_limit=60, time_limit=90)
+@queue.task(lock="upload/{upload_id}", soft_time_limit=60, time_limit=90)
 def process_upload(self: Any, upload_id: int) -> None:
     """Examine a file and save the results in its row.
 
     A large text is counted in parts. Between them, the job can give its slot to another tenant or
     end for a deployment, and then resumes. A part that runs twice saves the same values again. A
     damaged file is recorded as a result, because a retry wouldn't help.
+
+    The lock keeps two jobs from writing the same thumbnails, if a failed job is copied twice.
     """
     upload = Upload.objects.filter(pk=upload_id).first()
     if upload is None:

@@ -10,7 +10,7 @@ from vtrr_django.api.tokens import MAX_TOKEN_LENGTH, ClientToken, decode_token, 
 
 
 def leased(token="abc-17", partition_key="acme"):
-    return SimpleNamespace(token=token, partition_key=partition_key)
+    return SimpleNamespace(options=None, token=token, partition_key=partition_key)
 
 
 def test_a_token_contains_the_claim_time_and_tenant():

@@ -21,6 +21,7 @@ os.environ["VTRR_TEST_DATABASES"] = '{"default": ":memory:"}'
 import tests.races.child  # noqa: F401 - It calls django.setup().
 from tests.chaos.celery_run import CeleryRun
 from tests.chaos.conftest import choose_seed
+from tests.chaos.locks_run import LocksRun
 from tests.chaos.network_run import NetworkRun
 from tests.chaos.pooler_run import PoolerRun
 from tests.chaos.resume_run import ResumeRun
@@ -59,6 +60,7 @@ def run_scenario(name, arguments, seed):
     folder = Path(tempfile.mkdtemp(prefix=f"vtrr-chaos-{name}-"))
     run_class = CeleryRun if scenario.celery else NetworkRun if scenario.network else Run
     run_class = ResumeRun if scenario.resumes else run_class
+    run_class = LocksRun if scenario.locks else run_class
     run_class = PoolerRun if scenario.pooled else run_class
     try:
         row, problems = run_class(scenario, folder, f"{seed}-{name}").execute(

@@ -38,7 +38,8 @@ class Scenario:
     are then reported, but they don't fail the run. With ``celery``, Celery's workers run the jobs,
     and the faults affect the broker instead of the store. With ``network``, they affect the
     workers' connections, and each kill is a deployment. With ``resumes``, there is one long job.
-    With ``pooled``, the network's faults include pauses of a pooler.
+    With ``pooled``, the network's faults include pauses of a pooler. With ``locks``, the jobs are
+    ordered, and only workers are killed.
     """
 
     title: str
@@ -53,6 +54,7 @@ class Scenario:
     network: bool = False
     pooled: bool = False
     resumes: bool = False
+    locks: bool = False
 
     def missing_programs(self):
         return [name for name in self.programs if find_program(name) is None]
@@ -160,4 +162,8 @@ SCENARIOS["network-pgbouncer"] = replace(
 SCENARIOS |= {
     f"resume-{name}": replace(SCENARIOS[name], resumes=True, kills=20)
     for name in ("sqlite", "postgres", "mariadb", "redis")
+}
+SCENARIOS |= {
+    f"locks-{name}": replace(SCENARIOS[name], locks=True, kills=30, jobs=3000)
+    for name in ("postgres", "mariadb", "redis")
 }

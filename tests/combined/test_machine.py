@@ -25,6 +25,7 @@ from hypothesis.stateful import (
 
 from tests.combined.attempts import Attempt, obey
 from tests.combined.clock import Clock
+from tests.combined.locks import LOCKS, LockRules
 from vtrr_django import Discard, JobStopped, JobYielded, QuotaExceeded, Snooze, current_job
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution.hooks import NoHooks
@@ -45,6 +46,7 @@ calls = st.fixed_dictionaries(
         "unique": st.sampled_from(("until_started", "until_finished", False)),
         "expires": st.sampled_from((None, None, 500, 5000)),
         "delay": st.sampled_from((None, None, None, 300)),
+        "lock": st.sampled_from((None, None, "ordered", *LOCKS)),
     }
 )
 picks = st.integers(0, 20)
@@ -89,7 +91,7 @@ class Machine(RuleBasedStateMachine):
         self.requests, self.prefetched, self.running, self.crashed = [], [], [], {}
         self.batches, self.cancelled, self.finished, self.callbacks = [], set(), set(), Counter()
         self.paused, self.fan_outs, self.leased_at, self.calls = set(), set(), {}, []
-        self.cancelled_before, self.steps = {}, Counter()
+        self.cancelled_before, self.steps, self.ids = {}, Counter(), set()
         self.empty_at, self.serial = -INTERVAL * BURST, 0
 
     @initialize(queue_rate=st.booleans(), first=st.lists(calls, min_size=2, max_size=4))
@@ -105,11 +107,12 @@ class Machine(RuleBasedStateMachine):
             **({"RATE": "1000/s"} if queue_rate else {}),
         )
         self.clock = self.stack.enter_context(Clock().installed())
+        self.locks = LockRules(queue, self.clock)
         self.task = queue.task(lambda self, n, kind=False, serial=None: obey(), name="work")
         self.then = queue.task(lambda _, batch: self.callbacks.update([batch["id"]]), name="then")
         tick = queue.task(lambda self: None, name="tick")
         queue.schedule("global", tick, every=10**6)
-        queue.schedule("each", tick, every=10**6, tenants=lambda: ["gone", "a"])
+        queue.schedule("each", tick, every=10**6, tenants=lambda: ["gone", "a"], lock="one")
         self.tracker = LeaseTracker(queue.source, "worker", NoHooks())
         self.enqueue(first, atomic=False)
 
@@ -120,14 +123,19 @@ class Machine(RuleBasedStateMachine):
         self.calls.append(call)
         options, self.serial = dict(call), self.serial + 1
         kwargs = {"n": options.pop("n"), "kind": call["unique"]}
+        options |= LOCKS[options.pop("lock")]
         if call["unique"]:
             options["unique_on"] = ["n"]
         else:
             kwargs["serial"] = self.serial
         job_id = self.task.using(**options).enqueue(**kwargs)
+        if call["delay"] and job_id not in self.ids:
+            self.locks.seen.add(job_id)
+        self.ids.add(job_id)
         return job_id, work_of(call["partition_key"], kwargs), call["expires"], call["unique"]
 
     def _accept(self, job_id, work, expires, kind, owners=(None,), *, resumes=False):
+        self.locks.accepted(job_id)
         deadline = self.clock.offset + (expires or float("inf"))
         self.requests.append(request := Request(job_id, work, deadline, set(owners)))
         request.needs_whole_run = kind == "until_started" and not resumes
@@ -229,12 +237,14 @@ class Machine(RuleBasedStateMachine):
         attempt = Attempt(leases.pop(0))
         if attempt.has_started:
             self._check_start(attempt.job)
+            self.locks.started(attempt.job)
             attempt.successors = 0
             self.running.append(attempt)
             attempt.call(partial(self._take_steps, attempt.job.id, saves or how == "yield"))
             if how is not None:
                 self.end(-1, how)
         else:
+            self.locks.refused(attempt.job, attempt.lease.outcome)
             has_expired = attempt.lease.outcome.error_class.endswith("JobExpired")
             assert not (has_expired and self.steps[attempt.job.id]), "Rule 8: A job has expired."
             if attempt.job.task_name == "work":
@@ -272,6 +282,7 @@ class Machine(RuleBasedStateMachine):
     def end(self, pick, how):
         attempt = self.running.pop(pick % len(self.running))
         attempt.end(ENDS[how]())
+        self.locks.ended(attempt.job, attempt.lease.outcome)
         if attempt.lease.outcome and attempt.lease.outcome.yielded:
             self._refund(attempt.lease)
         if how in ("snooze", "yield") and attempt.successors:
@@ -424,6 +435,10 @@ class Machine(RuleBasedStateMachine):
         assert max(counts.values(), default=0) <= 2, f"Rule 2: Jobs have piled up: {counts}"
 
     @invariant()
+    def locks_are_passed_on(self):
+        self.locks.check()
+
+    @invariant()
     def batches_finish_after_their_work(self):
         for batch in self.queue.batches(limit=1000):
             if batch.finished_at is None or batch.id in self.finished:
@@ -468,6 +483,7 @@ class Machine(RuleBasedStateMachine):
                     attempt.end()
 
     def _check_end(self):
+        self.locks.check()
         self._check_none_lost(self.requests)
         calls = {batch_id: self.callbacks[batch_id] for batch_id in self.batches}
         assert set(calls.values()) <= {1}, f"Rule 4: Each batch must call back once: {calls}"

@@ -24,6 +24,21 @@ EXPECTED = {
         ["9.90 by 2030-01-31", "completed 3", "y.pdf for globex", "Emailing ann", "1 1 1 4"],
     ),
     "batches": (WORK, ["3\n2 of 3 files were read."]),
+    "locks": (
+        (
+            "from unittest import mock\n"
+            "time.sleep = lambda seconds: None\n"
+            "rotate.enqueue(7, partition_key='acme')\n"
+            "sign.enqueue(7, partition_key='acme', priority=1)\n"
+            "run_jobs()\n"
+            "deliver.queue('acme', [{'args': ['http://example.com/', body]} for body in '12'])\n"
+            "replies = [OSError, mock.DEFAULT, mock.DEFAULT]\n"
+            "with mock.patch('uploads.tasks.urlopen', side_effect=replies) as sent:\n"
+            "    run_jobs(skip_delays=True)\n"
+            "print([call.args[1] for call in sent.call_args_list])"
+        ),
+        ["ann-1.pdf for acme\nProcessing bob-0", "Rotating 7\nSigning 7", "[b'1', b'1', b'2']"],
+    ),
     "resumable-jobs": (
         (
             "from django.core.management import call_command\ncall_command('test')\n"

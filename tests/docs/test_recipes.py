@@ -10,20 +10,15 @@ from tests.docs.project import (
     assert_documented_output,
     run_code,
     run_commands,
-    start,
 )
-from tests.ports import claim_port
-from tests.races.waiting import until
 
 pytestmark = pytest.mark.extended
 
-WORKER = ("manage.py", "vtrr_worker", "--concurrency", "4")
 
-
-def follow(project, recipe, port=8000):
+def follow(project, recipe):
     add_files(project, f"recipes/{recipe}")
     [commands] = blocks(f"recipes/{recipe}", "console")
-    return run_commands(project, commands.replace(":8000/", f":{port}/"))
+    return run_commands(project, commands)
 
 
 def test_pipeline(project):
@@ -47,48 +42,6 @@ print("Page", client.get(path).status_code)
         '<progress value="2" max="2"></progress> 0 failed None',
         "404",
     ]
-
-
-def test_webhooks(project):
-    port = claim_port()
-    output = follow(project, "webhooks", port)
-    assert_documented_output("recipes/webhooks", output)
-    assert "Event 2" not in output
-    with (project / "mysite/urls.py").open("a") as urls:
-        urls.write(
-            "from django.views.generic import RedirectView\n"
-            "urlpatterns += [path('moved/', csrf_exempt(RedirectView.as_view(url='/admin/')))]"
-        )
-    moved = f"Endpoint.objects.create(tenant='acme', url='http://127.0.0.1:{port}/moved/')"
-    run_code(project, f"send_webhook({moved}, 4)")
-    with start(project, "manage.py", "runserver", "--noreload", str(port)) as server:
-        server.wait_for("Starting")
-        with start(project, *WORKER) as worker:
-            server.wait_for("Received 3")
-            worker.wait_for("Event 4 failed: HTTP Error 302")
-        assert re.findall(r"Received (\d)", server.out) == ["1", "2", "3"]
-
-
-def test_one_per_document(project):
-    follow(project, "one-per-document")
-    with start(project, *WORKER) as worker:
-        until(lambda: worker.out.count("Finished") == 2, "both jobs")
-        assert re.findall("Started|Finished", worker.out) == ["Started", "Finished"] * 2
-    output = run_code(
-        project,
-        """
-time.sleep = lambda seconds: None
-document = Document.objects.create()
-crashed = edit_document.enqueue(document.pk, "crop", partition_key="globex", delay=3600)
-Document.objects.filter(pk=document.pk).update(locked_by=crashed)
-edit_document.enqueue(document.pk, "stamp", partition_key="globex")
-assert run_jobs().snoozed == 1
-queue.cancel([crashed])
-run_jobs(skip_delays=True)
-assert Document.objects.get(pk=document.pk).locked_by == ""
-""",
-    )
-    assert output.count("Started to stamp") == 1
 
 
 def test_tokens_per_minute(project):
@@ -166,12 +119,6 @@ def test_nightly(project):
     output = follow(project, "nightly")
     assert_documented_output("recipes/nightly", output)
     assert "100" in run_code(project, "print(len(fire_schedule('indexes', nightly)))").split()
-
-
-def test_colleagues(project):
-    converted = re.findall(r"Converting .*", follow(project, "colleagues"))
-    [expected] = blocks("recipes/colleagues", "text")
-    assert (converted[:3], len(converted)) == (expected.splitlines(), 101)
 
 
 def test_every_recipe_is_followed():

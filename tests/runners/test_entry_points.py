@@ -16,6 +16,7 @@ from tests.runners import entry_points, support
 from tests.runners.project.jobs import request_id, using_value
 from vtrr_django import QuotaExceeded, ValidationError, get_queue, signals, tenant
 from vtrr_django.domain.calls.job_options import JOB_OPTIONS
+from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.testing import run_jobs
 
 pytestmark = [
@@ -37,6 +38,9 @@ VALUES = {
     "unique": "until_finished",
     "unique_on": ["pk"],
     "debounce": 3600,
+    "lock": "{document}",
+    "lock_limit": 2,
+    "ordered": True,
 }
 
 
@@ -142,6 +146,25 @@ def test_an_unsupported_option_is_reported(entry, option, caplog):
         with pytest.raises((ValidationError, TypeError), match=f"{option}|due time"):
             send(entry, **{option: VALUES[option]})
         assert waiting(entry) == []
+
+
+@pytest.mark.extended
+@each_option(supported, "lock", "lock_limit", "ordered")
+def test_jobs_wait_for_their_lock(entry, option):
+    entry.declare()
+    options = {"lock": "x", "lock_limit": 1, "ordered": False, option: VALUES[option]}
+    *_, jobs = (send(entry, **options) for _ in range(3))
+    assert [stored_lock(job.payload).options() for job in jobs] == [options] * 3
+    assert entry.queue.depth().ready == options["lock_limit"]
+
+
+@pytest.mark.extended
+@supported("The task's own lock")
+def test_jobs_wait_for_their_tasks_lock(entry):
+    entry.declare(lock="index")
+    *_, jobs = (send(entry, pk) for pk in (7, 8))
+    assert [job.state.name for job in jobs] == ["READY", "SCHEDULED"]
+    assert run_jobs(entry.queue).succeeded == 2
 
 
 @supported("The task's own unique")

@@ -241,6 +241,50 @@ def test_requests_during_a_unique_job_give_one_more_run(runner, key):
     assert seen(runner, key, "id", 2) == [first, second]
 
 
+def started_jobs(runner, key):
+    return [seen["id"] for _, seen in runner.journal.said("start") if seen["tenant"] == key]
+
+
+@supported("Locks")
+def test_ordered_jobs_wait_for_retries_and_snoozes(runner, key):
+    queue = runner.queues["ordered"]
+    queue.pause(key)
+    first, second, third = (
+        runner.enqueue(f"{number} {key}", *steps, kind="ordered", priority=number)
+        for number, steps in enumerate([(RETRY, SNOOZE), (FAIL, DISCARD), ()])
+    )
+    queue.resume(key)
+    runner.finished(third, "ordered")
+    assert started_jobs(runner, key) == [first, first, first, second, second, third]
+
+
+@supported("Locks")
+def test_a_retry_frees_a_lock_that_is_not_ordered(runner, key):
+    first = runner.enqueue(key, ["retry later"], lock="x")
+    second = runner.run(f"second {key}", lock="x")
+    assert started_jobs(runner, key) == [first, second.id]
+    runner.queue.cancel(first)
+
+
+@supported("Locks")
+@supported("Concurrency limits")
+def test_a_job_waits_for_a_running_holder_in_another_queue(runner, key):
+    with runner.running(f"first {key}", lock="endpoint"):
+        job_id = runner.enqueue(key, kind="ordered")
+        assert runner.run(f"other {key}", kind="ordered", lock="other").status == "completed"
+        assert runner.attempts(key) == []
+    assert runner.finished(job_id, "ordered").status == "completed"
+
+
+@supported("Locks")
+@supported("Django's tasks")
+def test_django_tasks_run_in_order(runner):
+    task = on(runner.queues["async"], django_tasks.stubborn, lock="x", ordered=True)
+    ids = [task.enqueue(failures).id for failures in (2, 0)]
+    first, second = (runner.finished(job_id, "async") for job_id in ids)
+    assert (first.delivery_count, first.finished_at <= second.started_at) == (2, True)
+
+
 @supported("Celery calls to a @queue.task")
 def test_celery_calls_to_a_unique_task_give_one_job(runner, key):
     queue = runner.queues["unique"]

@@ -43,6 +43,7 @@ _STATES: Final = {
     "no_workers": gettext_lazy("No workers"),
     "blocked": gettext_lazy("Blocked"),
     "active": gettext_lazy("Active"),
+    "locked": gettext_lazy("Waiting for a lock"),
     "expired": gettext_lazy("Lease expired"),
     "overdue": gettext_lazy("Overdue"),
     "stop_requested": gettext_lazy("Stop requested"),

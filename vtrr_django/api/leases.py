@@ -17,7 +17,7 @@ from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.maintenance import maintain
 from vtrr_django.api.polling import polls
 from vtrr_django.api.responses import ApiError, json_response
-from vtrr_django.api.tokens import decode_token, encode_token
+from vtrr_django.api.tokens import ClientToken, decode_token, encode_token
 from vtrr_django.domain.http.protocol import MAX_CLAIMED_BYTES, inferred_fields, job_to_json
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
@@ -133,7 +133,7 @@ def _renew(call: ApiCall, leases: Sequence[Data]) -> list[bool]:
     if worker_id:
         queue.recorder.seen(worker_id)
     renewals = [
-        Renewal(job_id=lease["id"], token=token, runtime=lease.get("runtime"))
+        Renewal(job_id=lease["id"], token=token.token, runtime=lease.get("runtime"))
         for lease, token in zip(leases, tokens, strict=True)
         if token is not None
     ]
@@ -167,16 +167,17 @@ def _outcomes(queue: Queue, items: Sequence[Data], worker_id: str) -> list[Outco
     outcomes: list[Outcome | None] = []
     seen = set()  # Engines disagree about which of two outcomes for one lease wins.
     for item in items:
-        token = _track_lease(queue, item["token"], worker_id)
-        if token is None or (item["id"], token) in seen:
+        lease = _track_lease(queue, item["token"], worker_id)
+        if lease is None or (item["id"], lease.token) in seen:
             outcomes.append(None)
             continue
-        seen.add((item["id"], token))
+        seen.add((item["id"], lease.token))
         # Error texts are truncated and escaped, because rejecting them would lose the outcome.
         outcome = Outcome(
             kind=OutcomeKind(item["kind"]),
             job_id=item["id"],
-            token=token,
+            token=lease.token,
+            has_lock=lease.has_lock,
             delay=item.get("delay", 0.0),
             reason=storable(item.get("reason", ""), MAX_REASON),
             error_class=storable(item.get("error_class", ""), MAX_ERROR_CLASS),
@@ -208,8 +209,8 @@ def _with_result(queue: Queue, outcome: Outcome, packed: Data) -> Outcome:
         return replace(outcome, kind=OutcomeKind.FAIL, **details)
 
 
-def _track_lease(queue: Queue, client_token: str, worker_id: str) -> str | None:
-    """Add a lease to this process's statistics. Return the engine's token, or None if malformed."""
+def _track_lease(queue: Queue, client_token: str, worker_id: str) -> ClientToken | None:
+    """Add a lease to this process's statistics. Return the decoded token, or None if malformed."""
     lease = decode_token(client_token)
     if lease is None:
         return None
@@ -220,7 +221,7 @@ def _track_lease(queue: Queue, client_token: str, worker_id: str) -> str | None:
         age=min(max(0.0, time.time() - lease.claimed_at), MAX_DELAY),
         lease_seconds=queue.config.lease_seconds,
     )
-    return lease.token
+    return lease
 
 
 def _align(items: Sequence[object | None], done: Sequence[bool]) -> list[bool]:

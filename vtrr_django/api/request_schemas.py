@@ -12,6 +12,7 @@ from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
 from vtrr_django.core.enqueue import CHUNK
 from vtrr_django.domain import values
 from vtrr_django.domain.calls.job_options import ITEM_KEYS
+from vtrr_django.domain.calls.locks import MAX_LOCK_LIMIT
 from vtrr_django.domain.http import protocol as http_protocol
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.job.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
@@ -76,10 +77,19 @@ _CONTEXT = Object(
     value=fields.of_type(REQUEST_SCHEMAS["Arguments"], "One value for each propagator."),
     types=_TYPES,
 )
+_LOCK_FIELDS = {
+    "lock": _key(
+        schema.printable(values.MAX_LOCK_LENGTH),
+        "The name of the tenant's lock that the job needs. Default: that of its task, if any.",
+    ),
+    "lock_limit": integer(1, MAX_LOCK_LIMIT, "How many jobs may hold the lock. Default: 1."),
+    "ordered": fields.boolean("Keep the lock through retries and snoozes. Default: false."),
+}
 _OPTIONS = Object(
     types=_TYPES,
     expires=_EXPIRES,
     context=Field(_CONTEXT.schema, _CONTEXT.clean, "The job's context."),
+    **_LOCK_FIELDS,
 )
 
 _ITEM_FIELDS = {
@@ -123,6 +133,7 @@ _ITEM_FIELDS = {
         text("A keyword argument."), 0, 100, "What unique and debounce compare. Default: all."
     ),
     "debounce": seconds("A delay that also makes the job unique until it starts."),
+    **_LOCK_FIELDS,
     "parent_id": _key(schema.JOB_ID, "The id of the job that created this one."),
     "id": _key(schema.JOB_ID, f"{schema.JOB_ID['description']} Default: a new UUIDv7."),
 }

@@ -140,7 +140,7 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         ready_at=doc(nullable(_TIME), "When the job became ready, if known."),
         options=doc(
             nullable({"type": "object"}),
-            "The job's expires, context and argument types, if it has any. Workers apply these.",
+            "The job's expires, context and argument types, which workers apply, and its lock.",
         ),
     ),
     "JobStatus": _object(

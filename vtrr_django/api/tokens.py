@@ -1,7 +1,8 @@
 """The lease tokens that clients get. They add the claim time and tenant to the engine's token.
 
 One server process may grant a lease and another may end it. The extra values let the second process
-record the tenant's statistics. They aren't trusted for anything else.
+record the tenant's statistics. If the job has a lock, its claim time has a leading zero, which
+older servers ignore. That only decides whether to look the lock up.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ValidationError
 
@@ -30,13 +32,15 @@ class ClientToken:
     token: str
     claimed_at: float
     partition_key: str
+    has_lock: bool = False
 
 
 def encode_token(job: LeasedJob, now: float | None = None) -> str:
     """Return the client's token for a job that was just leased."""
     milliseconds = round((time.time() if now is None else now) * 1000)
     key = base64.urlsafe_b64encode(job.partition_key.encode()).decode().rstrip("=")
-    return f"{job.token}~{milliseconds}~{key}"
+    mark = "" if lock_of(job.options) is None else "0"
+    return f"{job.token}~{mark}{milliseconds}~{key}"
 
 
 def decode_token(text: str) -> ClientToken | None:
@@ -51,5 +55,8 @@ def decode_token(text: str) -> ClientToken | None:
     except (binascii.Error, UnicodeDecodeError, ValidationError):
         return None
     return ClientToken(
-        token=token, claimed_at=int(milliseconds) / 1000, partition_key=partition_key
+        token=token,
+        claimed_at=int(milliseconds) / 1000,
+        partition_key=partition_key,
+        has_lock=milliseconds.startswith("0"),
     )

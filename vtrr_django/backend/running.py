@@ -14,7 +14,7 @@ from vtrr_django.backend import results
 from vtrr_django.backend.backend import FairBackend
 from vtrr_django.backend.compat import framework_of
 from vtrr_django.backend.metadata import load_task
-from vtrr_django.backend.task import own_limits, run_options
+from vtrr_django.backend.task import call_signature, own_limits, run_options, with_lock
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.payloads.payload import check_result
 from vtrr_django.domain.settings.retry import RetryPolicy
@@ -44,7 +44,9 @@ class TaskRun(Runnable):
             task = load_task(job.queue, job, metadata, alias)
         except SuspiciousOperation as error:
             task, self._refusal = None, error
-        super().__init__(queue, job.task_name, _OPTIONS)
+        super().__init__(queue, job.task_name, with_lock(_OPTIONS, task))
+        if self.has_lock:
+            self.call_signature = call_signature(task)
         self.atomic = metadata.get("atomic", False)
         self._own = run_options(task)
         if limits := own_limits(task):

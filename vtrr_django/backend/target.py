@@ -11,24 +11,23 @@ from typing import Any
 
 from vtrr_django.backend.metadata import dump_metadata
 from vtrr_django.backend.results import new_result, project_time
-from vtrr_django.backend.task import Options, call_signature, own_limits
+from vtrr_django.backend.task import NO_OPTIONS, Options, call_signature, own_limits, with_lock
 from vtrr_django.conf import get_config
 from vtrr_django.core.targets import Target
-from vtrr_django.domain.calls.job_options import JOB_OPTIONS
+from vtrr_django.domain.calls.job_options import Trait, options_without
 from vtrr_django.domain.calls.parameters import Parameters
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payloads.payload import add_metadata
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Owner, Runnable
 
-_NAMES = [field.name for field in fields(Options) if field.name in ("partition_key", *JOB_OPTIONS)]
-_NO_OPTIONS = TaskOptions()
+_ITEM_KEYS = ("partition_key", *options_without(Trait.LOCK))
+_NAMES = [field.name for field in fields(Options) if field.name in _ITEM_KEYS]
 
 
 class _Description(Runnable):
     def __init__(self, queue: Owner, task: Any) -> None:
-        super().__init__(queue, task.module_path, _NO_OPTIONS)
+        super().__init__(queue, task.module_path, with_lock(NO_OPTIONS, task))
         self._task, self.atomic = task, getattr(task, "atomic", False)
 
     @cached_property

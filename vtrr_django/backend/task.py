@@ -15,9 +15,11 @@ from django.utils import timezone
 from vtrr_django.backend.compat import DEFAULT, framework_of
 from vtrr_django.batches.other_backends import has_other_backend
 from vtrr_django.domain import values
+from vtrr_django.domain.calls.locks import as_template, check_template
 from vtrr_django.domain.calls.parameters import task_signature
 from vtrr_django.domain.calls.unique import Unique, check_unique, check_unique_on
 from vtrr_django.domain.context.current_tenant import new_job_tenant, tenant
+from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.options import TaskOptions
@@ -36,6 +38,10 @@ class Options:
         unique: "until_started" or "until_finished", to merge a tenant's identical jobs.
         unique_on: The parameters that decide whether jobs are identical. Defaults to all.
         debounce: A delay during which identical calls are merged into the job.
+        lock: The name of the tenant's lock that the job needs. In a decorator, it can have
+            parameters in braces.
+        lock_limit: How many jobs may hold that lock at once. Defaults to 1.
+        ordered: Whether the job keeps the lock through its retries and snoozes.
         max_retries: How often the task is retried after an exception. Defaults to ``RETRY``.
         time_limit: When the job is treated as crashed.
         soft_time_limit: When ``SoftTimeLimitExceeded`` is raised in the job. Either limit replaces
@@ -50,12 +56,17 @@ class Options:
     unique: Unique | None = None
     unique_on: Sequence[str] | None = None
     debounce: Duration | None = None
+    lock: Key | None = None
+    lock_limit: int | None = None
+    ordered: bool | None = None
     max_retries: int | None = None
     time_limit: Duration | None = None
     soft_time_limit: Duration | None = None
 
 
 _NAMES = tuple(option.name for option in fields(Options))
+
+NO_OPTIONS = TaskOptions()
 
 RUN_OPTIONS = ("max_retries", "time_limit", "soft_time_limit")
 """The options that workers read from the task, so that a deployment changes them for all jobs."""
@@ -65,6 +76,13 @@ def run_options(task: Any) -> dict[str, Any]:
     """Return a task's ``RUN_OPTIONS``. Another backend's fields with those names are ignored."""
     names = RUN_OPTIONS if isinstance(task, FairMixin) else ()
     return {name: value for name in names if (value := getattr(task, name)) is not None}
+
+
+def with_lock(options: TaskOptions, task: Any) -> TaskOptions:
+    """Return ``options`` with a task's lock. Another backend's fields are ignored."""
+    names = LOCK_OPTIONS if isinstance(task, FairMixin) else ()
+    own = {name: value for name in names if (value := getattr(task, name)) is not None}
+    return replace(options, **own) if own else options
 
 
 def own_limits(task: Any) -> tuple[float | None, float | None] | None:
@@ -87,6 +105,8 @@ class FairMixin(Options):
                 checked = TaskOptions(**own)
                 for name in own:
                     object.__setattr__(self, name, getattr(checked, name))
+            if template := with_lock(NO_OPTIONS, self).lock:
+                check_template(template, call_signature(self))
             if self.unique_on is not None:
                 names = check_unique_on(self.unique_on, "unique_on", call_signature(self))
                 object.__setattr__(self, "unique_on", names)  # A task must be hashable.
@@ -107,6 +127,8 @@ class FairMixin(Options):
         if isinstance(run_after, timedelta):
             run_after = timezone.now() + run_after
         ours = {name: value for name in _NAMES if (value := options.pop(name, None)) is not None}
+        if isinstance(ours.get("lock"), str):
+            ours["lock"] = as_template(ours["lock"])
         task: Self = cast("Any", super()).using(run_after=run_after, **options)
         return replace(task, **ours) if ours else task
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
 from typing import (
     TYPE_CHECKING,
@@ -19,6 +19,7 @@ from typing import (
 
 from vtrr_django.backend.compat import DEFAULT, task_package
 from vtrr_django.backend.task import FairTask, Options, with_options
+from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.values import describe
 
 
@@ -149,8 +150,10 @@ def fair_task(function: Any = None, /, **options: Any) -> Any:
             f"{', '.join(valid)}."
         )
     djangos = {name: value for name in names if (value := options.pop(name, None)) is not None}
+    lock = {name: options.pop(name) for name in LOCK_OPTIONS if name in options}
 
     def decorate(function: Any) -> Any:
-        return using(DEFAULT.base.task(**djangos)(function), **options)
+        task = using(DEFAULT.base.task(**djangos)(function), **options)
+        return replace(task, **lock) if lock else task  # using() would take its name literally.
 
     return decorate if function is None else decorate(function)

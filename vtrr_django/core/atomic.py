@@ -115,4 +115,6 @@ class AtomicJob:
             self._session.switch_to_worker()
             with repeatable():
                 self._engine.after_commit(self._outcome, self._ended)
+                if queue.locks.may_free(self._outcome):
+                    queue.locks.finished(outcomes, outcomes)
             events.finished(queue, outcomes, [True], ended, {}, worker_id=tracker.worker_id)

@@ -7,7 +7,8 @@ from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
+from typing import TYPE_CHECKING
 
 from django.apps import apps
 from django.utils.module_loading import import_string
@@ -18,7 +19,7 @@ from vtrr_django.core.dispatch import Dispatcher, load_dispatcher
 from vtrr_django.core.unique.merging import settle_requeued
 from vtrr_django.db.store import Store
 from vtrr_django.domain.forks import fork_safe_lock
-from vtrr_django.domain.job import Reclaimed
+from vtrr_django.domain.job import NewJob, Reclaimed
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError
@@ -27,6 +28,9 @@ from vtrr_django.limits.plans import look_up_plans
 from vtrr_django.stats.recorder import Recorder
 from vtrr_django.tasks.registry import TaskRegistry
 from vtrr_django.tasks.task import Runnable
+
+if TYPE_CHECKING:
+    from vtrr_django.locks.queue_locks import QueueLocks
 
 logger = logging.getLogger("vtrr_django.queue")
 
@@ -90,13 +94,21 @@ class BaseQueue(TaskRegistry):
     def sibling(self, name: str) -> BaseQueue:
         """Return the queue with this name, which may be this queue."""
 
+    @cached_property
+    def locks(self) -> QueueLocks:
+        """The object that keeps the locks of the queue's jobs. It is not a public interface."""
+        from vtrr_django.locks.queue_locks import QueueLocks  # noqa: PLC0415 - it imports models
+
+        return QueueLocks(self)
+
     def _database(self) -> Store:
         return Store(self.config.database)
 
     def _set_engine(self, engine: Engine) -> Engine:
         """Set an engine's callbacks before making it visible to other threads."""
         engine.on_reclaimed = self._on_reclaimed
-        engine.on_requeued = partial(settle_requeued, engine)
+        engine.on_requeued = self._on_requeued
+        engine.on_removed = self.locks.removed
         engine.on_left_undone = self._on_cleanup_failed
         engine.shares_of = self.limits.shares_of
         engine.on_unknown_plans = partial(look_up_plans, engine)
@@ -105,7 +117,12 @@ class BaseQueue(TaskRegistry):
 
     def _on_reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
         self.recorder.reclaimed(jobs)
+        self.locks.removed([job.job_id for job in jobs if job.dead])
         events.reclaimed(self, self.engine, jobs)
+
+    def _on_requeued(self, jobs: Sequence[NewJob]) -> None:
+        self.locks.requeued(jobs)
+        settle_requeued(self.engine, jobs)
 
     def _on_cleanup_failed(self, error: Exception) -> None:
         logger.warning(

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from copy import copy
 from enum import Flag, auto
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
@@ -24,6 +24,7 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import MatchedId, NewJob
+from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, VTRRError
@@ -34,6 +35,9 @@ from vtrr_django.limits.plans import Declared, read_declared
 from vtrr_django.limits.settings import read_each
 from vtrr_django.limits.unique_drafts import duplicates
 from vtrr_django.tasks.items import Items
+
+if TYPE_CHECKING:
+    from vtrr_django.locks.enqueuing import NewRequests
 
 CHUNK = 500
 """The number of jobs that ``Exempt.ALL_OR_NONE`` stores at a time."""
@@ -175,6 +179,7 @@ class Insertion:
                 declared = read_declared(config, keys)
         self._declared = declared or _NOTHING_DECLARED
         self._has_msg_ids = any(job.msg_id is not None for job in jobs)
+        self._lock_requests: NewRequests | None = None
         self.ids: list[str] = []
         self.stored_ids: list[str] = []
 
@@ -200,7 +205,7 @@ class Insertion:
 
     def _run_for(self, jobs: Sequence[NewJob]) -> None:
         some = copy(self)
-        some.jobs = jobs
+        some.jobs, some._lock_requests = jobs, None
         some.run()
 
     def write(self) -> None:
@@ -214,16 +219,26 @@ class Insertion:
             raise ConfigurationError(problem)
         if plans:  # This locks tenants, so it must not join the caller's transaction.
             after_commit(engine.transaction_alias, lambda: engine.declare(plans))
-        if has_unique:
-            self.ids, self.stored_ids = store_requests(engine, self.jobs, shares)
+
+        def insert(jobs: Sequence[NewJob]) -> list[str]:
+            if has_unique:
+                self.ids, self.stored_ids = store_requests(engine, jobs, shares)
+            else:
+                self.ids = self.stored_ids = engine.enqueue(jobs, shares) if jobs else []
+            return self.stored_ids
+
+        if any(stored_lock(job.payload) for job in self.jobs):
+            self._lock_requests = self.queue.locks.write(self.jobs, insert)
         else:
-            self.ids = self.stored_ids = engine.enqueue(self.jobs, shares) if self.jobs else []
+            insert(self.jobs)
 
     def announce(self) -> list[str]:
         """Send the signals and Celery triggers, and return the job ids."""
         if not self.ids:
             return []
         queue, jobs, ids, alias = self.queue, self.jobs, self.ids, self.engine.transaction_alias
+        if (requests := self._lock_requests) is not None:
+            queue.locks.after_commit(requests.submit)
         if self._has_msg_ids:
             repeat_after_commit(self.engine, jobs, ids, self._run_for)
             _warn_of_conflicts(queue, jobs, ids)
@@ -232,7 +247,9 @@ class Insertion:
         if Exempt.TASK_ENQUEUED not in self._exempt:
             events.django_tasks_enqueued(queue, self.new_jobs)
         if self._dispatcher is not None:
-            dispatch_on_commit(self._dispatcher, jobs, alias)
+            dispatch_on_commit(
+                self._dispatcher, jobs if requests is None else requests.not_held, alias
+            )
         return ids
 
 

@@ -21,6 +21,7 @@ MAX_ID_LENGTH = 64
 MAX_QUEUE_NAME_LENGTH = 64
 MAX_PARTITION_KEY_LENGTH = 255
 MAX_TASK_NAME_LENGTH = 255
+MAX_LOCK_LENGTH = 2000
 MAX_MSG_ID_LENGTH = 255
 MAX_WORKER_ID_LENGTH = 255
 MIN_WEIGHT, MAX_WEIGHT = 1, 1_000_000
@@ -193,6 +194,18 @@ def check_worker_id(value: object, path: str) -> str:
 def check_msg_id(value: object, path: str) -> str | None:
     """Return an idempotency key: 1 to 255 characters, no control characters; or None."""
     return None if value is None else _check_key(value, path, MAX_MSG_ID_LENGTH)
+
+
+def check_lock_name(value: object, path: str) -> str:
+    """Return the name of a lock: 1 to 2,000 characters, no control characters."""
+    return _check_key(value, path, MAX_LOCK_LENGTH)
+
+
+def check_boolean(value: object, path: str) -> bool:
+    """Return a flag. This also accepts None, 0 and 1."""
+    if value not in (None, False, True):
+        raise ValidationError(path, f"Must be True or False, not {describe(value)}.")
+    return bool(value)
 
 
 def check_job_id(value: object, path: str) -> str:

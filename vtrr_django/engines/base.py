@@ -85,6 +85,9 @@ class Engine(ABC):
     resumes_jobs: bool = False
     """Whether :meth:`standings`, :meth:`advance` and :meth:`reset_timeouts` are implemented."""
 
+    has_locks: bool = False
+    """Whether :meth:`job_states` and :meth:`reschedule` work, and ``on_removed`` is called."""
+
     changed_batches: set[str]
     """The ids of batches whose members ended in this process. The queue checks and clears them."""
 
@@ -93,6 +96,9 @@ class Engine(ABC):
 
     on_requeued: Callable[[Sequence[NewJob]], None]
     """Called with stored requeued jobs, to merge unique ones with their live duplicates."""
+
+    on_removed: Callable[[Sequence[str]], None]
+    """Called with the ids of cancelled jobs, or at least of those whose payload has a lock."""
 
     on_left_undone: Callable[[Exception], None]
     """Called with an error that followed a committed lease or finish. Reclaim does the rest."""
@@ -109,6 +115,7 @@ class Engine(ABC):
         self.changed_batches = set()
         self.on_reclaimed = lambda reclaimed: None
         self.on_requeued = lambda jobs: None
+        self.on_removed = lambda ids: None
         self.on_left_undone = lambda error: None
         self.shares_of = lambda partition_keys: NO_SHARES
         self.on_unknown_plans = lambda partition_keys: None
@@ -168,6 +175,17 @@ class Engine(ABC):
         job replaces those it absorbs.
         """
         self._unsupported("merging jobs")
+
+    def job_states(self, ids: Sequence[str]) -> dict[str, State]:
+        """Return the state of each of these jobs that is scheduled, ready or leased."""
+        self._unsupported("locks")
+
+    def reschedule(self, ids: Sequence[str], delay: float) -> list[str]:
+        """Make scheduled jobs due in ``delay`` seconds, or ready if that is 0. Return their ids.
+
+        Skip jobs in other states, and those that another transaction has locked.
+        """
+        self._unsupported("locks")
 
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         """Save the request's outcomes and then lease jobs, in one round trip if possible.

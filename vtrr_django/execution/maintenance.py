@@ -32,6 +32,7 @@ STEPS: Final = {
     "fire": "firing schedules",
     "archive": "saving history",
     "stop": "reading stop requests",
+    "unlock": "repairing locks",
     "finish": "finishing batches",
     "measure": "saving statistics",
     "prune": "pruning history",
@@ -39,7 +40,7 @@ STEPS: Final = {
 """The steps in order. Only a queue with schedules has "fire", and only a worker has "recover" and
 "stop", or "slots" if the queue has a ``RESERVE``."""
 
-OPTIONAL_STEPS: Final = {"fire", "finish", "measure"}
+OPTIONAL_STEPS: Final = {"fire", "unlock", "finish", "measure"}
 """Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
 
 # Seconds. The RECLAIM_INTERVAL setting controls reclaiming.
@@ -150,6 +151,7 @@ def create_steps(
         "fire": (fire if queue.scheduler.schedules else None, 0.0, RETRY_SECONDS),
         "archive": (archive, 0.0, ARCHIVE_INTERVAL),
         "stop": (tracker.monitor.poll if tracker else None, 0.0, interval),
+        "unlock": (partial(call, source, source.repair_locks), 0.0, interval),
         "finish": (finish, 0.0, interval),
         "measure": (partial(queue.measure, worker_id, beat=beat), FIRST_MEASURE, MEASURE_INTERVAL),
         "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),

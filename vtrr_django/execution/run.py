@@ -15,6 +15,7 @@ from typing import Any
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.context.current_tenant import set_job_tenant
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome, OutcomeKind
+from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.progress import LISTENERS
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import dump_result
@@ -63,8 +64,8 @@ class Runner:
             runnable = self.resolve(lease)
             if runnable is None:
                 lease.outcome = postpone(lease, UNKNOWN_TASK, Cause.UNKNOWN_TASK)
-            elif (lease.job.options is None or _decode_arguments(lease)) and (
-                lease.job.msg_id is None or _start_unique(lease)
+            elif (lease.job.options is None or _decode_arguments(lease)) and _may_start(
+                lease, runnable
             ):
                 context = self.make_context(runnable, lease)
                 # Context variables, such as Django's active language, must not reach the next job.
@@ -284,12 +285,13 @@ def _decode_arguments(lease: Lease) -> bool:
     return lease.outcome is None
 
 
-def _start_unique(lease: Lease) -> bool:
-    """Return False if a unique job must wait for an identical one."""
-    if is_unique(lease.job.msg_id):
+def _may_start(lease: Lease, runnable: Runnable) -> bool:
+    """Return False if a job must wait for its lock, or for an identical unique job."""
+    job, has_lock = lease.job, getattr(runnable, "has_lock", False)
+    if (job.msg_id and is_unique(job.msg_id)) or has_lock or lock_of(job.options):
         try:
             with lease.tracker.store_connections():
-                started = lease.tracker.source.start_unique(lease.job)
+                started = lease.tracker.source.start(job, task_has_lock=has_lock)
         except Exception as error:  # noqa: BLE001 - it must not use up one of the job's retries
             lease.tracker.outage.failed(error)
             started = postpone(lease, error_text.reason(error))

@@ -11,6 +11,7 @@ from typing import Any, Protocol, TypeVar
 
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
+from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
@@ -18,6 +19,7 @@ from vtrr_django.domain.leasing.outage_grace import Contact
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable
+from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.steps_saving import StepStore
 
 T = TypeVar("T")
@@ -153,6 +155,21 @@ class JobSource(ABC):
     def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
         """Return a unique job if it may start now, or else the outcome that postpones it."""
         return job
+
+    def start(self, job: LeasedJob, *, task_has_lock: bool) -> LeasedJob | Outcome:
+        """Like :meth:`start_unique`, but the job also needs its lock, or else that of its task."""
+        if task_has_lock and lock_of(job.options) is None:
+            logger.warning(
+                "Job %s runs without its task's lock, which neither its producer nor the server "
+                'knew. Enqueue it through the task, or send "lock" with the job.',
+                label(job),
+                extra={"queue": self.name, "job_id": job.id},
+            )
+        return self.start_unique(job)
+
+    def repair_locks(self) -> int:
+        """Pass on the locks that a crash has left behind. Return how many jobs became ready."""
+        return 0
 
     def call_in_scope(
         self, lease: Any, call: Callable[[], Outcome | None], *, atomic: bool

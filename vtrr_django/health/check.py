@@ -10,6 +10,7 @@ from vtrr_django.domain.job import QueueStats
 from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.beat import beat_finding
+from vtrr_django.health.locks import locks_finding
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.reclaim import overdue_after, reclaim_finding
 from vtrr_django.health.report import Fact, Finding, HealthReport, QueueHealth, Status, finding
@@ -67,6 +68,7 @@ def _run_checks(
         yield starving_finding(probe, depth)
         yield limits_finding(probe)
         if totals is not None:
+            yield locks_finding(probe, depth)
             yield workers_finding(probe, depth, totals)
             yield reclaim_finding(probe, depth, totals)
             yield tenants_finding(probe, depth, totals)

@@ -3,6 +3,7 @@
 from vtrr_django.models.batches import Batch, BatchMember
 from vtrr_django.models.interfaces import BulkAction, ImportedJob, Nonce
 from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobResult
+from vtrr_django.models.locks import LockRequest
 from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
 from vtrr_django.models.running import JobProgress, JobStep, MergedJob, StopRequest, YieldClaim
 from vtrr_django.models.schedules import ScheduleState
@@ -28,6 +29,7 @@ __all__ = [
     "JobProgress",
     "JobResult",
     "JobStep",
+    "LockRequest",
     "MergedJob",
     "Nonce",
     "Partition",

@@ -17,6 +17,7 @@ from vtrr_django.domain import values as checks
 from vtrr_django.domain.calls.all_tenants import ALL_TENANTS, changed_tenant
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.ids import new_job_ids
+from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.progress import LISTENERS, STOPPED
 from vtrr_django.domain.settings.rates import check_rate
@@ -133,7 +134,9 @@ class ControlledQueue(BatchingQueue):
 
     def purge(self, partition_key: Key | None = ALL_TENANTS) -> int:
         """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
-        count = self.engine.purge(changed_tenant(partition_key, self.name, "purge"))
+        key = changed_tenant(partition_key, self.name, "purge")
+        count = self.engine.purge(key)
+        self.locks.purged(key)
         self._finish_changed_batches()
         return count
 
@@ -165,6 +168,8 @@ class ControlledQueue(BatchingQueue):
         if not engine.fail_ready(job.id, reason, STOPPED):
             return
         self.recorder.failed(job.partition_key, job.task_name)
+        if stored_lock(job.payload):
+            self.locks.removed([job.id])
         events.stopped(self, engine, job, reason)
         try:  # This process may not be a worker, which would do these regularly.
             engine.archive()

@@ -99,6 +99,7 @@ def _chunks(
     for state in (State.SCHEDULED, State.READY):  # In this order, because jobs become due.
         for ids in _job_ids(engine, state, key):
             yield {"waiting": len(engine.cancel(ids))}
+    yield from queue.locks.clear(key)
     yield from engine.erase(key)
     measure()  # Otherwise a later call would save the tenant's key again.
     yield from erase_samples(store, engine.name, key)

@@ -17,7 +17,7 @@ from vtrr_django.core import events, integrations, lost_replies, scope
 from vtrr_django.core.atomic import Call
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.unique.merging import set_options
-from vtrr_django.core.unique.starting import settle_postponed, start_unique
+from vtrr_django.core.unique.starting import settle_postponed
 from vtrr_django.db.failover import last_expiry
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
@@ -38,6 +38,7 @@ from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.source import JobSource, Maintained
 from vtrr_django.limits.reserve import Reserve
 from vtrr_django.limits.throttles import apply_deferred_throttles
+from vtrr_django.queues.starting import start
 from vtrr_django.stats.recorder import EndedLeases
 from vtrr_django.tasks.task import Runnable
 
@@ -46,7 +47,7 @@ if TYPE_CHECKING:
     from vtrr_django.core.steps import StepRows
 
 MAX_LEASE_ATTEMPTS = 20
-"""How often :meth:`LocalSource.lease` tries again if it only gets unique jobs that must wait."""
+"""How often :meth:`LocalSource.lease` tries again if it only gets jobs that must wait."""
 
 
 class LocalSource(JobSource):
@@ -102,7 +103,7 @@ class LocalSource(JobSource):
         return send(request)
 
     def startable(self, jobs: list[LeasedJob]) -> list[LeasedJob]:
-        """Return the leased jobs that may start, and postpone the unique jobs that must wait."""
+        """Return the leased jobs that may start, and postpone those that must wait."""
         started = [self.start_unique(job) for job in jobs]
         if postponed := [one for one in started if isinstance(one, Outcome)]:
             self.finish(postponed)
@@ -149,14 +150,15 @@ class LocalSource(JobSource):
         """Save outcomes and lease more jobs in one transaction."""
         queue, outcomes, worker_id = self.queue, request.outcomes, request.worker_id
         unknown = events.read_unknown_jobs(queue, queue.engine, queue.recorder, outcomes)
-        # The lease must not wait for tokens that are about to be refunded.
-        is_limited = queue.engine.config.rate and request.count
-        refunds_first = is_limited and any(one.is_unstarted for one in outcomes)
-        reply = self._send(replace(request, count=0) if refunds_first else request)
+        with_locks = list(filter(queue.locks.may_free, outcomes))
+        # The lease must not miss tokens that are about to be refunded, or a lock's next job.
+        refunds = queue.engine.config.rate and any(one.is_unstarted for one in outcomes)
+        saves_first = request.count and (refunds or with_locks)
+        reply = self._send(replace(request, count=0) if saves_first else request)
         if not all(done := reply.accepted):
             done = lost_replies.confirm(queue, outcomes, done, worker_id)
-        ended = self._record(outcomes, done)
-        if refunds_first:
+        ended = self._record(outcomes, done, with_locks)
+        if saves_first:
             with self._report_errors():
                 reply = self._send(replace(request, outcomes=()))
         queue.recorder.leased(reply.jobs, worker_id, request.lease_seconds)
@@ -164,9 +166,13 @@ class LocalSource(JobSource):
         reply.accepted = done
         return reply
 
-    def _record(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> EndedLeases:
-        """Count saved outcomes. Jobs that never started don't use up the ``RATE``."""
+    def _record(
+        self, outcomes: Sequence[Outcome], done: Sequence[bool], with_locks: Sequence[Outcome]
+    ) -> EndedLeases:
+        """Count saved outcomes and free their locks. Unstarted jobs don't use up the ``RATE``."""
         recorder = self.queue.recorder
+        if with_locks:
+            self.queue.locks.finished(with_locks, compress(outcomes, done))
         if unstarted := [one for one in compress(outcomes, done) if one.is_unstarted]:
             if (limiter := self.queue.limits.limiter) is not None:
                 limiter.refund({one.token: recorder.age(one.token) for one in unstarted})
@@ -201,7 +207,8 @@ class LocalSource(JobSource):
         engine = self.queue.engine
         unknown = events.read_unknown_jobs(self.queue, engine, self.queue.recorder, outcomes)
         done = engine.finish(outcomes)
-        events.finished(self.queue, outcomes, done, self._record(outcomes, done), unknown)
+        ended = self._record(outcomes, done, list(filter(self.queue.locks.may_free, outcomes)))
+        events.finished(self.queue, outcomes, done, ended, unknown)
         self.dispatch_after(outcomes, done)
         return done
 
@@ -221,7 +228,13 @@ class LocalSource(JobSource):
         return cast("Runnable", integrations.django_tasks().TaskRun(self.queue, job))
 
     def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
-        return start_unique(self.queue.engine, job)
+        return start(self.queue, job, self.queue.resolve(job.task_name))
+
+    def start(self, job: LeasedJob, *, task_has_lock: bool) -> LeasedJob | Outcome:
+        return start(self.queue, job, self.resolve_job(job) if task_has_lock else None)
+
+    def repair_locks(self) -> int:
+        return self.queue.locks.repair()
 
     def call_in_scope(self, lease: Lease, call: Call, *, atomic: bool) -> Outcome | None:
         try:

@@ -6,7 +6,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.values import Duration, as_text, check_delay, describe
 from vtrr_django.exceptions import JobExpired, JobStopped, ValidationError
 from vtrr_django.execution.error_text import describe_exception, given_reason
@@ -151,6 +152,8 @@ def _outcome(
         details["before_start"] = is_early and runtime == 0
     else:
         details = {"reason": given_reason(reason)}
+    if isinstance(job, LeasedJob):
+        details["has_lock"] = lock_of(job.options) is not None
     return Outcome(
         kind=kind, job_id=job_id, token=job.token, delay=delay, runtime=runtime, **details
     )

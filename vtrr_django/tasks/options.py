@@ -11,12 +11,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any
 
+from vtrr_django.domain.calls.locks import check_combination, check_lock_limit
 from vtrr_django.domain.calls.unique import check_unique, check_unique_on
+from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import (
     MAX_INT32,
     as_seconds,
+    check_boolean,
     check_delay,
+    check_lock_name,
     check_task_name,
     child_path,
     describe,
@@ -25,7 +29,10 @@ from vtrr_django.exceptions import ValidationError
 
 DEFAULT_MAX_RETRIES = 3
 DEFAULT_RETRY_DELAY = 180.0
-OWN_OPTIONS = ("store_result", "atomic", "bind", "name", "aliases", "unique", "unique_on")
+OWN_OPTIONS = (
+    *("store_result", "atomic", "bind", "name", "aliases", "unique", "unique_on"),
+    *LOCK_OPTIONS,
+)
 """The options that are not passed on to Celery."""
 
 _RETRY_KWARGS = ("max_retries", "countdown")
@@ -61,6 +68,9 @@ class TaskOptions:
         aliases: Other names whose jobs this task runs, such as its name before it was moved.
         unique: "until_started" or "until_finished", to merge a tenant's identical jobs.
         unique_on: The parameters that decide whether jobs are identical. Defaults to all.
+        lock: The name of the tenant's lock that each job needs, with parameters in braces.
+        lock_limit: How many jobs may hold that lock at once.
+        ordered: Whether a job keeps the lock through its retries and snoozes.
         given: The names of the explicit options. The others may come from ``base``.
     """
 
@@ -83,6 +93,9 @@ class TaskOptions:
     aliases: tuple[str, ...] = ()
     unique: str | None = None
     unique_on: tuple[str, ...] | None = None
+    lock: str | None = None
+    lock_limit: int = 1
+    ordered: bool = False
     given: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
@@ -92,8 +105,9 @@ class TaskOptions:
         self._check_retries()
         self._check_names()
         self._check_unique()
+        self._check_lock()
         for name in _FLAGS:
-            object.__setattr__(self, name, _boolean(getattr(self, name), name))
+            object.__setattr__(self, name, check_boolean(getattr(self, name), name))
 
     def _check_names(self) -> None:
         if self.name is not None:
@@ -109,6 +123,13 @@ class TaskOptions:
             names = check_unique_on(self.unique_on, "unique_on", None)
             object.__setattr__(self, "unique_on", names)
         object.__setattr__(self, "unique", check_unique(self.unique, "unique") or None)
+
+    def _check_lock(self) -> None:
+        if self.lock is not None:
+            object.__setattr__(self, "lock", check_lock_name(self.lock, "lock"))
+        object.__setattr__(self, "lock_limit", check_lock_limit(self.lock_limit, "lock_limit"))
+        object.__setattr__(self, "ordered", check_boolean(self.ordered, "ordered"))
+        check_combination(self.lock is not None, self.lock_limit, self.ordered)
 
     def _check_limits(self) -> None:
         for name in ("soft_time_limit", "time_limit"):
@@ -178,12 +199,6 @@ class TaskOptions:
 
 def _as_tuple(value: object) -> tuple[Any, ...]:
     return tuple(value) if isinstance(value, (list, tuple, set, frozenset)) else (value,)
-
-
-def _boolean(value: object, name: str) -> bool:
-    if value not in (None, False, True):  # This also accepts 0 and 1.
-        raise ValidationError(name, f"Must be True or False, not {describe(value)}.")
-    return bool(value)
 
 
 def _check_max_retries(value: object, path: str) -> None:

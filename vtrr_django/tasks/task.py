@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Unpack, cast,
 
 from vtrr_django.connections.async_jobs import closing_connections
 from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS, UsingOptions
+from vtrr_django.domain.calls.locks import check_template
 from vtrr_django.domain.calls.messages import check_message, decode
 from vtrr_django.domain.calls.parameters import Parameters, task_signature
 from vtrr_django.domain.calls.unique import check_unique_on
@@ -88,6 +89,12 @@ class Runnable:
         self.atomic = options.atomic
         self.max_retries = options.max_retries
         self.default_retry_delay = options.default_retry_delay
+        self.has_lock = options.lock is not None
+
+    @property
+    def lock_signature(self) -> inspect.Signature | None:
+        """The parameters that the name of the task's lock can use."""
+        return self.call_signature
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         """Run one job. Workers call this."""
@@ -153,6 +160,7 @@ class Task(Runnable, Generic[P, R]):
         self._call = synchronous(function, self.name)
         self.call_signature = task_signature(function, self.name, bind=options.bind)
         check_unique_on(options.unique_on or (), "unique_on", self.call_signature)
+        check_template(options.lock, self.call_signature)
         self._parameters = Parameters(
             self.name,
             self.call_signature,
@@ -201,7 +209,8 @@ class Task(Runnable, Generic[P, R]):
             options: Those of :meth:`enqueue`, and these. ``expires`` is a duration or an aware
                 datetime after which the job fails instead of starting. ``unique`` and ``unique_on``
                 replace the task's options. ``debounce`` delays the job by this duration, and merges
-                identical calls into it until it starts.
+                identical calls into it until it starts. ``lock``, ``lock_limit`` and ``ordered``
+                also replace the task's options, but this ``lock`` is taken literally.
         """
         return TaskWithOptions(self, options)
 
@@ -328,8 +337,13 @@ class Handler(Runnable):
         self.function = function
         self._call = synchronous(function, self.name)
         self._policy = policy
-        check_unique_on(options.unique_on or (), "unique_on", inspect.signature(self.message_type))
+        check_unique_on(options.unique_on or (), "unique_on", self.lock_signature)
+        check_template(options.lock, self.lock_signature)
         functools.update_wrapper(self, function)
+
+    @functools.cached_property
+    def lock_signature(self) -> inspect.Signature:
+        return inspect.signature(self.message_type)
 
     def __repr__(self) -> str:
         return f"<Handler of {self.name} on queue {self.owner.name!r}>"

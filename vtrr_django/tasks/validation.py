@@ -14,14 +14,16 @@ from vtrr_django.domain.calls.job_options import CHECKS, Trait, options_with
 from vtrr_django.domain.chunks import check_total_size
 from vtrr_django.domain.job import NewJob, expiry_time
 from vtrr_django.domain.job.ids import new_job_ids
-from vtrr_django.domain.payloads.payload import dump_payload, pack_context
+from vtrr_django.domain.payloads.payload import change_options, dump_payload, pack_context
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.items import Items
+from vtrr_django.tasks.locks import lock_options
 from vtrr_django.tasks.task import Runnable, Task
 from vtrr_django.tasks.unique import with_unique_key
 
 _UNIQUE = frozenset(options_with(Trait.UNIQUE))
+_LOCK = frozenset(options_with(Trait.LOCK))
 _PAYLOAD = options_with(Trait.PAYLOAD)
 _REQUIRED = ("weight", "priority")
 """For the other options, None means that they were not given."""
@@ -40,13 +42,9 @@ def new_jobs(
     """Validate items and build their jobs. See :meth:`TaskRegistry.build` for the arguments.
 
     ``context`` is for items that don't have their own. ``resolve`` finds the task of an item that
-    has a name, because the task may be unique.
+    has a name, because the task may be unique or have a lock.
     """
-    shared = None
-    if context:
-        packed, size = pack_context(context, "context")
-        check_total_size(size * len(items), len(items), path)
-        shared = {"context": packed}
+    shared = _shared_options(context, len(items), path) if context else None
     if task is not None:
         name = task.name
         key = checks.check_partition_key(partition_key, "partition_key", required=True)
@@ -76,8 +74,18 @@ def new_jobs(
         runnable = task or resolve(name)
         if (runnable and runnable.options.unique) or not _UNIQUE.isdisjoint(options):
             job = with_unique_key(job, options, runnable, prefix)
+        if (runnable and runnable.has_lock) or not _LOCK.isdisjoint(options):
+            lock = lock_options(runnable, args, kwargs, options, prefix)
+            job = job._replace(payload=change_options(job.payload, lock))
         jobs.append(job)
     return jobs
+
+
+def _shared_options(context: Mapping[str, Any], count: int, path: str) -> dict[str, Any]:
+    """Return the payload options that give ``count`` jobs the caller's context."""
+    packed, size = pack_context(context, "context")
+    check_total_size(size * count, count, path)
+    return {"context": packed}
 
 
 def _checked_options(item: Mapping[str, Any], prefix: str) -> dict[str, Any]:

@@ -8,9 +8,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from vtrr_django.domain.calls.job_options import JOB_OPTIONS, USING_ONLY
+from vtrr_django.domain.calls.job_options import CHECKS, JOB_OPTIONS, USING_ONLY
 from vtrr_django.domain.calls.messages import encode
 from vtrr_django.domain.job import JobInfo, NewJob
+from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.payloads.payload import (
     check_arguments,
     dump_payload,
@@ -79,8 +80,10 @@ def assert_enqueued(
     if times is not None:
         times = check_integer(times, "times", 0, sys.maxsize)
     given = _stored_options(more)
+    lock = {name: given.pop(name) for name in LOCK_OPTIONS if name in given}
     [checked] = new_jobs([{"task": task.name, **given}], max_bytes=sys.maxsize)
     options = {name: _expected_option(checked, name) for name in given}
+    options |= {name: CHECKS[name](lock[name], name) for name in lock if lock[name] is not None}
     if partition_key is not None:
         key = check_partition_key(partition_key, "partition_key", required=False)
         options["partition_key"] = key
@@ -208,7 +211,7 @@ def _expected_option(job: NewJob, name: str) -> object:
 
 
 def _option(job: JobInfo, name: str) -> object:
-    if name == "expires":
+    if name in ("expires", *LOCK_OPTIONS):
         return load_options(job.payload).get(name)
     if name == "delay":
         due, enqueued = job.ready_at, job.enqueued_at

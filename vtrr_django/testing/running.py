@@ -77,7 +77,7 @@ def run_jobs(
         # Signals are sent after the lease, so a receiver may have enqueued a job since.
         leases = finish_and_lease(finished) or finish_and_lease([])
         finished = []
-        if not leases and _finish_batches(tracker.source):
+        if not leases and _maintain(tracker.source):
             leases = finish_and_lease([])
         if skip_delays and engine is not None:
             leases = leases or _lease_without_waiting(source, engine, finish_and_lease)
@@ -103,13 +103,13 @@ def _warn_if_overdue(queue: Queue, lease: Lease) -> None:
         logger.warning(message, label(lease.job), limit, extra=lease.log_extra)
 
 
-def _finish_batches(source: JobSource) -> bool:
-    """Enqueue the callbacks that are due. Return whether a batch has finished."""
+def _maintain(source: JobSource) -> bool:
+    """Enqueue the callbacks that are due, and repair locks. Return whether jobs may be ready."""
     if (queue := source.maintained) is None:
         return False
     with simulate_autocommit():
         queue.archive()
-        return bool(queue.finish_batches())
+        return bool(queue.finish_batches() + source.repair_locks())
 
 
 def _lease_without_waiting(

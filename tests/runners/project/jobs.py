@@ -27,6 +27,7 @@ KINDS = {
     "hard": {"time_limit": 0.3},
     "atomic": {"atomic": True},
     "unique": {"unique": "until_started"},
+    "ordered": {"lock": "endpoint", "ordered": True},
 }
 
 request_id = ContextVar("request_id", default=None)

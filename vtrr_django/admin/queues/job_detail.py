@@ -24,6 +24,7 @@ from vtrr_django.admin.history_queries import FinishedJob, HistoryModel
 from vtrr_django.admin.links import job_key, unquote_job_id
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.locks import held_ids, lock_fields
 from vtrr_django.admin.queues.progress import progress_cells, stop_badge
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
@@ -87,8 +88,9 @@ class JobDetailView(QueueView):
             context["result"] = markup.truncate(result_text(job), MAX_TEXT_LENGTH)
             context["steps"] = markup.truncate(steps_text(job), MAX_TEXT_LENGTH)
             context["reason"] = markup.truncate(getattr(job, "reason", ""), MAX_TEXT_LENGTH)
+        is_held = isinstance(job, JobInfo) and bool(held_ids(self, [job]))
         if isinstance(job, JobInfo):
-            state, fields = job.state.name.lower(), _unfinished_fields(job, now)
+            state, fields = job.state.name.lower(), _unfinished_fields(job, now, is_held)
             context["list_url"] = self.links.jobs(name, state, key)
             context["has_yielded"] = has_yielded(job)
         else:
@@ -97,11 +99,12 @@ class JobDetailView(QueueView):
             if not isinstance(job, JobResult):  # A result can outlive its job's history row.
                 context["history_url"] = self.links.finished_job(type(job), name, job.id)
         enqueued_at = job.enqueued_at if isinstance(job, JobInfo) else markup.aware(job.created_at)
-        options, badge = load_options(job.payload), state
+        options, badge = load_options(job.payload), "locked" if is_held else state
         if getattr(job, "error_class", "") == STOPPED:
             badge = "stopped"
         if progress := progress_cells(self, {job.id: enqueued_at}).get(job.id):
             fields.insert(0, (gettext("Progress"), progress))
+        lock = lock_fields(self, job, context.get("arguments", ""))
         return context | {
             "state": state,
             "badge": markup.state_badge(badge),
@@ -111,7 +114,7 @@ class JobDetailView(QueueView):
             "tenant": TenantNames([key]).html(key),
             "tenant_url": self.links.tenant(name, key),
             "parent": job.parent_id and markup.name(job.parent_id),
-            "fields": [*fields, *option_fields(job)],
+            "fields": [*lock, *fields, *option_fields(job)],
         }
 
     def _batch(self, batch_id: str | None) -> dict[str, str] | None:
@@ -125,12 +128,11 @@ class JobDetailView(QueueView):
         return None
 
 
-def _unfinished_fields(job: JobInfo, now: datetime | None) -> list[tuple[str, str]]:
+def _unfinished_fields(job: JobInfo, now: datetime | None, is_held: bool) -> list[tuple[str, str]]:
     ready = gettext("Due at") if job.state is State.SCHEDULED else gettext("Ready at")
-    fields = [
-        (gettext("Enqueued at"), markup.absolute_time(job.enqueued_at, now)),
-        (ready, markup.absolute_time(job.ready_at, now)),
-    ]
+    fields = [(gettext("Enqueued at"), markup.absolute_time(job.enqueued_at, now))]
+    if not is_held:
+        fields.append((ready, markup.absolute_time(job.ready_at, now)))
     if job.state is State.LEASED:
         fields += [
             (gettext("Worker"), markup.name(job.worker_id)),

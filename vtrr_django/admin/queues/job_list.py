@@ -16,6 +16,7 @@ from vtrr_django.admin.history.job_detail import retries_used
 from vtrr_django.admin.markup import number, state_label
 from vtrr_django.admin.permissions import PURGE, SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.locks import held_ids
 from vtrr_django.admin.queues.progress import progress_cells, stop_badge
 from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.job.states import State
@@ -61,6 +62,7 @@ class JobListView(QueueView):
         self.names.load([key, *(job.partition_key for job in page.jobs)])
         running = {job.id: job.enqueued_at for job in page.jobs if job.state is State.LEASED}
         progress = progress_cells(self, running)
+        now, held = depth.now if depth else None, held_ids(self, page.jobs)
         url = partial(self.links.jobs, queue.name)
         here = partial(url, state, key, **({"worker": worker} if worker else {}))
         context = {
@@ -77,7 +79,7 @@ class JobListView(QueueView):
             "next_url": page.next and here(after=page.next),
             "error": message,
             "notes": notes,
-            "jobs": [self._row(job, depth.now if depth else None, progress) for job in page.jobs],
+            "jobs": [self._row(job, now, progress, job.id in held) for job in page.jobs],
             "may_cancel": state != "leased" and has_perm(request, PURGE),
         }
         return self.render("jobs.html", context)
@@ -94,7 +96,9 @@ class JobListView(QueueView):
             jobs=sorted(jobs, key=lambda job: (job.leased_at or _EPOCH, job.id)), next=after
         )
 
-    def _row(self, job: JobInfo, now: datetime | None, progress: dict[str, str]) -> dict[str, Any]:
+    def _row(
+        self, job: JobInfo, now: datetime | None, progress: dict[str, str], is_held: bool
+    ) -> dict[str, Any]:
         cells, options = {}, load_options(job.payload)
         see_payloads = has_perm(self.request, SEE_PAYLOADS)
         if job.state is State.LEASED:
@@ -109,6 +113,8 @@ class JobListView(QueueView):
             cells[gettext("Lease expires")] = markup.relative_time(job.lease_expires_at, now)
             if now and job.lease_expires_at and job.lease_expires_at < now:
                 cells[gettext("Run time")] = markup.state_badge("expired")
+        elif is_held:
+            cells[gettext("Due")] = markup.state_badge("locked")
         elif job.state is State.SCHEDULED:
             cells[gettext("Due")] = markup.relative_time(job.ready_at, now)
         else:

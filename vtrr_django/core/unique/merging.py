@@ -11,12 +11,14 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
+from itertools import compress
 from typing import Final
 
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.job.merging import Change, StoredJob, UniqueRequest
 from vtrr_django.domain.job.unique_keys import (
     RUNNING,
@@ -42,7 +44,10 @@ def apply(engine: Engine, plan: Callable[[], list[Change]]) -> bool:
     for pause in _PAUSES:
         if pause:
             time.sleep(pause)
-        if not (changes := plan()) or all(engine.change_jobs(changes)):
+        done = engine.change_jobs(changes) if (changes := plan()) else []
+        absorbed = [job for change in compress(changes, done) for job in change.absorbs]
+        engine.on_removed([job.id for job in absorbed if stored_lock(job.payload)])
+        if all(done):
             return True
     return False
 

@@ -164,4 +164,5 @@ class _Start:
             reason=_DRAFT if cause else _BUSY,
             cause=cause,
             runtime=0.0,
+            has_lock=False,  # If it had one, it gives that up first.
         )

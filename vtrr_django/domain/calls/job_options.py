@@ -7,6 +7,7 @@ from functools import partial
 from typing import Annotated, Any, Final, TypedDict, get_args
 
 from vtrr_django.domain import values
+from vtrr_django.domain.calls.locks import check_lock_limit
 from vtrr_django.domain.calls.unique import Unique, check_unique, check_unique_on
 from vtrr_django.domain.values import Duration, Key, Timestamp
 from vtrr_django.exceptions import ValidationError
@@ -23,6 +24,8 @@ class Trait(Flag):
     """It makes the job wait, so it conflicts with other delays and with a schedule's spread."""
     UNIQUE = auto()
     """It decides which jobs are identical."""
+    LOCK = auto()
+    """It describes the job's lock, together with the task's own options."""
     PAYLOAD = auto()
     """Only workers read it. Its check returns JSON, which is stored in the payload's options."""
 
@@ -55,6 +58,9 @@ class JobOptions(TypedDict, total=False):
         Sequence[str] | None, partial(check_unique_on, signature=None), Trait.UNIQUE
     ]
     debounce: Annotated[Duration | None, values.check_delay, Trait.UNIQUE | Trait.DELAY]
+    lock: Annotated[Key | None, values.check_lock_name, Trait.LOCK]
+    lock_limit: Annotated[int | None, check_lock_limit, Trait.LOCK]
+    ordered: Annotated[bool | None, values.check_boolean, Trait.LOCK]
 
 
 class UsingOptions(JobOptions, total=False):

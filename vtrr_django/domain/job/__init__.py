@@ -201,6 +201,7 @@ class Outcome:
         yielded: For RELEASE, whether the job has run for a while and will resume.
         before_start: For FAIL, whether the task was never called.
         job: The leased job, by which the queue recognizes an outcome that was already saved.
+        has_lock: Without ``job``, whether the job has a lock, or None if that is unknown.
     """
 
     kind: OutcomeKind
@@ -219,6 +220,7 @@ class Outcome:
     before_start: bool = False
     cause: Cause | None = None
     job: LeasedJob | None = field(default=None, compare=False, repr=False)
+    has_lock: bool | None = field(default=None, compare=False, repr=False)
 
     @property
     def is_unstarted(self) -> bool:

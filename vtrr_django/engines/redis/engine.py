@@ -166,6 +166,21 @@ class RedisEngine(BuiltinEngine):
     def change_jobs(self, changes: Sequence[Change]) -> list[bool]:
         return unique.change_jobs(self.commands, self._history.members, changes)
 
+    def job_states(self, ids: Sequence[str]) -> dict[str, State]:
+        return {
+            job_id: State[codec.text(name)]
+            for chunk in chunked(ids, _CHUNK)
+            for job_id, name in zip(chunk, self.commands.run("job_states", *chunk), strict=True)
+            if name
+        }
+
+    def reschedule(self, ids: Sequence[str], delay: float) -> list[str]:
+        return [
+            codec.text(job_id)
+            for chunk in chunked(ids, _CHUNK)
+            for job_id in self.commands.run("reschedule", round(delay * SECOND), *chunk)
+        ]
+
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         done: list[bool] = []
         for chunk in chunked(renewals, _CHUNK):
@@ -315,13 +330,16 @@ class RedisEngine(BuiltinEngine):
             self.commands.run("set_limits", "throttle", partition_key, length, "")
 
     def cancel(self, ids: Sequence[str]) -> list[str]:
+        with_locks: list[str] = []
         removed: set[str] = set()
         with count_progress(lambda: len(removed)):
             for chunk in chunked(ids, _CHUNK):
-                deleted, members = self.commands.run("cancel", *chunk)
+                deleted, members, locked = self.commands.run("cancel", *chunk)
                 removed.update(map(codec.text, deleted))
+                with_locks += map(codec.text, locked)
                 if members := list(map(codec.text, members)):
                     self.store.transact(partial(self._history.members.remove, ids=members))
+        self.on_removed(with_locks)
         return [job_id for job_id in ids if job_id in removed]
 
     def purge(self, partition_key: str | None = None) -> int:

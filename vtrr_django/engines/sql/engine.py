@@ -27,6 +27,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job.locks import Stage
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
@@ -38,7 +39,7 @@ from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.builtin import BuiltinEngine
-from vtrr_django.engines.sql import inspect, unique
+from vtrr_django.engines.sql import holds, inspect, unique
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
 from vtrr_django.engines.sql.controls import Controls
@@ -57,7 +58,7 @@ from vtrr_django.engines.sql.slots import QueueLock
 from vtrr_django.engines.sql.standings import advance, read_standings
 from vtrr_django.engines.sql.stuck import StuckPartitions, find_stuck
 from vtrr_django.exceptions import VTRRError, count_progress
-from vtrr_django.models.tables import JOB, SCHEDULED
+from vtrr_django.models.tables import JOB, LOCK, SCHEDULED
 
 _CHUNK_SIZE = 1000
 
@@ -164,6 +165,13 @@ class SQLEngine(BuiltinEngine):
             self._update_partitions({one.job.partition_key for one in changes if one.absorbs})
         return done
 
+    def job_states(self, ids: Sequence[str]) -> dict[str, State]:
+        return self.store.call(partial(holds.job_states, queue=self.name, ids=ids))
+
+    def reschedule(self, ids: Sequence[str], delay: float) -> list[str]:
+        work = partial(holds.reschedule, partitions=self._partitions, ids=ids, delay=delay)
+        return self.store.call(work) if self.store.in_transaction else self.store.transact(work)
+
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         # A Celery task waits for this renewal before it starts, so it avoids a transaction.
         if len(renewals) == 1 and renewals[0].runtime == 0 and not self.store.in_transaction:
@@ -233,7 +241,9 @@ class SQLEngine(BuiltinEngine):
 
     def skip_delay(self) -> bool:
         """For tests, move scheduled jobs forward until one is due. Return False if none exist."""
-        where, params = "WHERE queue = %s AND state = %s", [self.name, SCHEDULED]
+        held = f"SELECT id FROM {LOCK} WHERE queue = %s AND stage = {Stage.WAITING}"
+        where = f"WHERE queue = %s AND state = %s AND id NOT IN ({held})"
+        params = [self.name, SCHEDULED, self.name]
         [(due,)] = self.store.read(f"SELECT MIN(scheduled_at) FROM {JOB} {where}", params)
         if due is None:
             return False
@@ -293,17 +303,19 @@ class SQLEngine(BuiltinEngine):
 
     def cancel(self, ids: Sequence[str]) -> list[str]:
         removed: dict[str, str] = {}
+        with_locks: list[str] = []
         with count_progress(lambda: len(removed)):
             for chunk in chunked(ids, _CHUNK_SIZE):
-                removed |= self._remove(chunk, None)
+                removed |= self._remove(chunk, None, with_locks)
             self._update_partitions(set(removed.values()))
+        self.on_removed(with_locks)
         return [job_id for job_id in ids if job_id in removed]
 
     def purge(self, partition_key: str | None = None) -> int:
         count, keys, rounds = 0, set(), 0
         with count_progress(lambda: count):
             while rounds < _PURGE_ROUNDS:
-                removed = self._remove(None, partition_key)
+                removed = self._remove(None, partition_key, [])
                 count += len(removed)
                 keys |= set(removed.values())
                 if not removed:
@@ -319,10 +331,14 @@ class SQLEngine(BuiltinEngine):
         yield from erase_history(self.store, self.name, partition_key)
         erase_partition(self.store, self.name, partition_key)
 
-    def _remove(self, ids: Sequence[str] | None, partition_key: str | None) -> dict[str, str]:
+    def _remove(
+        self, ids: Sequence[str] | None, key: str | None, with_locks: list[str]
+    ) -> dict[str, str]:
         members = self._history.members
         return self.store.transact(
-            lambda cursor: delete_waiting(cursor, members, ids, partition_key, _CHUNK_SIZE)
+            lambda cursor: delete_waiting(
+                cursor, members, ids, key, _CHUNK_SIZE, with_locks=with_locks
+            )
         )
 
     def _update_partitions(self, keys: set[str]) -> None:

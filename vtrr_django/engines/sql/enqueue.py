@@ -277,10 +277,13 @@ class Enqueuer:
         return [existing.match(job) for job in jobs]
 
     def requeue(self, cursor: Cursor, jobs: Sequence[NewJob]) -> list[NewJob]:
-        """Insert failed jobs as ready jobs, in order. Return those that were not already live."""
+        """Insert failed jobs again, in order. Return those that were not already live."""
         jobs = self._resolve_conflicts(cursor, jobs)
         now = cursor.now()
-        rows = [(*self._values(job), READY, now + i, now, 0, 0.0) for i, job in enumerate(jobs)]
+        rows = []
+        for offset, job in enumerate(jobs):
+            state, due = SCHEDULED if job.delay else READY, now + _delay(job) + offset
+            rows.append((*self._values(job), state, due, now, 0, 0.0))
         try:
             cursor.run_each(f"INSERT INTO {JOB} ({_COLUMNS}) VALUES {_ROW}", rows)
         except IntegrityError as error:

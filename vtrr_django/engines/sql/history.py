@@ -17,6 +17,7 @@ from vtrr_django.db.store import Store, field_time
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.job.batch_status import BATCH_MARK, batches_of
+from vtrr_django.domain.job.locks import held_briefly
 from vtrr_django.domain.job.merging import revived
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.settings.config import QueueConfig
@@ -317,7 +318,10 @@ class History:
             f"WHERE queue = %s{where} ORDER BY failed_at, seq LIMIT %s{cursor.dialect.lock_skip}",
             [self.name, *(ids or []), limit],
         )
-        return {seq: revived(_new_job(_REQUEUED, row, given_id=True)) for seq, *row in rows}
+        return {
+            seq: held_briefly(revived(_new_job(_REQUEUED, row, given_id=True)))
+            for seq, *row in rows
+        }
 
     def delete_failed(self, cursor: Cursor, locked: dict[int, NewJob]) -> None:
         _delete(cursor, FAILED, list(locked))

@@ -10,7 +10,7 @@ from vtrr_django.db.cursor import Cursor, Row, placeholders
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.models.batches import MEMBER
-from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
+from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, LOCK, PARTITION, RESULT
 
 _MAX_VALUES = 500
 
@@ -25,6 +25,7 @@ _INDEXES = {
     (FAILED, "msg_id"): "vtrr_failed_msg_id",
     (FAILED, "partition_key"): "vtrr_failed_partition",
     (RESULT, "id"): "vtrr_result_id",
+    (LOCK, "id"): "vtrr_lock_job",
     (MEMBER, "job_id"): "vtrr_member_job",
     (PARTITION, "partition_key"): "vtrr_partition_key",
     (AVERAGE, "partition_key"): "vtrr_average_key",

@@ -27,9 +27,9 @@ class Command(QueueCommand):
 
     help = (
         "Reclaims jobs whose leases have expired, makes due jobs ready, sends missing Celery "
-        "triggers, fires schedules, finishes batches, and writes history and statistics. Run it "
-        "from cron if workers aren't always running. If one queue is unavailable, the others are "
-        "still processed and the exit status is 1."
+        "triggers, fires schedules, repairs locks, finishes batches, and writes history and "
+        "statistics. Run it from cron if workers aren't always running. If one queue is "
+        "unavailable, the others are still processed and the exit status is 1."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -47,6 +47,7 @@ class Command(QueueCommand):
             "reclaim": (lambda queue: self.info(_reclaim(queue), options), "lease", "reclaimed"),
             "fire": (lambda queue: queue.scheduler.tick(),),
             "archive": (_archive,),
+            "unlock": (lambda queue: queue.source.repair_locks(),),
             "finish": (Queue.finish_batches,),
             "measure": (Queue.measure,),
             "prune": (lambda queue: self.info(prune_history(queue), options), *PRUNE_PROGRESS),

@@ -59,7 +59,7 @@ class CeleryMaintenanceThread(MaintenanceThread):
         self._unsent = 0
         self._resend_at = 0.0
         # Pool processes can be short-lived, so these steps first wait for a full interval.
-        for step in self.steps(("reclaim", "archive", "stop", "finish", "measure")):
+        for step in self.steps(("reclaim", "archive", "stop", "unlock", "finish", "measure")):
             step.due = time.monotonic() + step.interval
 
     def resend_trigger(self) -> None:

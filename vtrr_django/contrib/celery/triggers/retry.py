@@ -3,7 +3,7 @@
 The job keeps its lease, and a delayed Celery message resumes it. The retry is scheduled in the
 queue instead if the tenant has a concurrency limit, the queue has several tasks, the delay
 approaches the broker's visibility timeout, the broker is unavailable, the job reports progress, is
-in a batch or is unique until it starts, or it is a suspect that shares its process.
+in a batch, has a lock or is unique until it starts, or it is a suspect that shares its process.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from vtrr_django.contrib.celery.triggers.consumer import get_consumer
 from vtrr_django.contrib.celery.triggers.retry_message import dump_job, load_job
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, CeleryAttempt
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.unique_keys import RUNNING as RUNNING_KEY
 from vtrr_django.domain.leasing.suspects import is_suspect
 from vtrr_django.domain.values import Duration, as_seconds
@@ -165,6 +166,8 @@ def _send(
         or attempt.job.token in attempt.lease.tracker.monitor.watches
         # There, the next identical job can also replace it.
         or str(attempt.job.msg_id).startswith(RUNNING_KEY)
+        # It must free its lock, unless it is ordered.
+        or lock_of(attempt.job.options) is not None
         or _has_limit(attempt)
     )
     if not attempt.retry_in_queue:

@@ -83,6 +83,7 @@ class CeleryRunnable:
         self.max_retries: int | None = task.max_retries
         self.default_retry_delay: float = task.default_retry_delay
         self.store_result, self.atomic = runnable.store_result, runnable.atomic
+        self.has_lock = getattr(runnable, "has_lock", False)
 
     def started(self, lease: Lease, context: TaskContext) -> None:
         self.runnable.started(lease, context)

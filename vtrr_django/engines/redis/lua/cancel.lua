@@ -4,9 +4,9 @@
 -- USES     records delays
 -- KEYS     queue task
 -- ARGV     2... ids
--- RETURNS  the ids removed, and those of them that belong to batches
+-- RETURNS  the ids removed, those of them that belong to batches, and those that may have a lock
 
-local removed, members, parts = {}, {}, {}
+local removed, members, locked, parts = {}, {}, {}, {}
 
 local function remove(id)
   local job = read_meta(id)
@@ -17,7 +17,9 @@ local function remove(id)
     return true
   end
   if not (delays().remove(job) or records().leave(job)) then return false end
-  if in_batch(call('HGET', key.task, id) or '') then members[#members + 1] = id end
+  local task = call('HGET', key.task, id) or ''
+  if in_batch(task) then members[#members + 1] = id end
+  if string.find(task, '"lock_limit":', 1, true) then locked[#locked + 1] = id end
   records().erase(id)
   parts[partition_of(job.name)] = true
   return true
@@ -29,4 +31,4 @@ end
 for part in pairs(parts) do refresh(part) end
 if #removed > 0 then end_busy_period() end
 save()
-return { removed, members }
+return { removed, members, locked }

@@ -1,0 +1,45 @@
+"""What the health check and the admin say about locks."""
+
+import pytest
+
+from tests.admin.conftest import _urls, root, staff  # noqa: F401 - fixtures
+from tests.locks.helpers import put, take
+from vtrr_django.health import check_health
+
+
+def stalls(queue):
+    [health] = check_health([queue]).queues
+    return [one for one in health.findings if one.id == "locks"]
+
+
+@pytest.mark.parametrize("config", [{"HEALTH_MAX_WAIT": 100}])
+def test_health_reports_a_lock_only_while_it_keeps_jobs_waiting(queue, clock):
+    [holder] = put(queue, "A", ordered=True)
+    queue.retry(*take(queue, "A"), 5000)
+    clock.advance(200)
+    put(queue, "BC")
+    assert stalls(queue) == []
+    clock.advance(200)
+    [stall] = stalls(queue)
+    assert (stall.status, holder in stall.sentence) == ("critical", True)
+    queue.pause("a")
+    assert stalls(queue) == []
+    queue.resume("a")
+    queue.cancel(holder)
+    assert stalls(queue) == []  # C is old, but the lock has just moved on.
+
+
+@pytest.mark.stores("sqlite", "redis")
+def test_a_jobs_page_names_its_lock_and_links_to_the_holder(queues, root, staff):  # noqa: F811
+    queue, other = queues
+    [holder], [held] = (put(one, ["secret"], lock="<b>/secret") for one in (other, queue))
+    links = root.get(f"/admin/vtrr_django/queuestate/{queue.name}/jobs/scheduled/")
+    assert "Waiting for a lock" in links.text
+    url = links.context["jobs"][0]["url"]
+    page, holder_url = root.get(url).text, url.replace(queue.name, other.name).replace(held, holder)
+    assert all(text in page for text in ("Waiting for a lock", "&lt;b&gt;/", "secret", holder_url))
+    assert "Due at" not in page
+    assert "This job" in root.get(holder_url).text
+    page = staff("view_queuestate").get(url).text
+    assert holder_url in page
+    assert "secret" not in page

@@ -1,0 +1,54 @@
+"""Check that the locks which jobs are waiting for are being passed on."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from vtrr_django.db.store import Store
+from vtrr_django.domain.job import QueueStats
+from vtrr_django.domain.job.locks import Request, Stage
+from vtrr_django.domain.statistics.durations import duration
+from vtrr_django.health.probe import Probe
+from vtrr_django.health.report import Finding, finding
+from vtrr_django.queues.queue import Queue
+
+_MAX_PAGES: Final = 50
+_MAX_TENANTS: Final = 20
+
+
+def locks_finding(probe: Probe, depth: QueueStats) -> Finding | None:
+    """Report the lock that has kept jobs waiting longest, if that exceeds ``HEALTH_MAX_WAIT``."""
+    queue, limit = probe.queue, probe.queue.config.health_max_wait
+    if limit is None or depth.paused or not depth.scheduled:
+        return None
+    stalls = probe.query_database(lambda: _stalls(queue, limit), "reading locks") or []
+    for seconds, holder in stalls[:_MAX_TENANTS]:
+        if not _is_exempt(probe, holder.partition_key):
+            message = (
+                f"Jobs have waited {duration(seconds)} for a lock that job {holder.id} of queue "
+                f"{holder.queue} holds. HEALTH_MAX_WAIT is {duration(limit)}."
+            )
+            return finding("locks", "critical", message, wait_seconds=seconds, limit_seconds=limit)
+    return None
+
+
+def _stalls(queue: Queue, limit: float) -> list[tuple[float, Request]]:
+    """Return the seconds and the holder of each tenant's longest stall, longest first."""
+    now, stalls = Store(queue.config.database).now(), []
+    for digests in islice(queue.locks.pages(Stage.WAITING), _MAX_PAGES):
+        for requests in queue.locks.of_locks(digests).values():
+            holders = [one for one in requests if one.is_holder]
+            waiting = [one for one in requests if one.stage == Stage.WAITING]
+            if holders and waiting:  # A lock has no holder while it is being passed on.
+                seconds = (now - max(one.changed_at for one in (*holders, waiting[0]))) / 1e6
+                stalls += [(seconds, holders[0])] if seconds > limit else []
+    longest = {holder.partition_key: (seconds, holder) for seconds, holder in sorted(stalls)}
+    return sorted(longest.values(), reverse=True)
+
+
+def _is_exempt(probe: Probe, key: str) -> bool:
+    """Return whether a pause or a rate keeps a tenant's jobs from starting anyway."""
+    engine = probe.queue.engine
+    tenants = probe.query_store(lambda: engine.partitions(partition_key=key), "reading a tenant")
+    return any(one.paused or one.rate_limited for one in tenants or ())

@@ -1,0 +1,193 @@
+"""Pass locks to the next jobs, and delete requests whose jobs no longer need them.
+
+Both are safe to repeat, and to run in several processes at once. Every change to a lock's requests
+is committed first and followed by ``grant()``, so the last of two concurrent changes sees both.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, Protocol, TypeVar
+
+from django.db import Error, IntegrityError
+
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Store
+from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.job.locks import Request, Stage, next_holders
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.engines.base import Engine
+from vtrr_django.exceptions import StoreUnavailable, UnknownQueueError
+from vtrr_django.locks import rows
+from vtrr_django.stats.recorder import Recorder
+
+T = TypeVar("T")
+
+_MAX_ROUNDS: Final = 50
+"""How often one call reads the same locks. Maintenance continues after that."""
+
+
+class LockingQueue(Protocol):
+    """The parts of ``Queue`` that locks use."""
+
+    name: str
+    recorder: Recorder
+
+    @property
+    def config(self) -> QueueConfig: ...
+    @property
+    def engine(self) -> Engine: ...
+    @property
+    def dispatcher(self) -> Any: ...
+
+    def sibling(self, name: str) -> LockingQueue: ...
+
+
+class _Outdated(Exception):
+    """Another process has changed a lock since it was read."""
+
+
+@dataclass
+class Granter:
+    """Changes the locks in one queue's database, which may include jobs of other queues."""
+
+    queue: LockingQueue
+
+    @property
+    def store(self) -> Store:
+        return Store(self.queue.config.database)
+
+    def call(self, statement: Callable[..., T], *args: Any) -> T:
+        """Run one of the functions in ``rows``, without starting a transaction."""
+        return self.store.call(lambda cursor: statement(cursor, *args))
+
+    @contextmanager
+    def reporting_errors(self) -> Iterator[None]:
+        """Log an outage after the caller's own work is done. Maintenance does the rest."""
+        try:
+            yield
+        except (StoreUnavailable, Error) as error:
+            self.queue.engine.on_left_undone(error)
+
+    def grant(self, digests: Iterable[str], *, triggered: int = 0) -> int:
+        """Make the jobs ready whose turn it is, and return their number.
+
+        The caller itself sends ``triggered`` Celery triggers for this queue.
+        """
+        ready: Counter[str] = Counter()
+        for chunk in chunked(sorted(set(digests)), rows.PAGE_SIZE):
+            ready.update(request.queue for request in self._grant(set(chunk)))
+        for name, count in (ready - Counter({self.queue.name: triggered})).items():
+            if (dispatcher := self.queue.sibling(name).dispatcher) is not None:
+                after_commit(self.store.alias, partial(dispatcher.dispatch, count))
+        return ready.total()
+
+    def _grant(self, digests: set[str]) -> list[Request]:
+        ready: list[Request] = []
+        for _ in range(_MAX_ROUNDS):
+            permits, granted, unfinished = self._plan(digests)
+            if not (permits or granted):
+                break
+            try:
+                # If a crash loses this commit, no job has started, because a start is durable.
+                done = self.store.transact(partial(self._apply, permits, granted), durable=False)
+            except (_Outdated, IntegrityError):
+                continue
+            ready += done
+            if abandoned := self.review({*permits, *granted}.difference(done)):
+                # An interrupted purge can leave many more behind these.
+                locks = self.call(rows.of_locks, abandoned, rows.PAGE_SIZE)
+                self.review([one for requests in locks.values() for one in requests])
+            if not (digests := abandoned | unfinished):
+                break
+        return ready
+
+    def _plan(self, digests: set[str]) -> tuple[dict[Request, int], list[Request], set[str]]:
+        """Return the permits to grant, the holders that may be held, and the locks left over."""
+        permits: dict[Request, int] = {}
+        granted, unfinished = [], set()
+        for digest, requests in self.call(rows.of_locks, digests).items():
+            if len(permits) >= 5 * rows.PAGE_SIZE:
+                unfinished.add(digest)
+                continue
+            permits |= next_holders(requests)
+            granted += [one for one in requests if one.stage == Stage.GRANTED]
+        return permits, granted, unfinished
+
+    def _apply(
+        self, permits: dict[Request, int], granted: Sequence[Request], cursor: Cursor
+    ) -> list[Request]:
+        """Make holders ready while their rows are locked, so that none has started and retried."""
+        if not rows.move(cursor, granted, Stage.GRANTED, Stage.HOLDING):
+            raise _Outdated
+        if not rows.grant(cursor, permits):
+            raise _Outdated
+        holders = [*granted, *permits]
+        replies = self._ask(holders, lambda engine, ids: set(engine.reschedule(ids, 0.0)))
+        ready = [one for one, changed in replies if one.id in changed]
+        # A worker may have leased one of the others, and be about to hold it.
+        rows.move(cursor, set(holders).difference(ready), Stage.HOLDING, Stage.GRANTED)
+        return ready
+
+    def review(self, requests: Collection[Request]) -> set[str]:
+        """Delete the requests of ended jobs, and of holders that don't keep their lock to retry.
+
+        Return the digests of their locks.
+        """
+        replies = self._ask(requests, lambda engine, ids: engine.job_states(ids))
+        states = {one: found.get(one.id) for one, found in replies}
+        if ended := [one for one, state in states.items() if state is None]:
+            self.call(rows.delete, ended)
+        newest = {(one.queue, one.id): one for one in sorted(requests, key=lambda one: one.seq)}
+        given_up = [
+            one
+            for one, state in states.items()
+            if state is State.SCHEDULED
+            and one.stage == Stage.HOLDING
+            # If there is a newer request, the scheduled job only has the same id.
+            and not (one.ordered and newest[one.queue, one.id] == one)
+        ]
+        if given_up:
+            self.call(rows.delete, given_up, Stage.HOLDING)
+        return {one.digest for one in (*ended, *given_up)}
+
+    def _ask(
+        self, requests: Iterable[Request], call: Callable[[Engine, list[str]], T]
+    ) -> Iterator[tuple[Request, T]]:
+        """Call each queue's engine with the ids of its jobs. Yield each request with that reply.
+
+        Jobs that this process cannot reach are omitted, and left to their own queue's maintenance.
+        """
+        for name, own in by_queue(requests).items():
+            if (engine := self._engine(name)) is None:
+                continue
+            try:
+                found = call(engine, list(dict.fromkeys(one.id for one in own)))
+            except StoreUnavailable as error:
+                if name == self.queue.name:
+                    raise
+                engine.on_left_undone(error)
+            else:
+                yield from ((one, found) for one in own)
+
+    def _engine(self, name: str) -> Engine | None:
+        try:
+            engine = self.queue.sibling(name).engine
+        except UnknownQueueError:
+            return None
+        is_shared = engine.has_locks and engine.config.database == self.queue.config.database
+        return engine if is_shared else None
+
+
+def by_queue(requests: Iterable[Request]) -> dict[str, list[Request]]:
+    """Group requests by the name of their job's queue."""
+    groups = defaultdict(list)
+    for request in requests:
+        groups[request.queue].append(request)
+    return groups

@@ -1,0 +1,167 @@
+"""What a queue calls when its jobs with locks are enqueued, start, end or are removed."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
+from typing import Final
+
+from vtrr_django.db.store import in_test_case
+from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind
+from vtrr_django.domain.job.locks import Lock, Request, Stage, lock_of, stored_lock
+from vtrr_django.locks import rows
+from vtrr_django.locks.enqueuing import NewRequests, Store
+from vtrr_django.locks.granting import Granter, LockingQueue, by_queue
+from vtrr_django.locks.starting import acquire
+
+_REPAIR_PAGES: Final = 5
+"""How many pages of locks one repair checks at each stage. The next one continues from there."""
+
+_CHUNK_SIZE: Final = 1000
+_FINAL: Final = (OutcomeKind.ACK, OutcomeKind.FAIL)
+
+
+class QueueLocks:
+    """One queue's access to locks."""
+
+    def __init__(self, queue: LockingQueue) -> None:
+        self._queue, self._granter = queue, Granter(queue)
+        self._has_leased_any = False
+        self._repaired_up_to: dict[Stage, str] = {}
+
+    def after_commit(self, action: Callable[[], object]) -> None:
+        """Call ``action`` outside the caller's transaction, which workers must not wait for."""
+        store = self._granter.store
+        if store.in_transaction and not in_test_case(store.connection):
+            after_commit(store.alias, action)
+        else:
+            action()
+
+    def _follow_up(self, action: Callable[[], object]) -> None:
+        """Like :meth:`after_commit`, but leave the work to maintenance if a store is down."""
+        if self._queue.engine.has_locks:
+            with self._granter.reporting_errors():
+                self.after_commit(action)
+
+    # Enqueuing and starting
+
+    def write(self, jobs: Sequence[NewJob], store: Store) -> NewRequests:
+        """Store jobs with ``store``. The caller must submit the result after its commit."""
+        requests = NewRequests(self._granter, jobs)
+        requests.write(store)
+        return requests
+
+    def requeued(self, jobs: Sequence[NewJob]) -> None:
+        if any(stored_lock(job.payload) for job in jobs):
+            self._follow_up(NewRequests(self._granter, jobs, stored=True).submit)
+
+    def acquire(self, job: LeasedJob, lock: Lock) -> bool:
+        """Return whether a leased job may start. Otherwise, the caller must hold it."""
+        self._has_leased_any = True
+        return acquire(self._granter, job, lock)
+
+    def give_up(self, job: LeasedJob) -> None:
+        """Free the lock of a job that has acquired it, but will not start."""
+        own = [one for one in self.requests([job.id]) if one.token == job.token]
+        self._granter.call(rows.delete, own)
+        self._granter.grant(one.digest for one in own)
+
+    # Ending
+
+    def may_free(self, outcome: Outcome) -> bool:
+        """Return whether an outcome may affect a lock. Call this before it is recorded."""
+        if outcome.kind is OutcomeKind.RELEASE:
+            return False
+        if outcome.job is not None:
+            return lock_of(outcome.job.options) is not None
+        if outcome.has_lock is not None:
+            return outcome.has_lock
+        return self._has_leased_any or not self._queue.recorder.knows_job(outcome.token)
+
+    def finished(self, outcomes: Sequence[Outcome], saved: Iterable[Outcome]) -> None:
+        """Pass on the locks of leases that have ended. ``saved`` has the accepted outcomes."""
+        kinds = {outcome.token: outcome.kind for outcome in saved}
+
+        def is_freed(request: Request) -> bool:
+            kind = kinds.get(request.token)
+            return kind in _FINAL or not (kind in (None, OutcomeKind.RELEASE) or request.ordered)
+
+        def free() -> None:
+            requests = self.requests([outcome.job_id for outcome in outcomes])
+            self._granter.call(rows.delete, list(filter(is_freed, requests)))
+            self._granter.review([one for one in requests if one.token not in kinds])
+            triggered = sum(outcome.token in kinds for outcome in outcomes)
+            self._granter.grant((one.digest for one in requests), triggered=triggered)
+
+        self._follow_up(free)
+
+    def removed(self, ids: Sequence[str]) -> None:
+        """Pass on the locks of jobs that were deleted, or have failed without an outcome."""
+        if ids:
+            self._follow_up(lambda: self._granter.grant(self._review(ids)))
+
+    def purged(self, partition_key: str | None) -> None:
+        self._follow_up(lambda: list(self.clear(partition_key)))
+
+    def clear(self, partition_key: str | None) -> Iterator[dict[str, int]]:
+        """Delete the requests of a tenant's ended jobs, or of all. Yield ``{}`` for each chunk."""
+        after, digests = "", set()
+        while page := self._granter.call(rows.jobs_after, self._queue.name, after, _CHUNK_SIZE):
+            *_, after = page
+            if ids := [job_id for job_id, key in page.items() if partition_key in (None, key)]:
+                digests |= self._review(ids)
+                yield {}
+        self._granter.grant(digests)
+
+    def _review(self, ids: Sequence[str]) -> set[str]:
+        digests: set[str] = set()
+        for chunk in chunked(ids, _CHUNK_SIZE):
+            self._granter.review(requests := self.requests(chunk))
+            digests.update(one.digest for one in requests)
+        return digests
+
+    def repair(self) -> int:
+        """Do what a crash or an older worker has left undone. Return how many jobs became ready."""
+        granter, count = self._granter, 0
+        if not (self._queue.engine.has_locks and self.has_requests()):
+            return 0
+        digests: set[str] = set()
+        for stage in Stage:
+            # A short-lived process must not always check the same locks.
+            start = self._repaired_up_to.get(stage) or secrets.token_hex(16)
+            for page in islice(self.pages(stage, start), _REPAIR_PAGES):
+                digests.update(page)
+                self._repaired_up_to[stage] = page[-1]
+        for chunk in chunked(sorted(digests), rows.PAGE_SIZE):
+            locks = self.of_locks(chunk).values()
+            first = [one for found in locks for one in found if one.stage != Stage.WAITING]
+            for name, own in by_queue(first).items():
+                granter.review(granter.call(rows.of_jobs, name, [one.id for one in own]))
+            count += granter.grant(chunk)
+        return count
+
+    # Reading
+
+    def has_requests(self) -> bool:
+        return bool(self._granter.call(rows.jobs_after, self._queue.name, "", 1))
+
+    def requests(self, ids: Sequence[str]) -> list[Request]:
+        """Return the requests of these jobs of the queue."""
+        return self._granter.call(rows.of_jobs, self._queue.name, ids)
+
+    def of_locks(self, digests: Sequence[str]) -> dict[str, list[Request]]:
+        """Return each lock's holders and first other requests, from all queues."""
+        return self._granter.call(rows.of_locks, digests)
+
+    def pages(self, stage: Stage, start: str = "") -> Iterator[list[str]]:
+        """Yield the locks that have a request at this stage, wrapping around at ``start``."""
+        for first, end in ((start, "~"), ("", start)):
+            after = first
+            while after < end and (
+                page := self._granter.call(rows.digests_after, self._queue.name, stage, after)
+            ):
+                yield page
+                after = page[-1]

@@ -1,0 +1,182 @@
+"""The statements for ``LockRequest``.
+
+Rows are read without locking, and changed by primary key if they are still as they were read.
+Nothing therefore waits for the open transaction of an enqueue.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any, Final
+
+from vtrr_django.db.bulk_insert import Table, insert_rows
+from vtrr_django.db.cursor import MAX_KEYS, MAX_UNION, Cursor
+from vtrr_django.db.fields import to_microseconds
+from vtrr_django.db.store import Conflict
+from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.locks import Lock, Request, Stage
+from vtrr_django.engines.sql.lookups import Lookup, for_each, list_seqs
+from vtrr_django.models.tables import LOCK
+
+PAGE_SIZE: Final = 200
+
+_FIRST_READ: Final = 10
+"""How many of a lock's requests are read before its limit is known."""
+
+_COLUMNS = ", ".join(Request._fields)
+_TABLE = Table(LOCK, [name for name in Request._fields if name != "seq"], key="permit")
+_BY_JOB = Lookup(LOCK, "id", _COLUMNS)
+
+
+def add(cursor: Cursor, queue: str, jobs: Iterable[tuple[NewJob, Lock]]) -> None:
+    """Insert the requests of new jobs, in order."""
+    now, requests = cursor.now(), []
+    for job, lock in jobs:
+        due_at = 0
+        if job.due_at is not None:
+            due_at = to_microseconds(job.due_at)
+        elif job.delay:
+            due_at = now + round(job.delay * 1_000_000)
+        request = Request(
+            digest=lock.digest(job.partition_key),
+            stage=int(Stage.DELAYED if due_at else Stage.WAITING),
+            due_at=due_at,
+            seq=0,
+            queue=queue,
+            id=job.id,
+            partition_key=job.partition_key,
+            lock_limit=lock.limit,
+            ordered=lock.ordered,
+            permit=None,
+            token="",
+            changed_at=now,
+        )
+        requests.append(request)
+    _insert(cursor, requests)
+
+
+def _insert(cursor: Cursor, requests: Iterable[Request]) -> None:
+    rows = [[getattr(request, name) for name in _TABLE.columns] for request in requests]
+    insert_rows(cursor, [_TABLE], rows)
+
+
+def end_delays(cursor: Cursor, last: Request) -> None:
+    """Let a page of a lock's delayed requests wait for it, if they are due no later than ``last``.
+
+    Jobs that become due together then keep their order, whichever is leased first.
+    """
+    rows = cursor.rows(
+        f"SELECT {_COLUMNS} FROM {LOCK}{cursor.dialect.using('vtrr_lock_order')} "
+        f"WHERE digest = %s AND stage = {Stage.DELAYED} AND due_at <= %s "
+        f"ORDER BY due_at, seq LIMIT {PAGE_SIZE}",
+        [last.digest, last.due_at],
+    )
+    due = list(map(Request._make, rows))
+    if delete(cursor, due) != len(due):
+        raise Conflict("Another worker has moved the same requests for a lock.")
+    stage, now = int(Stage.WAITING), cursor.now()
+    _insert(cursor, [one._replace(stage=stage, due_at=0, changed_at=now) for one in due])
+
+
+def of_jobs(cursor: Cursor, queue: str, ids: Iterable[str]) -> list[Request]:
+    """Return the requests of these jobs."""
+    return sorted(map(Request._make, _BY_JOB.rows(cursor, queue, ids)))
+
+
+def of_locks(
+    cursor: Cursor, digests: Iterable[str], size: int = _FIRST_READ
+) -> dict[str, list[Request]]:
+    """Return each lock's holders, followed by at least those requests that could be granted."""
+    dialect, locks = cursor.dialect, defaultdict(list)
+    select = (
+        f"SELECT {_COLUMNS} FROM {LOCK}{dialect.using('vtrr_lock_order')} WHERE digest = {{}} "
+        f"ORDER BY stage, due_at, seq LIMIT {size:d}"
+    )
+    for chunk in chunked(sorted(set(digests)), MAX_UNION):
+        if dialect.lateral:
+            rows = cursor.rows(*for_each(chunk, select.format("wanted"), []))
+        else:
+            part = dialect.union_part.format(select.format("%s"))
+            rows = cursor.rows(" UNION ALL ".join([part] * len(chunk)), chunk)
+        for request in sorted(map(Request._make, rows)):
+            locks[request.digest].append(request)
+    for digest, found in list(locks.items()):
+        if len(found) == size <= found[0].lock_limit:
+            del locks[digest]
+            locks |= of_locks(cursor, [digest], found[0].lock_limit + 1)
+    return dict(locks)
+
+
+def digests_after(cursor: Cursor, queue: str, stage: Stage, after: str) -> list[str]:
+    """Return the next locks with a request at this stage. A long backlog only costs one page."""
+    rows = cursor.rows(
+        f"SELECT digest FROM {LOCK}{cursor.dialect.using('vtrr_lock_stage')} "
+        f"WHERE queue = %s AND {cursor.dialect.equals('stage', stage)} AND digest > %s "
+        f"ORDER BY stage, digest LIMIT {PAGE_SIZE}",
+        [queue, after],
+    )
+    return list(dict.fromkeys(digest for (digest,) in rows))
+
+
+def jobs_after(cursor: Cursor, queue: str, after: str, limit: int) -> dict[str, str]:
+    """Return the tenants of a queue's next jobs that have a request, by job id."""
+    rows = cursor.rows(
+        f"SELECT id, partition_key FROM {LOCK}{cursor.dialect.using('vtrr_lock_job')} "
+        f"WHERE queue = %s AND id > %s ORDER BY id LIMIT {limit:d}",
+        [queue, after],
+    )
+    return dict(rows)
+
+
+def move(
+    cursor: Cursor,
+    requests: Collection[Request],
+    before: int,
+    after: Stage,
+    assignments: str = "",
+    *,
+    params: Sequence[Any] = (),
+) -> bool:
+    """Change the stage of the requests that are still at ``before``. Return whether all were."""
+    if not requests:
+        return True
+    count = cursor.run(
+        f"UPDATE {LOCK}{cursor.dialect.hint('PRIMARY')} SET stage = {after:d}{assignments} "
+        f"WHERE seq IN ({list_seqs(one.seq for one in requests)}) AND stage + 0 = {before:d}",
+        params,
+    )
+    return count == len(requests)
+
+
+def grant(cursor: Cursor, permits: dict[Request, int]) -> bool:
+    """Give waiting requests their permits. Raise IntegrityError if one of those is taken."""
+    dialect = cursor.dialect
+    cases = " ".join(f"WHEN {request.seq:d} THEN %s" for request in permits)
+    assignments = f", permit = CASE seq {cases} END, changed_at = {dialect.clock}"
+    params = [*(f"{one.digest}/{n}" for one, n in permits.items()), *dialect.clock_params()]
+    return move(cursor, permits, Stage.WAITING, Stage.HOLDING, assignments, params=params)
+
+
+def start(cursor: Cursor, request: Request, token: str) -> bool:
+    """Record the lease under which a holder starts. Return False if the request has changed."""
+    return move(cursor, [request], request.stage, Stage.HOLDING, ", token = %s", params=[token])
+
+
+def keep_waiting(cursor: Cursor, request: Request) -> bool:
+    """Confirm that a job must wait. Return False if its request has changed."""
+    return move(cursor, [request], request.stage, Stage.WAITING, ", permit = NULL")
+
+
+def delete(cursor: Cursor, requests: Iterable[Request], stage: Stage | None = None) -> int:
+    """Delete requests and return how many. Skip those with a newer lease or another ``stage``."""
+    by_token = defaultdict(list)
+    for request in requests:
+        by_token[request.token].append(request.seq)
+    condition = " AND token = %s" + ("" if stage is None else f" AND stage + 0 = {stage:d}")
+    return sum(
+        cursor.run(cursor.dialect.delete_rows(LOCK, "seq", len(seqs)) + condition, [*seqs, token])
+        for token, all_seqs in by_token.items()
+        for seqs in chunked(all_seqs, MAX_KEYS)
+    )
