@@ -21,6 +21,7 @@ from tests.contract.jobs import (
 )
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
+from tests.locks import helpers as locks
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import Expiry, OutcomeKind, Renewal
@@ -31,11 +32,11 @@ from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.engines.sql.history_pages import HistoryPages
 from vtrr_django.models import BatchMember, CompletedJob, Partition, RuntimeAverage
 from vtrr_django.models.batches import MEMBER
-from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, PARTITION, RESULT
+from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, LOCK, PARTITION, RESULT
 
 pytestmark = pytest.mark.stores(*SQL_STORES)
 
-TABLES = (JOB, PARTITION, COMPLETED, FAILED, RESULT, AVERAGE, MEMBER)
+TABLES = (JOB, PARTITION, COMPLETED, FAILED, RESULT, AVERAGE, MEMBER, LOCK)
 FLOOD = 1500
 BATCH = "b" * 36
 RATE = check_rate("1/h", "rate")
@@ -188,6 +189,26 @@ def test_no_frequent_statement_reads_a_backlog(store, flooded, statistics):
     assert len(ours) > 80
     slow = [f"{rows} rows: {sql}" for rows, sql in ours if rows > FLOOD / 3]
     assert not slow, "\n".join(slow)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("analyzed_rows", [2, FLOOD])
+def test_no_statement_of_a_lock_reads_its_backlog(store, make_queue, request, analyzed_rows):
+    request.addfinalizer(lambda: forget_statistics(store))
+    queue = make_queue()
+    locks.put(queue, range(analyzed_rows), lock_limit=2)
+    analyze(store)
+    *_, last = locks.put(queue, range(analyzed_rows, 2 * FLOOD), lock_limit=2)
+    with rows_read(store.alias) as statements:
+        locks.put(queue, "A", lock_limit=2, delay=1e-6)
+        locks.put(queue, "BC", lock="y", lock_limit=2)
+        first, *others = queue.lease(10)
+        assert queue.retry(first)
+        assert all(queue.finish([outcome(OutcomeKind.ACK, one) for one in others]))
+        assert queue.lease(10)
+        assert queue.cancel([last, first.id])
+        queue.source.repair_locks()
+    assert max(statements)[0] < FLOOD / 2, max(statements)
 
 
 @pytest.mark.extended

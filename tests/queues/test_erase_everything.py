@@ -129,6 +129,7 @@ def use_everything(store, queue, key, admin):
         queue.publish(Note(), id=f"{key}-member")
     add("scheduled", delay=3600, priority=5)
     add("ready")
+    queue.publish_many([Note(), Note()], partition_key=key, lock=key)
     put(engine, *[key] * 250, payload=payload)
     return running
 

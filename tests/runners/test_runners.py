@@ -277,6 +277,15 @@ def test_a_job_waits_for_a_running_holder_in_another_queue(runner, key):
 
 
 @supported("Locks")
+@pytest.mark.parametrize("kind", ["plain", pytest.param("atomic", marks=supported("atomic"))])
+def test_a_lock_is_passed_on_without_maintenance(runner, key, kind):
+    """Waiting for maintenance after each job would exceed the deadline."""
+    ids = runner.tasks[kind].using(lock="x").queue([{"args": [key]}] * 12)
+    runner.finished(ids[-1], kind)
+    assert started_jobs(runner, key) == ids
+
+
+@supported("Locks")
 @supported("Django's tasks")
 def test_django_tasks_run_in_order(runner):
     task = on(runner.queues["async"], django_tasks.stubborn, lock="x", ordered=True)

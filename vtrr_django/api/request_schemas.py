@@ -77,19 +77,10 @@ _CONTEXT = Object(
     value=fields.of_type(REQUEST_SCHEMAS["Arguments"], "One value for each propagator."),
     types=_TYPES,
 )
-_LOCK_FIELDS = {
-    "lock": _key(
-        schema.printable(values.MAX_LOCK_LENGTH),
-        "The name of the tenant's lock that the job needs. Default: that of its task, if any.",
-    ),
-    "lock_limit": integer(1, MAX_LOCK_LIMIT, "How many jobs may hold the lock. Default: 1."),
-    "ordered": fields.boolean("Keep the lock through retries and snoozes. Default: false."),
-}
 _OPTIONS = Object(
     types=_TYPES,
     expires=_EXPIRES,
     context=Field(_CONTEXT.schema, _CONTEXT.clean, "The job's context."),
-    **_LOCK_FIELDS,
 )
 
 _ITEM_FIELDS = {
@@ -133,7 +124,12 @@ _ITEM_FIELDS = {
         text("A keyword argument."), 0, 100, "What unique and debounce compare. Default: all."
     ),
     "debounce": seconds("A delay that also makes the job unique until it starts."),
-    **_LOCK_FIELDS,
+    "lock": _key(
+        schema.printable(values.MAX_LOCK_LENGTH),
+        "The name of the tenant's lock that the job needs. Default: that of its task, if any.",
+    ),
+    "lock_limit": integer(1, MAX_LOCK_LIMIT, "How many jobs may hold the lock. Default: 1."),
+    "ordered": fields.boolean("Keep the lock through retries and snoozes. Default: false."),
     "parent_id": _key(schema.JOB_ID, "The id of the job that created this one."),
     "id": _key(schema.JOB_ID, f"{schema.JOB_ID['description']} Default: a new UUIDv7."),
 }
@@ -166,11 +162,15 @@ def _having(*names: str, **others: Schema) -> Schema:
 
 
 _NULL, _FILLED = {"type": "null"}, {"type": "array", "minItems": 1}
+_TRUE, _SEVERAL = {"const": True}, {"type": "integer", "minimum": 2}
 REQUEST_SCHEMAS["Job"]["not"] = {
     "anyOf": [
         *(_having(*pair) for pair in _CONFLICTS),
         _having("unique_on", unique=_NULL, debounce=_NULL),
         _having("unique_on", "args", unique_on=_FILLED, args=_FILLED),
+        _having("ordered", ordered=_TRUE, lock=_NULL),
+        _having("lock_limit", lock_limit=_SEVERAL, lock=_NULL),
+        _having("ordered", "lock_limit", ordered=_TRUE, lock_limit=_SEVERAL),
     ]
 }
 _JOBS = _component("Jobs", Object(["jobs"], jobs=array(_JOB, 1, CHUNK, "The jobs to enqueue.")))

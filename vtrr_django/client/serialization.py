@@ -11,7 +11,9 @@ from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS
 from vtrr_django.domain.chunks import chunked_by_size
 from vtrr_django.domain.http.protocol import job_from_json, time_from_text, time_to_text
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.locks import LOCK_OPTIONS, stored_lock
 from vtrr_django.domain.leasing.request import LeaseReply, Wait
+from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.exceptions import ConfigurationError
 
 T = TypeVar("T")
@@ -45,8 +47,11 @@ def dump_job(job: NewJob) -> bytes:
     values = {**job._asdict(), "task": job.task_name, "scheduled_at": time_to_text(job.due_at)}
     names = ("task", "partition_key", *ENQUEUE_KEYWORDS)
     data = {name: values[name] for name in names if values[name]}
+    payload = job.payload
+    if lock := stored_lock(payload):
+        payload, data = change_options(payload, dict.fromkeys(LOCK_OPTIONS)), data | lock.options()
     # The payload is already a JSON object with args, kwargs and options, so extend it.
-    return job.payload[:-1].encode() + b"," + dump(data)[1:]
+    return payload[:-1].encode() + b"," + dump(data)[1:]
 
 
 class ResponseBody:

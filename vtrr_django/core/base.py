@@ -108,7 +108,7 @@ class BaseQueue(TaskRegistry):
         """Set an engine's callbacks before making it visible to other threads."""
         engine.on_reclaimed = self._on_reclaimed
         engine.on_requeued = self._on_requeued
-        engine.on_removed = self.locks.removed
+        engine.on_removed = lambda ids: self.locks.removed(ids)  # noqa: PLW0108 - it is lazy
         engine.on_left_undone = self._on_cleanup_failed
         engine.shares_of = self.limits.shares_of
         engine.on_unknown_plans = partial(look_up_plans, engine)

@@ -23,7 +23,7 @@ from vtrr_django.domain.job.locks import Request, Stage, next_holders
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
-from vtrr_django.exceptions import StoreUnavailable, UnknownQueueError
+from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.locks import rows
 from vtrr_django.stats.recorder import Recorder
 
@@ -72,7 +72,7 @@ class Granter:
         """Log an outage after the caller's own work is done. Maintenance does the rest."""
         try:
             yield
-        except (StoreUnavailable, Error) as error:
+        except (VTRRError, Error) as error:
             self.queue.engine.on_left_undone(error)
 
     def grant(self, digests: Iterable[str], *, triggered: int = 0) -> int:
@@ -143,7 +143,7 @@ class Granter:
         replies = self._ask(requests, lambda engine, ids: engine.job_states(ids))
         states = {one: found.get(one.id) for one, found in replies}
         if ended := [one for one, state in states.items() if state is None]:
-            self.call(rows.delete, ended)
+            self.store.transact(partial(rows.delete, requests=ended))
         newest = {(one.queue, one.id): one for one in sorted(requests, key=lambda one: one.seq)}
         given_up = [
             one
@@ -179,7 +179,7 @@ class Granter:
     def _engine(self, name: str) -> Engine | None:
         try:
             engine = self.queue.sibling(name).engine
-        except UnknownQueueError:
+        except ConfigurationError:  # The queue is unknown here, or needs a missing package.
             return None
         is_shared = engine.has_locks and engine.config.database == self.queue.config.database
         return engine if is_shared else None

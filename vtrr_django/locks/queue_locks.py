@@ -17,7 +17,7 @@ from vtrr_django.locks.enqueuing import NewRequests, Store
 from vtrr_django.locks.granting import Granter, LockingQueue, by_queue
 from vtrr_django.locks.starting import acquire
 
-_REPAIR_PAGES: Final = 5
+_REPAIR_PAGES: Final = {Stage.WAITING: 5, Stage.GRANTED: 5, Stage.HOLDING: 1, Stage.DELAYED: 1}
 """How many pages of locks one repair checks at each stage. The next one continues from there."""
 
 _CHUNK_SIZE: Final = 1000
@@ -129,10 +129,10 @@ class QueueLocks:
         if not (self._queue.engine.has_locks and self.has_requests()):
             return 0
         digests: set[str] = set()
-        for stage in Stage:
+        for stage, pages in _REPAIR_PAGES.items():
             # A short-lived process must not always check the same locks.
             start = self._repaired_up_to.get(stage) or secrets.token_hex(16)
-            for page in islice(self.pages(stage, start), _REPAIR_PAGES):
+            for page in islice(self.pages(stage, start), pages):
                 digests.update(page)
                 self._repaired_up_to[stage] = page[-1]
         for chunk in chunked(sorted(digests), rows.PAGE_SIZE):

@@ -140,23 +140,31 @@ def move(
     params: Sequence[Any] = (),
 ) -> bool:
     """Change the stage of the requests that are still at ``before``. Return whether all were."""
-    if not requests:
-        return True
-    count = cursor.run(
-        f"UPDATE {LOCK}{cursor.dialect.hint('PRIMARY')} SET stage = {after:d}{assignments} "
-        f"WHERE seq IN ({list_seqs(one.seq for one in requests)}) AND stage + 0 = {before:d}",
-        params,
-    )
+    count = 0
+    for chunk in _chunks(cursor, requests):
+        count += cursor.run(
+            f"UPDATE {LOCK}{cursor.dialect.hint('PRIMARY')} SET stage = {after:d}{assignments} "
+            f"WHERE seq IN ({list_seqs(one.seq for one in chunk)}) AND stage + 0 = {before:d}",
+            params,
+        )
     return count == len(requests)
+
+
+def _chunks(cursor: Cursor, requests: Iterable[Request]) -> Iterable[Sequence[Request]]:
+    # SQLite may scan the table for a list of keys, but never for one.
+    return chunked(list(requests), 1 if cursor.dialect.serial else MAX_KEYS)
 
 
 def grant(cursor: Cursor, permits: dict[Request, int]) -> bool:
     """Give waiting requests their permits. Raise IntegrityError if one of those is taken."""
     dialect = cursor.dialect
-    cases = " ".join(f"WHEN {request.seq:d} THEN %s" for request in permits)
-    assignments = f", permit = CASE seq {cases} END, changed_at = {dialect.clock}"
-    params = [*(f"{one.digest}/{n}" for one, n in permits.items()), *dialect.clock_params()]
-    return move(cursor, permits, Stage.WAITING, Stage.HOLDING, assignments, params=params)
+    for chunk in _chunks(cursor, permits):
+        cases = " ".join(f"WHEN {request.seq:d} THEN %s" for request in chunk)
+        assignments = f", permit = CASE seq {cases} END, changed_at = {dialect.clock}"
+        params = [*(f"{one.digest}/{permits[one]}" for one in chunk), *dialect.clock_params()]
+        if not move(cursor, chunk, Stage.WAITING, Stage.HOLDING, assignments, params=params):
+            return False
+    return True
 
 
 def start(cursor: Cursor, request: Request, token: str) -> bool:
@@ -173,10 +181,11 @@ def delete(cursor: Cursor, requests: Iterable[Request], stage: Stage | None = No
     """Delete requests and return how many. Skip those with a newer lease or another ``stage``."""
     by_token = defaultdict(list)
     for request in requests:
-        by_token[request.token].append(request.seq)
+        by_token[request.token].append(request)
     condition = " AND token = %s" + ("" if stage is None else f" AND stage + 0 = {stage:d}")
-    return sum(
-        cursor.run(cursor.dialect.delete_rows(LOCK, "seq", len(seqs)) + condition, [*seqs, token])
-        for token, all_seqs in by_token.items()
-        for seqs in chunked(all_seqs, MAX_KEYS)
-    )
+    count = 0
+    for token, group in by_token.items():
+        for chunk in _chunks(cursor, group):
+            sql = cursor.dialect.delete_rows(LOCK, "seq", len(chunk)) + condition
+            count += cursor.run(sql, [*(one.seq for one in chunk), token])
+    return count

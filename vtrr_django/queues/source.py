@@ -154,6 +154,8 @@ class LocalSource(JobSource):
         # The lease must not miss tokens that are about to be refunded, or a lock's next job.
         refunds = queue.engine.config.rate and any(one.is_unstarted for one in outcomes)
         saves_first = request.count and (refunds or with_locks)
+        if saves_first and with_locks:
+            request = replace(request, passes_lock=True)
         reply = self._send(replace(request, count=0) if saves_first else request)
         if not all(done := reply.accepted):
             done = lost_replies.confirm(queue, outcomes, done, worker_id)

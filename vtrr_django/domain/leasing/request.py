@@ -36,6 +36,8 @@ class LeaseRequest:
         reclaim_deadline: After this ``time.monotonic()``, the engine must not reclaim expired
             leases. The request has hung, so their workers may have been cut off too.
         lease_only: It comes from ``Queue.lease()`` or an HTTP claim, which never save outcomes.
+        passes_lock: It is one of two requests, between which a lock's next job becomes ready. The
+            engine may wait for the second, which leases, to decide whether the queue is idle.
     """
 
     outcomes: Sequence[Outcome] = ()
@@ -47,6 +49,7 @@ class LeaseRequest:
     token_prefix: str = ""
     reclaim_deadline: float = math.inf
     lease_only: bool = False
+    passes_lock: bool = False
 
     def unreserved(self, config: QueueConfig) -> int | None:
         """Return how many slots may be busy before ``RESERVE`` applies. None means all."""

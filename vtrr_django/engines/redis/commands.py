@@ -27,8 +27,9 @@ history needs the most recent ones to recognize repeated enqueues."""
 
 WAIT_MILLISECONDS: Final = 2000
 
-_ENQUEUE_SCRIPTS: Final = {
+_REPLICATED_SCRIPTS: Final = {
     "enqueue_one",
+    "reschedule",
     "enqueue",
     "find_jobs",
     "bulk_reserve",
@@ -116,7 +117,7 @@ class Commands:
         return float(self._execute(measure))
 
     def _is_replicated(self, name: str) -> bool:
-        return bool(self._min_replicas) and name in _ENQUEUE_SCRIPTS
+        return bool(self._min_replicas) and name in _REPLICATED_SCRIPTS
 
     def _script(self, name: str) -> tuple[PackedCommand, Command]:
         """Return the start of a script's EVALSHA and EVAL commands."""

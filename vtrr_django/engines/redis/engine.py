@@ -175,6 +175,9 @@ class RedisEngine(BuiltinEngine):
         }
 
     def reschedule(self, ids: Sequence[str], delay: float) -> list[str]:
+        # If a failover undid this, a lock's holder would stay held. Don't wait for lost replicas.
+        if self.config.options.get("MIN_REPLICAS") and (problem := self.replication_problem()):
+            raise StoreUnavailable(f"Locks of queue {self.name!r} cannot be granted. {problem}")
         return [
             codec.text(job_id)
             for chunk in chunked(ids, _CHUNK)

@@ -78,6 +78,8 @@ class Exchange:
         if request.count and not arrivals.paused and not leased.jobs:
             with self.report_errors(any(done)):
                 self._retry_lease(leased, arrivals, replace(request, outcomes=()))
+        if request.passes_lock and request.count and not leased.jobs:
+            self.partitions.end_busy_period()
         wait = arrivals.wait(leased.waits, has_jobs=bool(leased.jobs))
         return LeaseReply(done, leased.jobs, wait, leased.busy_slots, self._positions.are_needed)
 
@@ -140,7 +142,7 @@ class Exchange:
             self.partitions.refresh([*unsure, *leased.unknown_plans])
             if reply["wakes"] and not result:
                 self.partitions.notifier.send()
-            if accepted and not reply["has_eligible"]:
+            if accepted and not (reply["has_eligible"] or request.passes_lock):
                 self.partitions.end_busy_period()
         done = [index in accepted for index in range(len(request.outcomes))]
         return _Transaction(done, leased, arrivals or calls.decode_arrivals(reply["arrivals"]))
@@ -185,7 +187,8 @@ class Exchange:
                 refunds=None if leasing else finished.refunds,  # before_lease() applies them.
             )
             partitions.after_finish(
-                finished.freed - leased.still_active, still_busy=bool(leased.jobs)
+                finished.freed - leased.still_active,
+                still_busy=bool(leased.jobs) or request.passes_lock,
             )
         return _Transaction(finished.done, leased, arrivals)
 
