@@ -325,7 +325,7 @@ class Machine(RuleBasedStateMachine):
         for lease in [*self.prefetched, *(one.lease for one in self.running)]:
             assert self.queue.renew(lease.job)
             lease.received_at -= seconds
-        self.queue.reclaim()
+        self.queue.engine.reclaim()  # The queue's own method would also repair locks.
         self.crashed = {i: one for i, one in self.crashed.items() if self._status(i) == "running"}
 
     @precondition(lambda self: set(self.batches) - self.finished)

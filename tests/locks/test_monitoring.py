@@ -27,10 +27,13 @@ def test_health_reports_a_lock_only_while_it_keeps_jobs_waiting(queue, clock):
     queue.resume("a")
     queue.cancel(holder)
     assert stalls(queue) == []  # C is old, but the lock has just moved on.
+    queue.throttle(3600)
+    clock.advance(200)
+    assert stalls(queue) == []
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_a_jobs_page_names_its_lock_and_links_to_the_holder(queues, root, staff):  # noqa: F811
+def test_a_jobs_page_shows_its_lock_and_the_holder(queues, root, staff, settings):  # noqa: F811
     queue, other = queues
     [holder], [held] = (put(one, ["secret"], lock="<b>/secret") for one in (other, queue))
     links = root.get(f"/admin/vtrr_django/queuestate/{queue.name}/jobs/scheduled/")
@@ -43,3 +46,5 @@ def test_a_jobs_page_names_its_lock_and_links_to_the_holder(queues, root, staff)
     page = staff("view_queuestate").get(url).text
     assert holder_url in page
     assert "secret" not in page
+    settings.VTRR = settings.VTRR | {"REDACT": lambda name, args, kwargs: ([], {})}
+    assert "secret" not in root.get(url).text

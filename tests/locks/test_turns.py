@@ -59,6 +59,18 @@ def test_a_lock_holds_across_queues(queues):
         queue.ack(*take(queue, label))
 
 
+@pytest.mark.stores("sqlite", "postgres")
+def test_a_batch_keeps_the_order_of_a_lock_across_queues(queues):
+    calls = list(zip(queues * 2, "ABCD", strict=True))
+    with queues[0].batch(partition_key="a") as batch:
+        for queue, label in [*calls, calls[0]]:
+            put(queue, label, msg_id=label)
+    for queue, label in calls:
+        queue.ack(*take(queue, label))
+    status = queues[0].find_batch(batch.id)
+    assert (status.total, status.completed) == (4, 4)
+
+
 @pytest.mark.parametrize("how", ["retry", "snooze"])
 @pytest.mark.parametrize("delay", [0, 100])
 def test_only_an_ordered_job_keeps_the_lock_until_it_runs_again(queue, clock, how, delay):
@@ -97,7 +109,7 @@ def test_the_next_job_starts_however_the_holder_ends(queue, clock):
     Queue(queue.name).ack(SimpleNamespace(id=job.id, token=job.token))  # As another process would.
     take(queue, "E")
     clock.advance(601)
-    queue.reclaim()
+    queue.engine.reclaim()  # The queue's own method would also repair the lock.
     run(queue, "F")
 
 

@@ -27,6 +27,7 @@ from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import LeasedJob, NewJob
+from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.domain.steps.blocks import BlockRecord
 from vtrr_django.domain.steps.calls import RESUMABLE
@@ -36,6 +37,8 @@ from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.backlog import check_backlog
 from vtrr_django.limits.pending import JobIndex
 from vtrr_django.limits.unique_drafts import duplicates
+
+_Call = tuple[BaseQueue, Sequence[NewJob]]
 
 
 class _RollbackMarker:
@@ -53,6 +56,20 @@ def _steps_opener() -> Callable[[], Steps] | None:
     """Return what reads the running job's steps, if an earlier run has saved any."""
     job = current_job()
     return RESUMABLE.get(job.token) if job and STEPS_OPTION in (job.options or {}) else None
+
+
+def _joined(calls: Sequence[_Call]) -> list[_Call]:
+    """Join each queue's calls, except where that would reorder a lock's jobs in several queues."""
+    groups: list[dict[BaseQueue, list[NewJob]]] = [defaultdict(list)]
+    queue_of: dict[str, BaseQueue] = {}
+    for queue, jobs in calls:
+        names = {lock.name for job in jobs if (lock := stored_lock(job.payload))}
+        if any(queue_of.get(name, queue) is not queue for name in names):
+            groups.append(defaultdict(list))
+            queue_of.clear()
+        queue_of |= dict.fromkeys(names, queue)
+        groups[-1][queue] += jobs
+    return [call for group in groups for call in group.items()]
 
 
 class BatchBlock:
@@ -158,15 +175,15 @@ class BatchBlock:
             )
         self._count, self._size = count, size
 
-    def _kept_jobs(self) -> dict[BaseQueue, list[NewJob]]:
-        """Return each queue's jobs, except those whose savepoint or transaction was rolled back."""
+    def _kept_calls(self) -> list[_Call]:
+        """Return the calls, except those whose savepoint or transaction was rolled back."""
         opened = {commit.connection for *_, commit in self._calls if commit is not None}
         waiting = {id(one) for connection in opened for one in pending_callbacks(connection)}
-        kept: dict[BaseQueue, list[NewJob]] = defaultdict(list)
-        for queue, jobs, commit in self._calls:
-            if commit is None or commit.has_run or id(commit) in waiting:
-                kept[queue] += jobs
-        return kept
+        return [
+            (queue, jobs)
+            for queue, jobs, commit in self._calls
+            if commit is None or commit.has_run or id(commit) in waiting
+        ]
 
     def _is_stored(self) -> bool:
         """Return whether a resumable job has only repeated a block of an earlier run."""
@@ -183,10 +200,12 @@ class BatchBlock:
         if self._is_stored():
             self._store(self._calls.clear)
             return
-        insertions = []
-        for queue, jobs in self._kept_jobs().items():
-            check_backlog(queue.engine, jobs)
-            insertions.append(Insertion(queue, jobs, exempt=Exempt.TASK_ENQUEUED))
+        calls = _joined(self._kept_calls())
+        for queue in dict(calls):
+            check_backlog(
+                queue.engine, [job for one, jobs in calls if one is queue for job in jobs]
+            )
+        insertions = [Insertion(*call, exempt=Exempt.TASK_ENQUEUED) for call in calls]
         self._calls.clear()
         if self._fields is None:
             if self._parent is None and (outer := OPEN_BATCH.get()):  # It is in an immediate task.

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import partial
 
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -32,6 +33,8 @@ def after_commit(alias: str | None, callback: Callback) -> None:
     if alias is None:
         callback()
         return
+    if isinstance(callback, partial):  # Django logs this attribute if the callback fails.
+        vars(callback).setdefault("__qualname__", getattr(callback.func, "__qualname__", ""))
     with allow_on_commit(alias):
         transaction.on_commit(callback, using=alias, robust=True)
 

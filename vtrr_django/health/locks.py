@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import islice
 from typing import Final
 
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.domain.job.locks import Request, Stage
+from vtrr_django.domain.job.states import State
 from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Finding, finding
@@ -24,7 +26,7 @@ def locks_finding(probe: Probe, depth: QueueStats) -> Finding | None:
         return None
     stalls = probe.query_database(lambda: _stalls(queue, limit), "reading locks") or []
     for seconds, holder in stalls[:_MAX_TENANTS]:
-        if not _is_exempt(probe, holder.partition_key):
+        if not probe.query_store(partial(_is_exempt, probe, holder), "reading a lock's holder"):
             message = (
                 f"Jobs have waited {duration(seconds)} for a lock that job {holder.id} of queue "
                 f"{holder.queue} holds. HEALTH_MAX_WAIT is {duration(limit)}."
@@ -47,8 +49,12 @@ def _stalls(queue: Queue, limit: float) -> list[tuple[float, Request]]:
     return sorted(longest.values(), reverse=True)
 
 
-def _is_exempt(probe: Probe, key: str) -> bool:
-    """Return whether a pause or a rate keeps a tenant's jobs from starting anyway."""
+def _is_exempt(probe: Probe, holder: Request) -> bool:
+    """Return whether the tenant is paused, or the holder only waits for a rate or a throttle."""
     engine = probe.queue.engine
-    tenants = probe.query_store(lambda: engine.partitions(partition_key=key), "reading a tenant")
-    return any(one.paused or one.rate_limited for one in tenants or ())
+    tenants = engine.partitions(partition_key=holder.partition_key)
+    if any(one.paused for one in tenants):
+        return True
+    is_limited = probe.limits is not None and probe.limits.rate_limited
+    is_limited = is_limited or any(one.rate_limited for one in tenants)
+    return is_limited and engine.job_states([holder.id]).get(holder.id) is State.READY

@@ -123,6 +123,9 @@ class QueueLocks:
             digests.update(one.digest for one in requests)
         return digests
 
+    def repair_after_commit(self) -> None:
+        self._follow_up(self.repair)
+
     def repair(self) -> int:
         """Do what a crash or an older worker has left undone. Return how many jobs became ready."""
         granter, count = self._granter, 0

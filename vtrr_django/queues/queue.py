@@ -220,15 +220,23 @@ class Queue(ControlledQueue, FinishMixin):
     # Maintenance
 
     def reclaim(self) -> int:
-        """Reclaim expired leases and make due jobs ready. Return the number of expired leases."""
-        return self.source.reclaim_before(math.inf)
+        """Reclaim expired leases, make due jobs ready and repair locks.
+
+        Return the number of expired leases.
+        """
+        return self._reclaim(dispatch=False)
 
     def reclaim_and_dispatch(self) -> int:
         """Call :meth:`reclaim`, then send triggers for ready jobs if Celery runs the queue.
 
         Return the number of expired leases.
         """
-        return self.source.reclaim_before(math.inf, dispatch=True)
+        return self._reclaim(dispatch=True)
+
+    def _reclaim(self, *, dispatch: bool) -> int:
+        count = self.source.reclaim_before(math.inf, dispatch=dispatch)
+        self.locks.repair_after_commit()
+        return count
 
     def archive(self) -> int:
         """Move finished jobs from Redis to the history tables and return their number.

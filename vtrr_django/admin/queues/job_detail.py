@@ -104,7 +104,7 @@ class JobDetailView(QueueView):
             badge = "stopped"
         if progress := progress_cells(self, {job.id: enqueued_at}).get(job.id):
             fields.insert(0, (gettext("Progress"), progress))
-        lock = lock_fields(self, job, context.get("arguments", ""))
+        lock = lock_fields(self, job, see_payloads=context["see_payloads"])
         return context | {
             "state": state,
             "badge": markup.state_badge(badge),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -18,6 +17,7 @@ from vtrr_django.domain.job.locks import Lock, Stage, stored_lock
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.exceptions import OUTAGE_ERRORS
+from vtrr_django.redact import visible_arguments
 
 _MAX_HOLDERS: Final = 10
 
@@ -32,12 +32,13 @@ def held_ids(view: QueueView, jobs: Sequence[JobInfo]) -> set[str]:
 
 
 def lock_fields(
-    view: QueueView, job: JobInfo | FinishedJob, arguments: str
+    view: QueueView, job: JobInfo | FinishedJob, *, see_payloads: bool
 ) -> list[tuple[str, str]]:
-    """Return the rows for a job's page. ``arguments`` is the text that this user may see."""
+    """Return the rows for a job's page. A lock's name can contain any of the job's arguments."""
     if (lock := stored_lock(job.payload)) is None:
         return []
-    name: str = markup.long_name(_visible_name(lock, job.payload, arguments))
+    is_visible = see_payloads and _is_unredacted(job)
+    name = markup.long_name(lock.name) if is_visible else gettext("Hidden, like the arguments")
     limit = gettext("1, in order") if lock.ordered else f"{lock.limit:,}"
     fields = [(gettext("Lock"), name), (gettext("Lock limit"), limit)]
     if isinstance(job, JobInfo):
@@ -46,14 +47,9 @@ def lock_fields(
     return fields
 
 
-def _visible_name(lock: Lock, payload: str, arguments: str) -> str:
-    """Return a lock's name without the arguments that are hidden from this user."""
-    name, (args, kwargs) = lock.name, load_payload(payload)
-    texts = [str(value) for value in (*args, *kwargs.values()) if isinstance(value, str | int)]
-    for text in sorted(texts, key=len, reverse=True):
-        if text not in arguments and json.dumps(text, ensure_ascii=False) not in arguments:
-            name = name.replace(text, "…")
-    return name
+def _is_unredacted(job: JobInfo | FinishedJob) -> bool:
+    visible = visible_arguments(job.task_name, job.payload, log=False)
+    return visible is not None and visible == load_payload(job.payload)
 
 
 def _holders(view: QueueView, job: JobInfo, lock: Lock) -> str:

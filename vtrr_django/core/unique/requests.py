@@ -137,6 +137,4 @@ def repeat_after_commit(
     for connection in connections.all(initialized_only=True) if unique else ():
         has_drafts = connection.alias == engine.transaction_alias and needs_drafts(engine)
         if in_transaction(connection) and not has_drafts:
-            callback = partial(repeat, CommittedRequests.of(connection))
-            vars(callback)["__qualname__"] = "repeat_after_commit"  # Django logs it after an error.
-            after_commit(connection.alias, callback)
+            after_commit(connection.alias, partial(repeat, CommittedRequests.of(connection)))

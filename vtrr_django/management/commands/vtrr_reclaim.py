@@ -47,7 +47,6 @@ class Command(QueueCommand):
             "reclaim": (lambda queue: self.info(_reclaim(queue), options), "lease", "reclaimed"),
             "fire": (lambda queue: queue.scheduler.tick(),),
             "archive": (_archive,),
-            "unlock": (lambda queue: queue.source.repair_locks(),),
             "finish": (Queue.finish_batches,),
             "measure": (Queue.measure,),
             "prune": (lambda queue: self.info(prune_history(queue), options), *PRUNE_PROGRESS),
