@@ -73,5 +73,7 @@ class LockRules:
         full = {row.digest for row in rows if holders[row.digest] == row.lock_limit}
         blocked = {row.id for row in rows if row.stage == Stage.WAITING and row.digest in full}
         assert held <= blocked, "Rule 10: A job is waiting for a free lock."
-        idle = {job.id for job in scheduled} & {row.id for row in rows if row.permit}
+        permitted = {row.id for row in rows if row.permit}
+        assert self.holders.keys() <= permitted, "Rule 9: A job has lost its lock."
+        idle = {job.id for job in scheduled} & permitted
         assert idle <= self.holders.keys(), "Rule 10: A job has kept its lock during a delay."

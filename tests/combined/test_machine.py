@@ -231,6 +231,13 @@ class Machine(RuleBasedStateMachine):
             self.enqueue([one_of(self.calls, pick)], atomic=False)
             self._run(how)
 
+    @rule(call=calls, lock=st.sampled_from(list(LOCKS)[1:]), how=st.sampled_from(list(ENDS)))
+    def contend(self, call, lock, how):
+        """Store several jobs for one lock together, and run some."""
+        self.batch([call | {"lock": lock, "unique": False}] * 3, atomic=False)
+        for _ in range(3):
+            self._run(how)
+
     def _run(self, how, saves=False):
         if not (leases := self.prefetched or self._lease()):
             return False
