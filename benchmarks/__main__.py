@@ -27,6 +27,7 @@ from benchmarks import (
     replay,
     shares,
     snapshot,
+    tokens,
     workers,
 )
 from benchmarks.databases import SQL_STORES, STORES
@@ -46,6 +47,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "slots": (workers.slots, STORES),
     "neighbors": (neighbors.measure, STORES),
     "rates": (rates.measure, STORES),
+    "tokens": (tokens.measure, STORES),
     "erase": (erase.measure, STORES),
     "batches": (batches.measure, STORES),
     "processes": (workers.processes, STORES),
@@ -130,7 +132,8 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--only",
         default="",
-        help="use only the parts of pages, rates, neighbors, batches, latency, replay, shares or "
+        help="use only the parts of pages, rates, tokens, neighbors, batches, latency, replay, "
+        "shares or "
         "snapshot, or the peers of throughput, with this in their names; "
         "make_fair limits waits to Celery with and without make_fair()",
     )

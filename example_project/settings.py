@@ -45,6 +45,7 @@ INSTALLED_APPS = [
 _UPLOADS: dict[str, Any] = {
     "ENGINE": environment.engine(),
     "COMPLETED_RETENTION": 10_000,
+    "PARTITION_RETENTION": 100,
     # These jobs are too long to gain from prefetching, which would only delay some of them.
     "PREFETCH": 1,
     # Celery queues have no retries by default. This makes both runners behave the same.

@@ -148,8 +148,8 @@ with override_settings(TASKS={"default": FAIR | {"QUEUES": []}, "immediate": IMM
         wait(seconds if context.attempt == 1 else 0)
 
     @task
-    def record(value):
-        calls.append((current_tenant(), value))
+    def record(value, **more):
+        calls.append((current_tenant(), value, *more.items()))
 
     @task
     def fan_out(queue_name):

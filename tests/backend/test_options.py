@@ -92,6 +92,15 @@ def test_an_immediate_batch_calls_back_when_its_block_ends(queue):
     assert (work(queue).jobs, len(tasks.calls)) == (0, 3)
 
 
+@pytest.mark.parametrize("backend", [immediate, on])
+def test_a_callback_gets_its_keyword_arguments(queue, backend):
+    kwargs = {"pages": [1]}
+    with queue.batch(then=backend(queue, tasks.record), kwargs=kwargs, partition_key="a") as batch:
+        kwargs["pages"].clear()
+    run_jobs(queue)
+    assert tasks.calls == [("a", summary(batch.id), ("pages", [1]))]
+
+
 def test_an_exception_or_an_outer_batch_gets_nothing(queue):
     then = immediate(queue, tasks.record)
     with queue.batch(partition_key="a") as outer:

@@ -1,7 +1,9 @@
 """Unique jobs with expiry, stopping, retries, requeuing and each other."""
 
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from itertools import permutations
 from unittest import mock
 
 import pytest
@@ -15,6 +17,7 @@ from vtrr_django.execution.job_options import check_expiry
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.run import Runner
 from vtrr_django.models import MergedJob
+from vtrr_django.schedules import definition
 from vtrr_django.testing import fire_schedule, run_jobs
 
 pytestmark = one_sql_store
@@ -159,3 +162,42 @@ def test_the_two_kinds_take_turns_even_if_they_are_always_leased_together(tasks,
         started.append(len(jobs))
         assert all(map(queue.ack, jobs))
     assert (max(started), sum(started), waiting(queue)) == (1, 2, 0)
+
+
+@every_store
+@pytest.mark.parametrize("order", list(permutations(["user", "hourly", "daily"], 2)), ids="-".join)
+def test_a_scheduled_job_never_overlaps_an_identical_one(tasks, clock, order):
+    queue = tasks.queue
+    task = queue.task(lambda self: None, name="sync", unique="until_started")
+    for name in ("hourly", "daily"):
+        queue.schedule(name, task, every=60, tenants=lambda: ["a"], skip_if_running=True)
+
+    def request(source):
+        return (
+            [task.enqueue(partition_key="a")] if source == "user" else fire_schedule(source, queue)
+        )
+
+    request(order[0])
+    [running], second = queue.lease(), request(order[1])
+    assert queue.lease() == []
+    assert not any(request(source) for source in order if source != "user")
+    assert queue.ack(running)
+    clock.advance(31)
+    assert [job.id for job in queue.lease(5)] == second != []
+    assert len(request(order[0])) == 1
+
+
+@pytest.mark.parametrize("is_old", [False, True], ids=["this release", "0.2.0"])
+def test_a_schedule_skips_a_tenant_whose_job_waits_for_a_retry(tasks, is_old):
+    queue, task = tasks.queue, tasks.work.using(unique="until_started")
+    queue.schedule("s", task, every=60, tenants=lambda: ["a", "b"], skip_if_running=True)
+    with (
+        mock.patch.object(definition, "skip_started", lambda _, jobs: jobs)
+        if is_old
+        else nullcontext()
+    ):
+        fire_schedule("s", queue)
+    retried, completed = queue.lease(2)
+    assert (queue.retry(retried, delay=60), queue.ack(completed)) == (True, True)
+    [new] = fire_schedule("s", queue)
+    assert queue.job(new).partition_key == completed.partition_key

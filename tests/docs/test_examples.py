@@ -23,7 +23,7 @@ EXPECTED = {
         ),
         ["9.90 by 2030-01-31", "completed 3", "y.pdf for globex", "Emailing ann", "1 1 1 4"],
     ),
-    "batches": (WORK, ["3\n2 of 3 files were read."]),
+    "batches": (WORK, ["3\n2 of 3 files were read.", "Contract has 11 letters, without 0"]),
     "locks": (
         (
             "from unittest import mock\n"
@@ -62,9 +62,10 @@ EXPECTED = {
             "response = types.SimpleNamespace(status_code=429, headers={})\n"
             "task = ocr.task(name='call')(lambda self: uploads.ocr.check(response))\n"
             "for key in ('acme', 'globex', 'initech'): task.enqueue(partition_key=key)\n"
-            "print(ocr.worker(burst=True).run().snoozed, *(one.rate for one in ocr.partitions()))"
+            "print(ocr.worker(burst=True).run().snoozed, *(one.rate for one in ocr.partitions()))\n"
+            "run_jobs('llm')"
         ),
-        ["1 600/m 600/m burst 20 60/m"],
+        ["1 600/m 600/m burst 20 60/m", "Summarizing 7500 characters"],
     ),
     "periodic-jobs": (
         "import celery\n"

@@ -8,6 +8,7 @@ from tests.docs.pages import PAGES, blocks
 from tests.docs.project import (
     add_files,
     assert_documented_output,
+    python,
     run_code,
     run_commands,
 )
@@ -44,21 +45,6 @@ print("Page", client.get(path).status_code)
     ]
 
 
-def test_tokens_per_minute(project):
-    follow(project, "tokens-per-minute")
-    output = run_code(
-        project,
-        """
-from unittest import mock
-with mock.patch.object(llm, "throttle", wraps=llm.throttle) as throttle:
-    run_jobs(llm, skip_delays=True)
-print("Throttles", *(call.args[0] for call in throttle.call_args_list))
-""",
-    )
-    assert_documented_output("recipes/tokens-per-minute", output)
-    assert "Throttles 3.0 1.0 1.0 1.0 3.0" in output
-
-
 def test_customer_schedules(project):
     follow(project, "customer-schedules")
     output = run_code(
@@ -85,6 +71,67 @@ print(Report.objects.get().next_run)
     assert_documented_output("recipes/customer-schedules", output)
     assert output.count("to acme") == 1
     assert "2027-11-08 06:55:00+00:00" in output
+
+
+BROKEN_CUSTOMERS = """
+from datetime import time
+Report.objects.all().delete()
+for tenant in ("deleted", "misplaced", "acme"):
+    Report.objects.create(tenant=tenant, time=time(9))
+Report.objects.update(next_run=timezone.now())
+Report.objects.filter(tenant="misplaced").update(zone="Nowhere")
+for _ in range(2):
+    fire_schedule("reports")
+    run_jobs()
+print("Due", *Report.objects.filter(next_run__lte=timezone.now()).values_list("tenant", flat=True))
+"""
+
+
+@pytest.fixture(params=["orm", "redis"])
+def with_deleted_customers(request, project):
+    """Make ``SHARES`` raise for two tenants, in the queues that exist by then."""
+
+    def configure():
+        with (project / "mysite/settings.py").open("a") as file:
+            file.write(f"""
+for options in VTRR["QUEUES"].values():
+    options["SHARES"] = lambda key: 1 / (key not in ("deleted", "7"))
+    options |= {store!r}
+""")
+
+    store = {"ENGINE": request.param}
+    if request.param == "redis":
+        store["URL"] = request.getfixturevalue("own_redis")().url
+    return configure
+
+
+def test_one_customers_error_stops_no_other_report(project, with_deleted_customers):
+    follow(project, "customer-schedules")
+    with_deleted_customers()
+    output = run_code(project, BROKEN_CUSTOMERS)
+    assert re.findall(r"Sending report \d+ to (.*)", output) == ["acme"]
+    assert output.count("Could not enqueue report") == 4
+    assert "Due deleted misplaced\n" in output
+
+
+def test_the_bill_omits_the_finished_steps_of_a_killed_job(project, with_deleted_customers):
+    follow(project, "usage")
+    with_deleted_customers()
+    task = """
+import os
+@queue.task
+def long_job(self):
+    self.step("expensive", print, "Expensive step")
+    if not os.path.exists("killed"):
+        open("killed", "w").close()
+        os._exit(0)
+"""
+    with (project / "uploads/tasks.py").open("a") as file:
+        file.write(task)
+    run_code(project, "long_job.enqueue(partition_key='globex')")
+    output = python(project, "manage.py", "vtrr_worker", "--burst")
+    output += run_code(project, "print('Billed', Usage.objects.filter(tenant='globex').count())")
+    assert (output.count("Expensive step"), "Billed 1" in output) == (1, True)
 
 
 def test_usage(project):
@@ -115,8 +162,9 @@ print(client.get("/metrics/").text)
     ]
 
 
-def test_nightly(project):
+def test_nightly(project, with_deleted_customers):
     output = follow(project, "nightly")
+    with_deleted_customers()
     assert_documented_output("recipes/nightly", output)
     assert "100" in run_code(project, "print(len(fire_schedule('indexes', nightly)))").split()
 

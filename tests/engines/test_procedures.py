@@ -20,7 +20,7 @@ from vtrr_django.db import procedures
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.leasing.rate_bucket import Refund, Reservation, SharedBucket, Wakeup
-from vtrr_django.domain.settings.rates import check_rate, stored_rate
+from vtrr_django.domain.settings.rates import check_queue_rate, check_rate, stored_rate
 from vtrr_django.engines.sql.procedures.source import install, prefix
 from vtrr_django.limits.rate_buckets import BucketRow
 from vtrr_django.models import RateBucket
@@ -262,9 +262,10 @@ def test_rates_are_parsed_alike(connection):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("share", [None, 3.0])
-def test_a_bucket_changes_alike(store, connection, share):
+@pytest.mark.parametrize("text", ["10/s burst 6", "10/s burst 6 by weight"])
+def test_a_bucket_changes_alike(store, connection, share, text):
     """The procedure's time is frozen, and moved by the test."""
-    rng, rate = random.Random(1), check_rate("10/s burst 6", "")
+    rng, rate = random.Random(1), check_queue_rate(text, "")
     row, bucket, now, open_ = BucketRow("b", Store(store.alias)), SharedBucket(), 10**15, []
     source = "SELECT pg_get_functiondef(%s::regproc)"
     [(original,)] = run(connection, source, [f"{prefix()}now"])
@@ -286,7 +287,7 @@ def test_a_bucket_changes_alike(store, connection, share):
                 open_ += [(request, reserved[0])] if reserved[0] and number % 20 else []
                 if open_ and rng.random() < 0.8:
                     request, count = open_.pop(0)
-                    used = rng.randint(0, count)
+                    used = rng.randint(0, count) * rate.cost(3)
                     assert row.settle(request, used) == request.settle(bucket, now, used)
                 if number % 7 == 0:
                     row.refund(refund := Refund(rate, [(30_000, 1), (150_000, 2)]))

@@ -80,6 +80,7 @@ CASES = {
     "find_batch": lambda view, work: view.find_batch(work.batch),
     "afind_batch": lambda view, work: async_to_sync(view.afind_batch)(work.batch),
     "batch_failures": lambda view, work: view.batch_failures(work.batch),
+    "batch_results": lambda view, work: list(view.batch_results(work.batch)),
     "estimate_batch": lambda view, work: view.estimate_batch(work.batch),
     "cancel_batch": lambda view, work: view.cancel_batch(work.batch),
 }

@@ -12,7 +12,7 @@ from asgiref.sync import sync_to_async
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from vtrr_django.batches.callback import check_supported
+from vtrr_django.batches.callback import callback_kwargs, check_supported
 from vtrr_django.batches.other_backends import (
     OtherResults,
     call_back,
@@ -214,7 +214,8 @@ class BatchBlock:
         elif not insertions and runs_immediately(self._then):
             # That backend doesn't wait for a commit, and no worker may be running.
             batch = saving.create_finished(self._queue, self.id, self._fields, self._outcomes)
-            self._store(partial(call_back, self._then, batch))
+            kwargs = callback_kwargs(self._fields["callback_job"])
+            self._store(partial(call_back, self._then, batch, kwargs))
             return
         else:
             work = partial(

@@ -6,6 +6,7 @@ The process that enqueues it therefore doesn't need to import the task.
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
@@ -14,7 +15,7 @@ from vtrr_django.core.targets import target_of
 from vtrr_django.domain.calls.job_options import Trait, options_with
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, BatchStatus
-from vtrr_django.domain.payloads.payload import change_options, with_arguments
+from vtrr_django.domain.payloads.payload import change_options, load_payload, with_arguments
 from vtrr_django.domain.values import MAX_PRIORITY, describe
 from vtrr_django.exceptions import UnknownQueueError, ValidationError
 from vtrr_django.tasks.using import TaskWithOptions
@@ -35,11 +36,18 @@ def check_supported(queue: BaseQueue, other: BaseQueue, path: str) -> None:
         )
 
 
-def dump_callback(queue: BaseQueue, then: object, key: str) -> dict[str, Any]:
+def dump_callback(
+    queue: BaseQueue, then: object, kwargs: Mapping[str, Any], key: str
+) -> dict[str, Any]:
     """Validate a callback, and return the batch's fields for it."""
     try:
-        target = target_of(queue, then, [{}], {})
+        target = target_of(queue, then, [{}], kwargs)
     except ValidationError as error:
+        if error.path.startswith("kwargs"):
+            raise
+        if kwargs and error.path != "task":
+            problem = f"The callback must take the counts, and then these. {error.problem}"
+            raise ValidationError("kwargs", problem) from None
         detail = f", not {describe(then)}." if error.path == "task" else f". {error.problem}"
         problem = f"Must be a queue's task or a Django task that takes the counts as a dict{detail}"
         raise ValidationError("then", problem) from None
@@ -66,6 +74,11 @@ def load_callback(queue: BaseQueue, stored: str, batch: BatchStatus) -> tuple[Ba
     payload = change_options(payload, {BATCH_OPTION: batch.id})
     other = queue.sibling(fields.pop("queue"))
     return other, NewJob(batch.id, str(batch.callback), payload, given_id=True, **fields)
+
+
+def callback_kwargs(stored: str) -> dict[str, Any]:
+    """Return the keyword arguments of a callback that is a Django task, which are plain JSON."""
+    return load_payload(json.loads(stored)["payload"])[1]
 
 
 def callback_is_live(queue: BaseQueue, stored: str, batch_id: str) -> bool:

@@ -58,11 +58,11 @@ def runs_immediately(task: Any) -> bool:
     return any(isinstance(backend, module.ImmediateBackend) for module in modules if module)
 
 
-def call_back(task: Any, batch: BatchStatus) -> None:
+def call_back(task: Any, batch: BatchStatus, kwargs: dict[str, Any]) -> None:
     """Run a finished batch's callback on its own backend, outside any enclosing batch."""
     token = OPEN_BATCH.set(None)
     try:
         with tenant(batch.partition_key):
-            task.enqueue(batch.summary())
+            task.enqueue(batch.summary(), **kwargs)
     finally:
         OPEN_BATCH.reset(token)

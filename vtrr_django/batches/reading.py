@@ -83,9 +83,11 @@ class BatchReader:
 
     def pages(self, batch_id: str, state: int) -> Iterator[list[BatchMember]]:
         """Yield those members in pages. The caller may change or delete each page."""
-        members, after = self.in_state(batch_id, state), ""
-        while page := self.read(members.filter(job_id__gt=after)[:PAGE_SIZE]):
+        remaining = members = self.in_state(batch_id, state)
+        while page := self.read(remaining[:PAGE_SIZE]):
             yield page
             if len(page) < PAGE_SIZE:
                 return
-            after = page[-1].job_id
+            last = page[-1].job_id  # Members in several queues can have the same id.
+            seen = [member.queue for member in page if member.job_id == last]
+            remaining = members.filter(job_id__gte=last).exclude(job_id=last, queue__in=seen)

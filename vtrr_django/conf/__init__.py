@@ -180,7 +180,7 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
     "RECLAIM_INTERVAL": parsers.seconds(0.1),
     "RECLAIM_QUEUE": parsers.text(optional=True),
     "PARTITION_LIMIT": parsers.per_tenant(parsers.integer(1, MAX_INT32, optional=True), "limit"),
-    "PARTITION_RATE": parsers.per_tenant(parsers.rate, "rate"),
+    "PARTITION_RATE": parsers.per_tenant(parsers.tenant_rate, "rate"),
     "PARTITION_BACKLOG": parsers.per_tenant(parsers.integer(0, MAX_INT32, optional=True), "limit"),
     "RATE": rates.rate_or_name,
     "RESERVE": parsers.integer(0),
@@ -188,6 +188,7 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
     "SHARES": parsers.shares,
     "COMPLETED_RETENTION": parsers.integer(0, optional=True),
     "FAILED_RETENTION": parsers.integer(0, optional=True),
+    "PARTITION_RETENTION": parsers.integer(0, MAX_INT32),
     "RETRY": parsers.retry,
     "RERUN_FINISHED_IDS": parsers.boolean,
     "TIME_LIMIT": parsers.seconds(0.001, optional=True),
@@ -246,6 +247,7 @@ def parse(value: Any) -> Settings:
     }
     if "RATES" in top or "RATES" not in value:  # Otherwise every name would be reported too.
         queues = rates.resolve(queues, top.get("RATES", {}), errors)
+        queues = rates.share_by_weight(queues, top.get("QUEUES", {}), errors)
     errors.raise_if_any()
     return Settings(
         queues=queues,
@@ -302,6 +304,11 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Error
         errors.add(
             f"{path}['RESERVE']: Must be less than MAX_CONCURRENCY ({config.max_concurrency}), "
             f"not {config.reserve}."
+        )
+    if config.completed_retention == 0 and parsed.get("PARTITION_RETENTION"):
+        errors.add(
+            f"{path}['PARTITION_RETENTION']: COMPLETED_RETENTION is 0, so no completed job is "
+            "recorded. Set that to at least 1, or remove this setting."
         )
     soft, hard = config.soft_time_limit, config.time_limit
     if soft is not None and hard is not None and soft >= hard:

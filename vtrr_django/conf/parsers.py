@@ -16,7 +16,7 @@ from django.utils.module_loading import import_string
 from vtrr_django.conf.errors import Errors, did_you_mean
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.domain.settings.per_tenant import varies
-from vtrr_django.domain.settings.rates import Rate, check_rate
+from vtrr_django.domain.settings.rates import Rate, check_queue_rate, check_rate
 from vtrr_django.domain.settings.retry import BACKOFFS, RetryPolicy
 from vtrr_django.domain.values import (
     MAX_INT32,
@@ -197,7 +197,12 @@ def _by_tenant(value: Any, path: str, parse: Parser, noun: str) -> Any:
 
 
 def rate(value: Any, path: str) -> Rate | None:
-    """Parse a rate, or None."""
+    """Parse a queue's rate, or None."""
+    return None if is_none(value) else check_queue_rate(value, path)
+
+
+def tenant_rate(value: Any, path: str) -> Rate | None:
+    """Parse a tenant's rate, or None."""
     return None if is_none(value) else check_rate(value, path)
 
 

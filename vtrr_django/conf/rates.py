@@ -61,6 +61,22 @@ def resolve(
     return resolved
 
 
+def share_by_weight(
+    queues: Mapping[str, QueueConfig], given: Mapping[str, Any], errors: Errors
+) -> dict[str, QueueConfig]:
+    """Override the global ``COST`` where a rate is by weight, so that tenants share its tokens."""
+    changed = {}
+    for name, config in queues.items():
+        if config.rate is not None and config.rate.rate.by_weight and config.cost != "weight":
+            changed[name] = replace(config, cost="weight")
+            if "COST" in given[name]:
+                errors.add(
+                    f"VTRR['QUEUES'][{name!r}]['COST']: Must be 'weight' because the RATE is by "
+                    "weight. With 'runtime', the tenant with the largest jobs would get most of it."
+                )
+    return {**queues, **changed}
+
+
 def rate_spellings(text: str, *, thousand_separator: str, decimal_separator: str) -> list[str]:
     """Return both meanings of a valid rate if it is ambiguous in a locale, or an empty list."""
     for number in _ONE_SEPARATOR.finditer(text.lower().partition("burst")[0]):

@@ -24,6 +24,8 @@ def startable_jobs(probe: Probe, depth: QueueStats) -> int:
     rate, limiter = probe.queue.config.rate, probe.queue.limits.limiter
     if not count or rate is None or limiter is None:
         return count
+    if rate.rate.by_weight:
+        count = 1  # The next job may spend all the tokens.
     limited = probe.query_database(lambda: limiter.add_status(depth), "reading the rate")
     return min(count, _tokens(rate.rate, limited, depth.now)) if limited else 0
 

@@ -46,8 +46,9 @@ class Limiter:
         """Save the request's outcomes, and lease as many of its jobs as the rate allows."""
         if not request.count:
             return LeaseReply(self.engine.finish(request.outcomes))
+        rate = self._rate.rate
         try:
-            reservation = self._reservation(request.count)
+            reservation = self._reservation(1 if rate.by_weight else request.count)
             count, wait = self._row.reserve(reservation)
         except StoreUnavailable:
             if not request.outcomes:
@@ -63,7 +64,10 @@ class Limiter:
             raise
         if reply.jobs:
             self._recent.appendleft((time.monotonic(), {job.token for job in reply.jobs}))
-        return replace(reply, wait=self._settle(reservation, len(reply.jobs)) or reply.wait)
+        used = sum(rate.cost(job.weight) for job in reply.jobs)
+        if used and reservation.wanted < request.count:
+            reply.wait = Wait(0.0)  # The caller must not conclude that the queue is empty.
+        return replace(reply, wait=self._settle(reservation, used) or reply.wait)
 
     def _reservation(self, n: int) -> Reservation:
         share = None
@@ -84,13 +88,12 @@ class Limiter:
             return None
         return None if wait is None else Wait(max(0, wait) / SECOND, whole_queue=True)
 
-    def refund(self, ages: Mapping[str, float]) -> None:
-        """Refund the rate for unstarted jobs. ``ages`` maps lease tokens to ages in seconds."""
-        now, recent = time.monotonic(), self._recent.copy()
-        spent = Counter(
-            next((at for at, tokens in recent if token in tokens), now - age - _SETTLE_SECONDS)
-            for token, age in ages.items()
-        )
+    def refund(self, leases: Mapping[str, tuple[float, int]]) -> None:
+        """Refund unstarted jobs. ``leases`` has the age in seconds and weight, by lease token."""
+        now, recent, spent = time.monotonic(), self._recent.copy(), Counter[float]()
+        for token, (age, weight) in leases.items():
+            times = (at for at, tokens in recent if token in tokens)
+            spent[next(times, now - age - _SETTLE_SECONDS)] += self._rate.rate.cost(weight)
         held = [(round(min((now - at) * SECOND, MAX_REFILL)), n) for at, n in spent.items()]
         try:
             self._row.refund(Refund(self._rate.rate, held))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 from abc import abstractmethod
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
 
@@ -18,13 +18,14 @@ from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.job.batch_status import MAX_NAME_LENGTH, BatchStatus
 from vtrr_django.domain.job.ids import new_job_id
-from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.job.status import BatchResult, JobStatus
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Key
+from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import storable
 from vtrr_django.execution.maintenance import FINISH_BATCHES_SECONDS
 from vtrr_django.queues.estimates import estimate_batches
-from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectableQueue, checked_key
+from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectableQueue, checked_key, with_progress
 
 if TYPE_CHECKING:
     from vtrr_django.batches.finishing import Batches
@@ -37,15 +38,21 @@ class BatchingQueue(InspectableQueue):
     def sibling(self, name: str) -> InspectableQueue: ...
 
     def batch(
-        self, *, then: object = None, partition_key: Key = CURRENT, name: object = None
+        self,
+        *,
+        then: object = None,
+        kwargs: Mapping[str, Any] | None = None,
+        partition_key: Key = CURRENT,
+        name: object = None,
     ) -> BatchBlock:
         """Return a context manager. The jobs that are enqueued inside it become one batch.
 
         They are stored when the block ends, unless it raises an exception.
 
         Args:
-            then: A task or a Django task to enqueue once all members have ended. Its argument is
-                a dict with the batch's ``id`` and counts.
+            then: A task or a Django task to enqueue once all members have ended. Its first
+                argument is a dict with the batch's ``id`` and counts.
+            kwargs: Keyword arguments for ``then``. They are validated and copied by this call.
             partition_key: The tenant of the batch and its callback, and the current tenant inside
                 the block. Defaults to the current tenant.
             name: A text for your pages and the admin. It is shortened to 200 characters.
@@ -56,7 +63,10 @@ class BatchingQueue(InspectableQueue):
         key = checks.check_partition_key(task_tenant(partition_key), "partition_key", required=True)
         check_supported(self, self, "queue")
         text = None if name is None else storable(str(name)[:MAX_NAME_LENGTH], MAX_NAME_LENGTH)
-        callback = {} if then is None else dump_callback(self, then, key)
+        if then is None and kwargs:
+            raise ValidationError("kwargs", "They are the callback's, so also specify then.")
+        kwargs = {} if kwargs is None else kwargs
+        callback = {} if then is None else dump_callback(self, then, kwargs, key)
         fields = {"partition_key": key, "name": text, **callback}
         return BatchBlock(self, new_job_id(), fields, then=then)
 
@@ -103,6 +113,17 @@ class BatchingQueue(InspectableQueue):
             checks.check_integer(limit, "limit", 0, checks.MAX_INT32)
         jobs = failed_members(self, checks.check_lookup_id(batch_id, "batch_id"))
         return list(islice(jobs, limit))
+
+    def batch_results(self, batch_id: Key) -> Iterator[BatchResult]:
+        """Iterate over a batch's completed jobs with their results, which are read in chunks.
+
+        Jobs with generated ids come in the order in which they were enqueued. One whose result has
+        expired is included, and has ``result_expired``.
+        """
+        from vtrr_django.batches.results import read_results  # noqa: PLC0415 - it imports models
+
+        jobs = read_results(self._batches(), checks.check_lookup_id(batch_id, "batch_id"))
+        return (with_progress(self.sibling(job.queue), job) for job in jobs)
 
     def estimate_batch(self, batch_id: Key) -> Estimate | None:
         """Like :meth:`estimate`, but for a batch. Also return None if it is unknown or finished."""

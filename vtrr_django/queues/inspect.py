@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from asgiref.sync import sync_to_async
 
@@ -24,6 +24,8 @@ from vtrr_django.exceptions import ValidationError
 if TYPE_CHECKING:
     from vtrr_django.stats.reader import StatisticsReader
 
+
+_Job = TypeVar("_Job", bound=JobStatus)
 
 MAX_PER_PAGE = 1000
 
@@ -156,7 +158,7 @@ class InspectableQueue(BaseQueue):
         return await sync_to_async(self.stats)()
 
 
-def with_progress(queue: BaseQueue, job: JobStatus) -> JobStatus:
+def with_progress(queue: BaseQueue, job: _Job) -> _Job:
     """Return a job that can read its ``progress``."""
     return replace(job, progress_source=_LazyProgress(queue.config.database, job))
 

@@ -177,7 +177,7 @@ class LocalSource(JobSource):
             self.queue.locks.finished(with_locks, compress(outcomes, done))
         if unstarted := [one for one in compress(outcomes, done) if one.is_unstarted]:
             if (limiter := self.queue.limits.limiter) is not None:
-                limiter.refund({one.token: recorder.age(one.token) for one in unstarted})
+                limiter.refund({one.token: recorder.age_and_weight(one.token) for one in unstarted})
             with self._report_errors():
                 settle_postponed(self.queue.engine, unstarted)
         return recorder.finished(outcomes, done)

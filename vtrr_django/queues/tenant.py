@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Literal, TypeVar
 
@@ -10,7 +10,7 @@ from asgiref.sync import sync_to_async
 
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job.batch_status import BatchStatus
-from vtrr_django.domain.job.status import JobStatus, Status, StatusPage
+from vtrr_django.domain.job.status import BatchResult, JobStatus, Status, StatusPage
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
@@ -150,6 +150,11 @@ class TenantQueue:
         batch = self.find_batch(batch_id)
         jobs = failed_members(self._queue, batch.id) if batch else ()
         return list(islice(filter(self._own, jobs), limit))
+
+    def batch_results(self, batch_id: Key) -> Iterator[BatchResult]:
+        """Iterate over a batch's completed jobs and results, except any of another tenant."""
+        batch = self.find_batch(batch_id)
+        return filter(self._own, self._queue.batch_results(batch.id) if batch else ())
 
     def estimate_batch(self, batch_id: Key) -> Estimate | None:
         """Estimate when a batch will finish."""

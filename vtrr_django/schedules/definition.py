@@ -18,6 +18,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.ids import derived_job_id
 from vtrr_django.domain.periodic.timetable import Timetable, check_zone
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.schedules.skipping import skip_started
 from vtrr_django.schedules.tenants import ScheduleTenant, tenants_function
 from vtrr_django.tasks.task import Runnable
 from vtrr_django.tasks.validation import new_jobs
@@ -130,10 +131,15 @@ class Definition:
             items.append(item)
         with self.queue.build(items, runnable=runnable, context=False) as built:
             jobs = built
-        if self._unique(self.target.item) != "until_finished":
+        kind, engine = self._unique(self.target.item), self.queue.engine
+        if kind != "until_finished":
             # A job that waits for its spread must not absorb other requests, or be absorbed.
             jobs = [
                 job._replace(msg_id=job.msg_id and f"{job.msg_id}/{tenant.digest}")
                 for job, (tenant, _) in zip(jobs, due, strict=True)
             ]
-        return [self.target.prepare(job, at) for job, (_, at) in zip(jobs, due, strict=True)]
+        jobs = [self.target.prepare(job, at) for job, (_, at) in zip(jobs, due, strict=True)]
+        skips = self._unique(self._item) == "until_finished"
+        if skips and kind == "until_started" and engine.merges_jobs:
+            return skip_started(engine, jobs)
+        return jobs

@@ -109,10 +109,10 @@ class Recorder:
                 held = partition_key, worker_id, now - age, now + lease_seconds, 0.0, None, None
                 self._held[token] = held
 
-    def age(self, token: str) -> float:
-        """Return the seconds since a lease began, which are infinite if it is unknown."""
+    def age_and_weight(self, token: str) -> tuple[float, int]:
+        """Return a lease's age in seconds and its job's weight, or infinity and 1 if unknown."""
         held = self._held.get(token)
-        return math.inf if held is None else time.monotonic() - held[2]
+        return (math.inf, 1) if held is None else (time.monotonic() - held[2], held[6] or 1)
 
     def knows_job(self, token: str) -> bool:
         """Return whether this process has seen the job of a lease, and not only its token."""

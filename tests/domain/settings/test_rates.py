@@ -7,7 +7,7 @@ import pytest
 
 from tests.errors import invalid
 from vtrr_django.domain.leasing.rate_bucket import RESERVATION, Reservation, SharedBucket
-from vtrr_django.domain.settings.rates import SECOND, check_rate, stored_rate
+from vtrr_django.domain.settings.rates import SECOND, check_queue_rate, check_rate, stored_rate
 
 START = 1_800_000_000 * SECOND
 
@@ -52,8 +52,26 @@ def test_invalid_rates(given, problem):
     assert problem in str(caught.value)
 
 
+@pytest.mark.parametrize(
+    ("given", "text", "weight", "seconds", "burst_seconds"),
+    [
+        ("60,000 Tokens per minute, by weight", "60000/m by weight", 3000, 3, 1),
+        ("60000/m by weight burst 5000", "60000/m burst 5000 by weight", 1, 0.001, 5),
+        ("40_000_000/m by weight", "40000000/m by weight", 4000, 0.006, 1),
+        ("150000000/m by weight", "150000000/m by weight", 5000, 0.002, 1),
+        ("1/d by weight", "1/d by weight", 1_000_000, 31 * 86_400, 86_400),
+    ],
+)
+def test_rates_by_weight(given, text, weight, seconds, burst_seconds):
+    rate = check_queue_rate(given, "rate")
+    assert (rate.text, rate.cost(weight) * rate.interval / SECOND) == (text, seconds)
+    assert rate.refill / SECOND == pytest.approx(burst_seconds, rel=1e-5)
+
+
 def request(rate, queue="a", wanted=1, share=None, id="r"):
-    return Reservation(id=id, queue=queue, rate=check_rate(rate, ""), wanted=wanted, share=share)
+    return Reservation(
+        id=id, queue=queue, rate=check_queue_rate(rate, ""), wanted=wanted, share=share
+    )
 
 
 @pytest.mark.extended
@@ -131,3 +149,17 @@ def test_a_queue_whose_workers_have_gone_wastes_no_tokens_and_saves_up_few():
     later = range(times.stop, times.stop + 4 * SECOND, 10_000)
     turns = [(poll(bucket, now, "goes", 1.0), poll(bucket, now, "stays", 1.0)) for now in later]
     assert sum(stays for _, stays in turns) >= 6
+
+
+def test_a_queue_keeps_its_turn_while_it_waits_for_its_own_tokens():
+    """Its worker sleeps for as long as it was told to, and so always asks after the other's."""
+    bucket, spent, wake_at = SharedBucket(), Counter(), START
+    for now in range(START, START + 240 * SECOND, 50_000):
+        for queue, weight in [("eager", 12_000), ("sleeper", 2000)][: 1 + (now >= wake_at)]:
+            one = request("1000/s by weight", queue, share=1.0)
+            count, wait = one.reserve(bucket, now)
+            if count:
+                wait, spent[queue] = one.settle(bucket, now, weight), spent[queue] + weight
+            if queue == "sleeper":
+                wake_at = now + wait
+    assert dict(spent) == pytest.approx({"eager": 120_000, "sleeper": 120_000}, abs=12_000)

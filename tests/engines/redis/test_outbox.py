@@ -446,3 +446,30 @@ def test_large_dead_letters_come_back_in_scripts_of_bounded_size(box):
     assert engine.requeue() == ids
     assert max(sizes) < 2_100_000
     assert [one.id for one in drain(engine)] == ids
+
+
+def test_a_full_outbox_spares_each_tenants_newest_jobs(box, monkeypatch):
+    monkeypatch.setattr(commands, "MIN_OUTBOX_SIZE", 20)
+    monkeypatch.setattr(outbox, "ARCHIVE_CHUNK", 2)
+    engine, spared = box.engine(completed_retention=10, partition_retention=3), []
+    for key in ("", "count"):
+        spared += put(engine, *[key] * 5)[-3:]
+        drain(engine)
+        flood = put(engine, *["flood"] * 600)
+        drain(engine, 150)
+        assert 20 < box.waiting("completed") < 130
+        assert engine.archive(1) == 2
+    engine.archive()
+    age_history(box.name, box.database)
+    engine.prune()
+    assert box.completed() == spared + flood[-10:]
+    assert not engine.commands.call("EXISTS", engine.commands.keys["outbox_spared"])
+
+
+def test_a_full_outbox_only_spares_jobs_for_a_limited_time(box, monkeypatch):
+    monkeypatch.setattr(commands, "MIN_OUTBOX_SIZE", 20)
+    monkeypatch.setattr(commands, "PARTITION_RETENTION_SECONDS", 0)
+    engine = box.engine(completed_retention=10, partition_retention=3)
+    put(engine, *map(str, range(600)))
+    drain(engine, 10)
+    assert 20 <= box.waiting("completed") < 300

@@ -60,6 +60,7 @@ class JobSearchView(QueueView):
             "scanned_text": markup.number(search.scanned),
             "more_url": search.remaining and self.links.search(self.queue.name, key, **query),
             "retention": "" if kept is None else markup.number(kept),
+            "per_tenant": self.queue.config.spared_completed,
         }
         return self.render("search.html", context)
 

@@ -104,6 +104,18 @@ class JobStatus:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class BatchResult(JobStatus):
+    """A completed member of a batch. If its job was pruned, only ``id`` and ``queue`` are known.
+
+    Attributes:
+        result_expired: Its result is gone because of ``RESULT_TTL``, or may be if its task is
+            unknown. It is False for a task that stores no result.
+    """
+
+    result_expired: bool = False
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class StatusPage:
     """A page of jobs. ``next`` is the next page's cursor, or None. The last page can be empty."""
 

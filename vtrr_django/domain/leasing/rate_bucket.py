@@ -3,6 +3,9 @@
 A worker reserves tokens, leases up to that many jobs, and then settles (spends the tokens it used).
 Spending them only then keeps a slow lease from starting jobs closer together than the rate allows.
 
+With a rate by weight, a job's cost is only known once it is leased. One worker at a time therefore
+reserves one token, and settles the job's whole cost. The next job waits until that debt is repaid.
+
 Queues that are waiting for tokens take turns by the same rule as tenants (see ``fairness``). A
 queue's share is the sum of its waiting tenants' shares. Times are microseconds since the epoch.
 
@@ -21,6 +24,9 @@ RESERVATION: Final = 5 * SECOND
 
 RETRY: Final = SECOND // 10
 """How soon to retry if another worker has reserved the tokens, or it is another queue's turn."""
+
+RETRY_BY_WEIGHT: Final = SECOND // 50
+"""The same for a rate by weight, whose interval can be far too short to poll at."""
 
 MIN_HOLD, MAX_HOLD = SECOND // 4, SECOND
 """The bounds of how long a token is kept for the queue whose turn it is."""
@@ -90,15 +96,28 @@ class Reservation:
         bucket.empty_at = self.rate.spend(bucket.empty_at, now, used)
         if self.share is not None:
             bucket.tags[self.queue] = bucket.tags.get(self.queue, 0.0) + used / self.share
+            if self.rate.by_weight:  # The queue must not lose its turn while the debt is repaid.
+                bucket.active[self.queue] = self._next_token(bucket, now) + self._hold
         return None if self._free(bucket, now) > 0 else self._wait(bucket, now)
 
     def _free(self, bucket: SharedBucket, now: int) -> int:
         reserved = sum(count for count, _ in bucket.reserved.values())
+        if reserved and self.rate.by_weight:
+            return 0
         return self.rate.tokens(bucket.empty_at, now) - reserved
 
     def _wait(self, bucket: SharedBucket, now: int) -> int:
         wait = self.rate.available_at(bucket.empty_at) - now
-        return min(wait, MAX_WAIT) if wait > 0 else min(self.rate.interval, RETRY)
+        if wait > 0:
+            return min(wait, MAX_WAIT)
+        return RETRY_BY_WEIGHT if self.rate.by_weight else min(self.rate.interval, RETRY)
+
+    def _next_token(self, bucket: SharedBucket, now: int) -> int:
+        return max(now, self.rate.available_at(bucket.empty_at))
+
+    @property
+    def _hold(self) -> int:
+        return min(max(self.rate.refill, MIN_HOLD), MAX_HOLD)
 
     def _take_turn(self, bucket: SharedBucket, now: int, share: float, free: int) -> int:
         """Return how many of the free tokens the queue may have, and record that it wants more."""
@@ -114,12 +133,11 @@ class Reservation:
             free = 0
         elif is_behind(bucket.active):
             free -= self.rate.burst // 2
-        hold = min(max(self.rate.refill, MIN_HOLD), MAX_HOLD)
         if free > 0:
             bucket.virtual_time = max(bucket.virtual_time, tag)
-            bucket.active[self.queue] = now + hold
+            bucket.active[self.queue] = now + self._hold
         else:
-            bucket.waiting[self.queue] = max(now, self.rate.available_at(bucket.empty_at)) + hold
+            bucket.waiting[self.queue] = self._next_token(bucket, now) + self._hold
         return free
 
 

@@ -15,11 +15,24 @@ Shares = Mapping[str, float] | Callable[[str], float | None]
 
 DEFAULT_MAX_PAYLOAD_BYTES = 1024 * 1024
 
+PARTITION_RETENTION_SECONDS = 7 * 86_400
+"""How long ``PARTITION_RETENTION`` spares a finished job."""
+
 
 class Prefetch(IntEnum):
     """The default ``PREFETCH``. Unlike an explicit 10, it lets very short jobs exceed that."""
 
     BY_TIME = 10
+
+
+class Retention(IntEnum):
+    """The default ``COMPLETED_RETENTION`` and ``PARTITION_RETENTION``.
+
+    The second only extends the first. A retention that was set explicitly is an exact bound.
+    """
+
+    QUEUE = 1000
+    TENANT = 100
 
 
 class QueueRate(NamedTuple):
@@ -57,8 +70,9 @@ class QueueConfig:
     reserve: int = 0
     shares: Shares | None = None
     cost: Literal["weight", "runtime"] = "weight"
-    completed_retention: int | None = 1000
+    completed_retention: int | None = Retention.QUEUE
     failed_retention: int | None = None
+    partition_retention: int = Retention.TENANT
     retry: RetryPolicy | None = field(default_factory=RetryPolicy)
     enqueue_on_commit: bool = True
     rerun_finished_ids: bool = False
@@ -98,6 +112,20 @@ class QueueConfig:
         if cap is None:
             return limit
         return cap if limit is None else min(limit, cap)
+
+    @property
+    def spared_completed(self) -> int:
+        """How many of each tenant's completed jobs are kept beyond ``COMPLETED_RETENTION``."""
+        return self._spared(self.completed_retention) if self.completed_retention else 0
+
+    @property
+    def spared_failed(self) -> int:
+        """How many of each tenant's failed jobs are kept beyond ``FAILED_RETENTION``."""
+        return self._spared(self.failed_retention)
+
+    def _spared(self, retention: int | None) -> int:
+        is_exact = self.partition_retention is Retention.TENANT and retention is not Retention.QUEUE
+        return 0 if is_exact else int(self.partition_retention)
 
     @property
     def counts_slots(self) -> bool:

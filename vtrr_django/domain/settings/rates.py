@@ -44,15 +44,21 @@ _RATE = re.compile(
     rf"(?P<count>{_NUMBER}) ?(?:jobs? ?)?(?:/|per) ?(?P<periods>{_NUMBER})? ?(?P<unit>[a-z]+)"
     rf"(?:[ ,;]+burst ?[=:]? ?(?P<burst>{_INTEGER}))?"
 )
+_BY_WEIGHT = re.compile(r"[ ,;]+by[ _-]weight\b")
 
 
 @dataclass(frozen=True, slots=True)
 class Rate:
-    """A rate such as "5/s": ``burst`` jobs at once, then one per ``interval`` microseconds."""
+    """A rate such as "5/s": ``burst`` tokens at once, then one per ``interval`` microseconds.
+
+    A job spends one token, unless the rate is by weight. ``tokens_per_weight`` is then 1, or less
+    if ``interval`` was rounded up, which would waste much of a rate of millions per minute.
+    """
 
     text: str
     interval: int
     burst: int
+    tokens_per_weight: Fraction | None = None
 
     def __str__(self) -> str:
         return self.text
@@ -60,6 +66,16 @@ class Rate:
     @property
     def refill(self) -> int:
         return self.burst * self.interval
+
+    @property
+    def by_weight(self) -> bool:
+        return self.tokens_per_weight is not None
+
+    def cost(self, weight: int) -> int:
+        """Return the number of tokens that a job spends."""
+        if self.tokens_per_weight is None:
+            return 1
+        return min(math.ceil(weight * self.tokens_per_weight), MAX_REFILL // self.interval)
 
     def tokens(self, empty_at: int | None, now: int) -> int:
         """Return how many jobs may start if the bucket was empty at ``empty_at`` (microseconds)."""
@@ -82,15 +98,32 @@ class Rate:
 
 
 def check_rate(value: object, path: str) -> Rate | None:
+    """Return a tenant's rate, which is like a queue's but cannot be by weight."""
+    rate = check_queue_rate(value, path)
+    if rate is not None and rate.by_weight:
+        raise ValidationError(
+            path,
+            "A tenant's rate counts jobs, so it cannot be \"by weight\". Use that in the queue's "
+            "RATE, which tenants divide by their shares.",
+        )
+    return rate
+
+
+def check_queue_rate(value: object, path: str) -> Rate | None:
     """Return a rate that is given as text, such as "100/m" or "10 per 5 seconds, burst 1"."""
     if value is None or isinstance(value, Rate):
         return value
-    match = _RATE.fullmatch(" ".join(value.lower().split())) if isinstance(value, str) else None
+    given = " ".join(value.lower().split()) if isinstance(value, str) else ""
+    given, by_weight = _BY_WEIGHT.subn("", given, count=1)
+    match = _RATE.fullmatch(re.sub(" ?tokens?", "", given) if by_weight else given)
     if match is None or match["unit"] not in _SHORT_UNITS:
+        hint = ""
+        if by_weight or "token" in given or "weight" in given:
+            hint = ' A queue\'s RATE in tokens looks like "60000/m by weight".'
         raise ValidationError(
             path,
             'Must be a rate such as "5/s", "100 per minute", "10/5s" or "100/m burst 20", not '
-            f"{describe(value)}. The units are ms, s, m, h, d and w.",
+            f"{describe(value)}. The units are ms, s, m, h, d and w.{hint}",
         )
     count, periods, burst = (
         re.sub("[,_]", "", match[name] or "") for name in ("count", "periods", "burst")
@@ -105,7 +138,10 @@ def check_rate(value: object, path: str) -> Rate | None:
     interval = Fraction(periods or 1) * UNITS[unit][0] / Fraction(count)
     text = f"{count}/{'' if periods == '1' else periods}{unit}" + (burst and f" burst {burst}")
     rate = Rate(text, math.ceil(interval), int(burst or math.ceil(SECOND / interval)))
-    if interval < 1 or rate.refill > MAX_REFILL:
+    if by_weight:
+        scale = interval / rate.interval
+        rate = Rate(f"{text} by weight", rate.interval, math.ceil(rate.burst * scale), scale)
+    if (interval < 1 and not by_weight) or rate.refill > MAX_REFILL:
         raise ValidationError(
             path,
             f"{describe(value)} is out of range. A rate must be at most 1,000,000 per second, and "

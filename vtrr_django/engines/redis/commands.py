@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from redis import exceptions as errors
 
-from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.config import PARTITION_RETENTION_SECONDS, QueueConfig
 from vtrr_django.domain.settings.per_tenant import varies
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.values import pluralize
@@ -24,6 +24,9 @@ from vtrr_django.exceptions import ConfigurationError, DataRejected, StoreUnavai
 MIN_OUTBOX_SIZE: Final = 10_000
 """The outbox holds at least this many completed jobs even if the retention is lower, because the
 history needs the most recent ones to recognize repeated enqueues."""
+
+MAX_SPARED: Final = 100
+"""The most jobs per tenant that ``PARTITION_RETENTION`` adds to a full outbox."""
 
 WAIT_MILLISECONDS: Final = 2000
 
@@ -273,5 +276,8 @@ def _rules(config: QueueConfig) -> str:
     rate: object = "?" if varies(config.partition_rate) else None
     if isinstance(config.partition_rate, Rate):
         rate = f"{config.partition_rate.interval},{config.partition_rate.burst}"
-    rules = (limit, config.partition_cap, measured, config.max_timeouts, outbox_size, rate)
+    spared = None
+    if config.spared_completed:
+        spared = f"{min(config.spared_completed, MAX_SPARED)},{PARTITION_RETENTION_SECONDS}"
+    rules = (limit, config.partition_cap, measured, config.max_timeouts, outbox_size, rate, spared)
     return " ".join("-" if rule is None else str(rule) for rule in rules)

@@ -39,6 +39,7 @@ KEYS: Final = {
     "outbox_completed": "stream",
     "outbox_failed": "stream",
     "outbox_results": "stream",
+    "outbox_spared": "hash",
 }
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from datetime import UTC, datetime
 from itertools import islice
 from typing import Any
@@ -52,6 +53,14 @@ def find_job(store: Store, queue: str, job_id: str, result_ttl: float | None) ->
             runs.append(job)
     # If a run has both a result and a history row, max() returns the first.
     return max(runs, key=lambda job: job.finished_at or now, default=None)
+
+
+def find_finished(store: Store, table: str, queue: str, ids: Collection[str]) -> list[JobStatus]:
+    """Return the jobs with these ids from a table of completed jobs, failed jobs or results."""
+    names = ["id", "queue", *COLUMNS[table]]
+    lookup = Lookup(table, "id", ", ".join(names))
+    rows = store.call(lambda cursor: lookup.rows(cursor, queue, ids))
+    return [finished_status(store, dict(zip(names, row, strict=True))) for row in rows]
 
 
 def is_expired(finished_at: datetime | None, now: datetime, result_ttl: float | None) -> bool:

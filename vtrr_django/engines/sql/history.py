@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, fields, replace
-from datetime import datetime
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -13,7 +12,7 @@ from django.db import transaction
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.db.limits import SAFE_BYTES, may_be_too_large
-from vtrr_django.db.store import Store, field_time
+from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.job.batch_status import BATCH_MARK, batches_of
@@ -24,8 +23,9 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.members import Members
+from vtrr_django.engines.sql.retention import Pruner
 from vtrr_django.exceptions import DataRejected, count_progress
-from vtrr_django.models import CompletedJob, FailedJob, JobResult
+from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
 
 HISTORY_COLUMNS = (
@@ -169,6 +169,12 @@ class History:
     store: Store
     changed_batches: set[str] = field(default_factory=set)
 
+    def __post_init__(self) -> None:
+        pruner = partial(Pruner, self.store, self.name)
+        self._results = pruner(RESULT, "vtrr_result", "completed_at")
+        self._completed = pruner(COMPLETED, "vtrr_completed", "completed_at")
+        self._failed = pruner(FAILED, "vtrr_failed", "failed_at")
+
     @property
     def members(self) -> Members:
         return Members(self.name, self.store.alias, self.changed_batches)
@@ -268,40 +274,17 @@ class History:
 
     def prune(self, chunk: int) -> dict[str, int]:
         self.store.lock_for_writing()
-        now = self.store.now()
-        if self.config.result_ttl is not None:
-            expired = field_time(now - round(self.config.result_ttl * 1_000_000))
-            self._trim(JobResult, "completed_at", expired, 0, chunk)
-        until = field_time(now - MIN_RETENTION_SECONDS * 1_000_000)
-        completed = self._trim(
-            CompletedJob, "completed_at", until, self.config.completed_retention, chunk
+        config, now = self.config, self.store.now()
+        if config.result_ttl is not None:
+            self._results.prune(now, config.result_ttl, 0, 0, chunk)
+        completed = self._completed.prune(
+            now, MIN_RETENTION_SECONDS, config.completed_retention, config.spared_completed, chunk
         )
         with count_progress(lambda: completed):
-            failed = self._trim(FailedJob, "failed_at", until, self.config.failed_retention, chunk)
+            failed = self._failed.prune(
+                now, MIN_RETENTION_SECONDS, config.failed_retention, config.spared_failed, chunk
+            )
         return {"completed": completed, "failed": failed}
-
-    def _trim(
-        self,
-        model: type[CompletedJob | FailedJob | JobResult],
-        column: str,
-        until: datetime,
-        keep: int | None,
-        chunk: int,
-    ) -> int:
-        if keep is None:
-            return 0
-        rows = self._rows(model)
-        recent = rows.filter(**{f"{column}__gt": until})[:keep]
-        skip = keep - self.store.with_retries(recent.count)
-        newest_first = rows.filter(**{f"{column}__lte": until}).order_by(f"-{column}", "-seq")
-        removed = 0
-        with count_progress(lambda: removed):
-            while seqs := self.store.with_retries(
-                lambda: list(newest_first.values_list("seq", flat=True)[skip : skip + chunk])
-            ):
-                delete_chunk = partial(_delete, table=model._meta.db_table, seqs=seqs)
-                removed += self.store.transact(delete_chunk)
-        return removed
 
     def lock_failed(
         self, cursor: Cursor, ids: Sequence[str] | None, limit: int, *, runnable: bool = True
@@ -365,5 +348,5 @@ class History:
         columns = ("id", "task_name", "partition_key", "worker_id", "delivery_count", ended, extra)
         return list(self._rows(model).order_by(f"-{ended}", "-seq").values(*columns)[:_RECENT])
 
-    def _rows(self, model: type[CompletedJob | FailedJob | JobResult]) -> Any:
+    def _rows(self, model: type[CompletedJob | FailedJob]) -> Any:
         return model._default_manager.using(self.store.alias).filter(queue=self.name)

@@ -9,8 +9,7 @@ from vtrr_django.db.fields import from_microseconds, to_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job.status import JobStatus, StatusPage
-from vtrr_django.engines.sql.find import COLUMNS, finished_status, is_expired
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.sql.find import COLUMNS, find_finished, finished_status, is_expired
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
 
 _TABLES: Final = {"completed": COMPLETED, "failed": FAILED}
@@ -66,13 +65,11 @@ class HistoryPages:
         return finished_status(self.store, fields | {"queue": self.queue})
 
     def with_results(self, page: StatusPage, result_ttl: float | None) -> StatusPage:
-        names, ids = ["id", *COLUMNS[RESULT]], [job.id for job in page.jobs]
-        lookup = Lookup(RESULT, "id", ", ".join(names))
-        rows = self.store.call(lambda cursor: lookup.rows(cursor, self.queue, ids))
-        now = from_microseconds(self.store.now()) if rows else None
+        results = find_finished(self.store, RESULT, self.queue, [job.id for job in page.jobs])
+        now = from_microseconds(self.store.now()) if results else None
         runs = {
             (job.id, job.partition_key, job.finished_at): job
-            for job in (self._status(names, row) for row in rows)
+            for job in results
             if now and not is_expired(job.finished_at, now, result_ttl)
         }
         jobs = [runs.get((job.id, job.partition_key, job.finished_at), job) for job in page.jobs]

@@ -21,7 +21,8 @@ class Command(QueueCommand):
 
     help = (
         "Deletes the oldest completed and failed jobs that exceed COMPLETED_RETENTION and "
-        "FAILED_RETENTION. Workers do this every minute. Jobs that finished in the last two "
+        "FAILED_RETENTION, except those that PARTITION_RETENTION keeps for each tenant. "
+        "Workers do this every minute. Jobs that finished in the last two "
         "minutes are kept, except completed jobs if COMPLETED_RETENTION is 0. If one queue is "
         "unavailable, the others are still pruned and the exit status is 1."
     )

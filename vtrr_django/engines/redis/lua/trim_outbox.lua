@@ -1,7 +1,8 @@
 -- Delete archived outbox entries, and expire the ids and msg_ids of jobs that ended long ago.
 --
 -- NEEDS    clock
--- KEYS     outbox_completed outbox_failed outbox_results finished msg_id task inflight_task
+-- KEYS     outbox_completed outbox_failed outbox_results outbox_spared finished msg_id task
+--          inflight_task
 -- ARGV     2 completed|failed|results, 3 seconds to keep ids, 4... entry ids
 -- RETURNS  the number of ids expired, up to 1000
 
@@ -12,7 +13,15 @@ local outboxes = { completed = key.outbox_completed, failed = key.outbox_failed,
 local outbox = outboxes[ARGV[2]]
 local entries = {}
 for index = 4, #ARGV do entries[#entries + 1] = ARGV[index] end
-if #entries > 0 then call('XDEL', outbox, unpack(entries)) end
+local deleted = #entries > 0 and call('XDEL', outbox, unpack(entries)) or 0
+
+-- The entries that overflow.lua has spared are the oldest, so they are archived first.
+local spared = ARGV[2] == 'completed' and tonumber(call('HGET', key.outbox_spared, 'count'))
+if spared and (spared <= deleted or call('XLEN', outbox) == 0) then
+  call('UNLINK', key.outbox_spared)
+elseif spared and deleted > 0 then
+  call('HSET', key.outbox_spared, 'count', spared - deleted)
+end
 
 -- Keep the ids of jobs that are still in the outbox.
 local before = now / 1e6 - tonumber(ARGV[3])

@@ -1,15 +1,20 @@
 -- The token bucket of a queue's RATE. This repeats the changes in domain/leasing/rate_bucket.py.
 -- Each function returns the bucket's new state and the change's result.
+-- A rate is its interval and its burst, followed by 1 if it is by weight.
 
 CREATE FUNCTION vtrr_v_free_tokens(bucket jsonb, rate bigint[], now bigint)
 RETURNS bigint LANGUAGE sql AS $$
-    SELECT vtrr_v_tokens(rate, (bucket ->> 'empty_at')::bigint, now)
-        - (SELECT COALESCE(sum((value -> 0)::bigint), 0) FROM jsonb_each(bucket -> 'reserved'))
+    SELECT CASE WHEN rate[3] = 1 AND count(*) > 0 THEN 0 ELSE
+        vtrr_v_tokens(rate, (bucket ->> 'empty_at')::bigint, now)
+        - COALESCE(sum((value -> 0)::bigint), 0)
+    END
+    FROM jsonb_each(bucket -> 'reserved')
 $$;
 
 CREATE FUNCTION vtrr_v_token_wait(bucket jsonb, rate bigint[], now bigint)
 RETURNS bigint LANGUAGE sql AS $$
-    SELECT CASE WHEN wait > 0 THEN LEAST(wait, :MAX_WAIT) ELSE LEAST(rate[1], :RETRY) END
+    SELECT CASE WHEN wait > 0 THEN LEAST(wait, :MAX_WAIT)
+        WHEN rate[3] = 1 THEN :RETRY_BY_WEIGHT ELSE LEAST(rate[1], :RETRY) END
     FROM (SELECT (bucket ->> 'empty_at')::bigint + rate[1] - now AS wait) one
 $$;
 
@@ -18,6 +23,11 @@ RETURNS jsonb LANGUAGE sql AS $$
     SELECT bucket || jsonb_build_object(
         'empty_at', vtrr_v_spend(rate, (bucket ->> 'empty_at')::bigint, now, jobs)
     )
+$$;
+
+CREATE FUNCTION vtrr_v_hold(rate bigint[])
+RETURNS bigint LANGUAGE sql AS $$
+    SELECT LEAST(GREATEST(rate[1] * rate[2], :MIN_HOLD), :MAX_HOLD)
 $$;
 
 CREATE FUNCTION vtrr_v_is_behind(bucket jsonb, queues text, tag float8, now bigint)
@@ -35,7 +45,7 @@ DECLARE
     name text := change ->> 'queue';
     share float8 := (change ->> 'share')::float8;
     virtual_time float8 := (bucket -> 'virtual_time')::float8;
-    hold bigint := LEAST(GREATEST(rate[1] * rate[2], :MIN_HOLD), :MAX_HOLD);
+    hold bigint := vtrr_v_hold(rate);
     expired record;
     free bigint;
     tag float8;
@@ -96,6 +106,11 @@ BEGIN
         bucket := jsonb_set(bucket, ARRAY['tags', name], to_jsonb(
             COALESCE((bucket -> 'tags' -> name)::float8, 0) + used / share
         ));
+        IF rate[3] = 1 THEN
+            bucket := jsonb_set(bucket, ARRAY['active', name], to_jsonb(
+                GREATEST(now, (bucket ->> 'empty_at')::bigint + rate[1]) + vtrr_v_hold(rate)
+            ));
+        END IF;
     END IF;
     IF vtrr_v_free_tokens(bucket, rate, now) <= 0 THEN
         result := vtrr_v_token_wait(bucket, rate, now);

@@ -38,8 +38,8 @@ def queue_procedures(store: Store, name: str, config: QueueConfig) -> Procedures
 
 
 def encode_rate(rate: Rate) -> str:
-    """Return a rate's interval and burst as a PostgreSQL array literal."""
-    return _array([rate.interval, rate.burst])
+    """Return a PostgreSQL array of a rate's interval and burst, and 1 if it is by weight."""
+    return _array([rate.interval, rate.burst, *([1] if rate.by_weight else [])])
 
 
 def _array(numbers: Sequence[int]) -> str:

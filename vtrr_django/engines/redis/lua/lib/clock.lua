@@ -1,16 +1,17 @@
 -- Shared: the queue's settings, the current time and number formatting.
 --
 -- KEYS     current_virtual_time
--- ARGV     1 "partition_limit partition_cap measured max_timeouts outbox_size partition_rate".
---          Each is "-" if unset, and the first and last are "?" if they depend on the tenant.
+-- ARGV     1 "partition_limit partition_cap measured max_timeouts outbox_size partition_rate
+--          spared". Each is "-" if unset, and the limit and rate are "?" if they depend on the
+--          tenant. `spared` is "jobs,seconds", for overflow.lua.
 --
 -- state    hash: "sequence" (the last tick, see positions.lua), "paused" (set while paused),
 --          "backlog" (the number of packed jobs), "throttled_until" (microseconds)
 
 local call = redis.call
 
-local rule_limit, rule_cap, rule_measured, rule_max_timeouts, rule_outbox_size, rule_rate =
-  string.match(ARGV[1], '^(%S+) (%S+) (%S+) (%S+) (%S+) (%S+)$')
+local rule_limit, rule_cap, rule_measured, rule_max_timeouts, rule_outbox_size, rule_rate,
+  rule_spared = string.match(ARGV[1], '^(%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+)$')
 local limit_varies = rule_limit == '?'
 local has_plans = limit_varies or rule_rate == '?'
 rule_limit, rule_cap = tonumber(rule_limit), tonumber(rule_cap)

@@ -1,7 +1,7 @@
 -- Shared: finish leases by completing, failing, retrying, snoozing or releasing their jobs.
 --
 -- NEEDS    meta
--- USES     records cost delays rates slots
+-- USES     records cost delays rates slots overflow
 -- KEYS     lease lease_info inflight inflight_task meta details timeouts task
 --          attempts finished outbox_completed outbox_failed outbox_results
 --
@@ -59,7 +59,7 @@ local function send_to_history(job, details, timeouts, runtime, failure, result)
     entry = call('XADD', key.outbox_results, '*', 'job', record, 'result', result, 'attempts', log)
   elseif job.in_batch then
     entry = call('XADD', key.outbox_results, '*', 'job', record)
-  elseif rule_outbox_size then
+  elseif rule_outbox_size and rule_spared == '-' then
     -- Completed jobs far beyond the retention would be pruned anyway.
     entry = call('XADD', key.outbox_completed, 'MAXLEN', '~', text(rule_outbox_size), '*',
       'job', record)
@@ -188,6 +188,10 @@ local function finish_all(from, count)
     end
   end
   if #gone > 0 then call('HDEL', key.meta, unpack(gone)) end
+  if #gone > 0 and rule_spared ~= '-' then
+    local excess = call('XLEN', key.outbox_completed) - rule_outbox_size
+    if excess > 0 then overflow().trim(excess, #gone) end
+  end
   end_busy_period()
   return table.concat(done)
 end

@@ -1,0 +1,85 @@
+"""Read the results of a batch's completed members, a few at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import fields
+from datetime import datetime
+from itertools import chain
+from typing import Final
+
+from vtrr_django.batches.reading import BatchReader
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.job.batch_status import owners
+from vtrr_django.domain.job.status import BatchResult, JobStatus
+from vtrr_django.domain.payloads.payload import load_options
+from vtrr_django.engines.sql.find import find_finished, is_expired
+from vtrr_django.models import tables
+from vtrr_django.models.batches import COMPLETED, Batch, BatchMember
+
+CHUNK_SIZE: Final = 50
+"""The number of results in memory at once. Each can be as large as ``MAX_RESULT_BYTES``."""
+
+
+def read_results(reader: BatchReader, batch_id: str) -> Iterator[BatchResult]:
+    """Yield every completed member in the order of their ids, even if its job was pruned."""
+    for batch in reader.read(reader.batches.filter(id=batch_id)):
+        now = from_microseconds(reader.store.now())
+        pages = reader.pages(batch_id, COMPLETED)
+        for members in chain.from_iterable(chunked(page, CHUNK_SIZE) for page in pages):
+            jobs = _read_jobs(reader, members)
+            for member in members:
+                job = jobs.pop((member.queue, member.job_id), None)
+                if job is None or _reuses_the_id(job, batch):
+                    job = _pruned_job(member, batch)
+                yield _result(reader.queue.sibling(member.queue), job, batch, now)
+
+
+def _read_jobs(
+    reader: BatchReader, members: Sequence[BatchMember]
+) -> dict[tuple[str, str], JobStatus]:
+    """Return jobs by queue and id. Even on Redis, a completed member is already in the database."""
+    jobs: dict[tuple[str, str], JobStatus] = {}
+    for queue in {member.queue for member in members}:
+        ids = {member.job_id for member in members if member.queue == queue}
+        for table in (tables.RESULT, tables.COMPLETED):
+            for job in find_finished(reader.store, table, queue, ids):
+                jobs[queue, job.id] = job
+                ids.discard(job.id)
+    return jobs
+
+
+def _reuses_the_id(job: JobStatus, batch: Batch) -> bool:
+    """Return whether a job was enqueued after the batch had finished, and is not its member."""
+    is_later = batch.finished_at and job.enqueued_at and job.enqueued_at > batch.finished_at
+    return bool(is_later) and batch.id not in owners(load_options(job.payload))
+
+
+def _pruned_job(member: BatchMember, batch: Batch) -> JobStatus:
+    return JobStatus(
+        id=member.job_id,
+        queue=member.queue,
+        status="completed",
+        task_name="",
+        payload='{"args":[],"kwargs":{}}',
+        partition_key=batch.partition_key,
+        weight=1,
+        priority=0,
+        delivery_count=0,
+        timeouts=0,
+        msg_id=None,
+        enqueued_at=None,
+        worker_id=None,
+        started_at=None,
+    )
+
+
+def _result(queue: BaseQueue, job: JobStatus, batch: Batch, now: datetime) -> BatchResult:
+    values = {field.name: getattr(job, field.name) for field in fields(job)}
+    if is_expired(job.finished_at or batch.created_at, now, queue.config.result_ttl):
+        task = queue.resolve(job.task_name)
+        values["result_expired"] = job.has_result or task is None or task.store_result
+        values["result_json"] = None
+    return BatchResult(**values)

@@ -1,0 +1,156 @@
+"""Delete the finished jobs that the retention settings no longer keep.
+
+With ``PARTITION_RETENTION``, most old rows must stay, and there can be millions. One call therefore
+doesn't read them all. It checks the busiest tenants, and continues a rotation through the others.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from vtrr_django.db.cursor import Row
+from vtrr_django.db.store import Store
+from vtrr_django.domain.settings.config import PARTITION_RETENTION_SECONDS
+from vtrr_django.domain.settings.rates import SECOND
+from vtrr_django.exceptions import count_progress
+
+ROTATION_ROWS: Final = 20_000
+"""The number of kept rows after which a call leaves the remaining tenants for the next one."""
+
+_ROTATION_CHECKS: Final = 1000
+"""The same for tenants with too many rows, which each take a transaction."""
+
+_PAGE_ROWS: Final = 1000
+_BUSIEST_TENANTS: Final = 10
+
+
+class _Condition(NamedTuple):
+    sql: str
+    params: list[Any]
+
+
+@dataclass
+class Pruner:
+    """Prunes one queue's rows in a table of completed jobs, failed jobs or results.
+
+    Attributes:
+        index_prefix: The start of the names of the table's indexes.
+        ended_at: The column with the time at which a job finished.
+        last_tenant: Where the previous call left the rotation.
+    """
+
+    store: Store
+    queue: str
+    table: str
+    index_prefix: str
+    ended_at: str
+    last_tenant: str | None = None
+
+    def prune(self, now: int, seconds: float, keep: int | None, per_tenant: int, chunk: int) -> int:
+        """Delete the rows that are older than ``seconds``, and return how many.
+
+        Spare the queue's newest ``keep`` rows, or all if that is None, and for a limited time each
+        tenant's newest ``per_tenant``. ``now`` is in Unix microseconds.
+        """
+        if keep is None or not (surplus := self._surplus(now, seconds, keep)):
+            return 0
+        expired = self._surplus(now, PARTITION_RETENTION_SECONDS, keep) if per_tenant else surplus
+        removed = 0
+        with count_progress(lambda: removed):
+            while expired and (seqs := self._newest("seq", expired, chunk)):
+                removed += self._delete(seqs)
+            for tenant in self._tenants_to_check(surplus, per_tenant) if per_tenant else ():
+                for seqs in self._excess(tenant, surplus, per_tenant, chunk):
+                    removed += self._delete(seqs)
+        return removed
+
+    def _surplus(self, now: int, seconds: float, keep: int) -> _Condition | None:
+        """Select the rows older than ``seconds`` and beyond the newest ``keep``, if any can be."""
+        at, until = self.ended_at, self.store.adapt_time(now - round(seconds * SECOND))
+        sql = (
+            f"SELECT {at}, seq, {at} > %s FROM {self._table('at')} WHERE queue = %s "
+            f"ORDER BY {at} DESC, seq DESC LIMIT 1 OFFSET %s"
+        )
+        for ended, seq, is_recent in self.store.read(sql, [until, self.queue, int(keep)]):
+            if is_recent:
+                return _Condition(f"{at} <= %s", [until])
+            return _Condition(f"{at} <= %s AND ({at} < %s OR seq <= %s)", [ended, ended, seq])
+        return None
+
+    def _tenants_to_check(self, surplus: _Condition, per_tenant: int) -> Iterator[str]:
+        """Yield tenants that may have too many rows. The caller prunes each before the next."""
+        checked: set[str] = set()
+        while recent := Counter(self._newest("partition_key", surplus, _PAGE_ROWS)):
+            busiest = [key for key, _ in recent.most_common(_BUSIEST_TENANTS) if key not in checked]
+            if not busiest:
+                if self.last_tenant is None:  # Short-lived processes must not all start alike.
+                    self.last_tenant = random.choice(list(recent))  # noqa: S311
+                yield from islice(self._rotation(self.last_tenant, per_tenant), _ROTATION_CHECKS)
+                return
+            yield from busiest
+            checked.update(busiest)
+
+    def _rotation(self, start: str, per_tenant: int) -> Iterator[str]:
+        """Yield the tenants after ``start`` that may have too many rows, and then wrap around."""
+        kept = 0
+        for after, end in ((start, None), (None, start)):
+            for key, count in self._counts(after, end):
+                if count is None or count > per_tenant:
+                    yield key
+                self.last_tenant = key
+                kept += min(count or per_tenant, per_tenant)
+                if kept >= ROTATION_ROWS:
+                    return
+
+    def _counts(self, after: str | None, end: str | None) -> Iterator[tuple[str, int | None]]:
+        """Yield a range of tenants with their row counts, or None where a page cuts one short."""
+        while True:
+            bounds = {sign: key for sign, key in ((">", after), ("<=", end)) if key is not None}
+            where = " AND ".join(f"partition_key {sign} %s" for sign in bounds)
+            rest = f"{where} ORDER BY partition_key LIMIT {_PAGE_ROWS}"
+            rows = self._read("partition_key", "partition", rest, *bounds.values())
+            counts = Counter(key for (key,) in rows)
+            if len(rows) < _PAGE_ROWS:
+                yield from counts.items()
+                return
+            after = rows[-1][0]
+            yield from {**counts, after: None}.items()
+
+    def _excess(
+        self, key: str, surplus: _Condition, per_tenant: int, chunk: int
+    ) -> Iterator[list[int]]:
+        """Yield chunks of the primary keys of a tenant's rows that nothing spares."""
+        dialect = self.store.dialect
+        own = dialect.equals("partition_key", "%s")
+        keys = [key] * own.count("%s")
+        order = "partition_key DESC, seq DESC" if dialect.order_selects_index else "seq DESC"
+        first_excess = f"{own} ORDER BY {order} LIMIT 1 OFFSET %s"
+        page = f"{own} AND seq <= %s AND {surplus.sql} ORDER BY {order} LIMIT %s"
+        rows = self._read("seq", "partition", first_excess, *keys, per_tenant)
+        while rows:
+            rows = self._read("seq", "partition", page, *keys, rows[-1][0], *surplus.params, chunk)
+            if rows:
+                yield [seq for (seq,) in rows]
+            if len(rows) < chunk:
+                return
+
+    def _delete(self, seqs: list[int]) -> int:
+        dialect = self.store.dialect
+        hint = dialect.using("PRIMARY") if dialect.order_selects_index else ""
+        return self.store.transact(lambda cursor: cursor.delete(self.table, "seq", seqs, hint))
+
+    def _newest(self, column: str, where: _Condition, limit: int) -> list[Any]:
+        rest = f"{where.sql} ORDER BY {self.ended_at} DESC LIMIT %s"
+        return [value for (value,) in self._read(column, "at", rest, *where.params, limit)]
+
+    def _read(self, column: str, index: str, rest: str, *params: object) -> list[Row]:
+        sql = f"SELECT {column} FROM {self._table(index)} WHERE queue = %s AND {rest}"
+        return self.store.read(sql, [self.queue, *params])
+
+    def _table(self, index: str) -> str:
+        return self.table + self.store.dialect.using(f"{self.index_prefix}_{index}")
