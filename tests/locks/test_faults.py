@@ -15,6 +15,8 @@ from vtrr_django import StoreUnavailable
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import Stage
 from vtrr_django.domain.leasing.request import LeaseRequest
+from vtrr_django.execution.hooks import NoHooks
+from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.locks import rows
 
 concurrent = pytest.mark.stores("postgres", "mariadb")
@@ -189,3 +191,21 @@ def test_racing_producers_and_workers_need_no_repair(queue, limit, caplog):
     assert max(peaks) <= limit
     assert "Cleanup failed" not in caplog.text
     run(queue)
+
+
+def test_a_job_is_released_if_the_reply_to_the_second_request_is_lost(queue):
+    put(queue, "AB")
+    tracker, exchange = LeaseTracker(queue.source, "w", NoHooks()), queue.engine.exchange
+    [first] = tracker.finish_and_lease([], 1)
+    first.outcome = old_worker.outcome(OutcomeKind.ACK, queue.source.start_unique(first.job))
+
+    def lose_jobs(request):
+        if (reply := exchange(request)).jobs:
+            raise StoreUnavailable("The connection was reset.")
+        return reply
+
+    with mock.patch.object(queue.engine, "exchange", lose_jobs):
+        assert tracker.finish_and_lease([first], 1) == []
+    assert queue.depth().leased == 1
+    tracker.recover()
+    run(queue, "B")

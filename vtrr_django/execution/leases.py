@@ -251,9 +251,11 @@ class LeaseTracker:
         except StoreUnavailable:
             for lease in finished:
                 lease.unanswered = True
-            if count and len(self._unanswered_prefixes) < MAX_UNANSWERED:
-                self._unanswered_prefixes.append(prefix)
+            if count:
+                self._release_later(prefix)
             raise
+        if reply.is_partial:
+            self._release_later(prefix)
         now = time.monotonic()
         leases = [Lease(job, self, now) for job in reply.jobs]
         self.settle(finished, outcomes, reply.accepted, leases)
@@ -261,6 +263,10 @@ class LeaseTracker:
         if reply.wait:
             self.on_wait(reply.wait)
         return leases
+
+    def _release_later(self, prefix: str) -> None:
+        if len(self._unanswered_prefixes) < MAX_UNANSWERED:
+            self._unanswered_prefixes.append(prefix)
 
     def report_slots(self) -> None:
         """Report this worker's slots for ``RESERVE``. A stopping worker only counts busy slots."""

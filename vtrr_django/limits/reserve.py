@@ -50,7 +50,7 @@ class Reserve:
         except StoreUnavailable:
             if not request.outcomes:
                 raise
-            second = LeaseReply()  # The caller must learn that its outcomes were saved.
+            second = LeaseReply(is_partial=True)
         return replace(second, accepted=reply.accepted)
 
     def _capacity(self, engine: Engine, own: int) -> int:

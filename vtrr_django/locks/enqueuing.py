@@ -26,7 +26,7 @@ from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.locks import rows
 from vtrr_django.locks.granting import Granter
 
-Store = Callable[[Sequence[NewJob]], Sequence[str]]
+StoreJobs = Callable[[Sequence[NewJob]], Sequence[str]]
 
 
 class NewRequests:
@@ -55,7 +55,7 @@ class NewRequests:
         self._new = list(self._wanted.values())
         self.not_held = [job for job, kept in zip(jobs, self.jobs, strict=True) if job is kept]
 
-    def write(self, store: Store) -> None:
+    def write(self, store: StoreJobs) -> None:
         """Call ``store``, which returns the id of each job or of the one that it duplicates."""
         engine = self._engine
         if not engine.has_locks:
@@ -72,7 +72,7 @@ class NewRequests:
             self._granter.call(rows.jobs_after, engine.name, "", 1)  # In an outage, store nothing.
             self._store_jobs(store)
 
-    def _store_jobs(self, store: Store) -> None:
+    def _store_jobs(self, store: StoreJobs) -> None:
         given = [job for job, _ in self._wanted.values() if job.given_id]
         existing = self._engine.duplicates(given) if given else ()
         ids = set(store(self.jobs)).difference(existing)

@@ -13,7 +13,7 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import Lock, Request, Stage, lock_of, stored_lock
 from vtrr_django.locks import rows
-from vtrr_django.locks.enqueuing import NewRequests, Store
+from vtrr_django.locks.enqueuing import NewRequests, StoreJobs
 from vtrr_django.locks.granting import Granter, LockingQueue, by_queue
 from vtrr_django.locks.starting import acquire
 
@@ -48,7 +48,7 @@ class QueueLocks:
 
     # Enqueuing and starting
 
-    def write(self, jobs: Sequence[NewJob], store: Store) -> NewRequests:
+    def write(self, jobs: Sequence[NewJob], store: StoreJobs) -> NewRequests:
         """Store jobs with ``store``. The caller must submit the result after its commit."""
         requests = NewRequests(self._granter, jobs)
         requests.write(store)

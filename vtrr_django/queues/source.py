@@ -161,6 +161,7 @@ class LocalSource(JobSource):
             done = lost_replies.confirm(queue, outcomes, done, worker_id)
         ended = self._record(outcomes, done, with_locks)
         if saves_first:
+            reply = LeaseReply(is_partial=True)
             with self._report_errors():
                 reply = self._send(replace(request, outcomes=()))
         queue.recorder.leased(reply.jobs, worker_id, request.lease_seconds)

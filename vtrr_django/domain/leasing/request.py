@@ -76,6 +76,7 @@ class LeaseReply:
         wait: When a rate or throttle lets the next job start, if one is holding jobs back.
         busy_slots: The slots in use by all workers, if the engine counted them for ``RESERVE``.
         is_costly: Each request slows down the later ones, so fewer and larger ones are better.
+        is_partial: The outcomes were saved, but a second request, for the jobs, got no reply.
     """
 
     accepted: list[bool] = field(default_factory=list)
@@ -83,6 +84,7 @@ class LeaseReply:
     wait: Wait | None = None
     busy_slots: int = 0
     is_costly: bool = False
+    is_partial: bool = False
 
 
 def assign_slots(prefetches: Sequence[int], n: int) -> list[int]:
