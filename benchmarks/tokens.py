@@ -27,7 +27,7 @@ def measure(bench: Bench) -> Iterator[Result]:
                 celery = runner == "Celery"
                 library = Library(
                     name,
-                    "rates",
+                    "tokens",
                     {
                         one: {"RATE": "api", "CELERY_QUEUE": one if celery else None}
                         for one in queues

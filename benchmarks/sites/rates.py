@@ -26,8 +26,8 @@ def _register(queue: str) -> Any:
 _tasks = {name: _register(name) for name in settings.VTRR["QUEUES"]}
 
 
-def send(queue: str, tenant: str, n: int, seconds: float, weight: int = 1) -> None:
-    _tasks[queue].queue(tenant, [{"args": [tenant, seconds], "weight": weight}] * n)
+def send(queue: str, tenant: str, n: int, seconds: float) -> None:
+    _tasks[queue].queue(tenant, [{"args": [tenant, seconds]}] * n)
 
 
 def send_mixed(n: int) -> None:

@@ -101,7 +101,7 @@ for options in VTRR["QUEUES"].values():
 
     store = {"ENGINE": request.param}
     if request.param == "redis":
-        store["URL"] = request.getfixturevalue("own_redis")().url
+        store["URL"] = request.getfixturevalue("own_redis")().url()
     return configure
 
 

@@ -12,9 +12,9 @@ from tests.management.output import error_of, line_with, numbers
 from tests.management.test_queue_commands import bury, expire, put
 from vtrr_django import Queue
 from vtrr_django.engines.sql import engine as orm
-from vtrr_django.engines.sql import history
 from vtrr_django.engines.sql.history import History
 from vtrr_django.engines.sql.partitions import Partitions
+from vtrr_django.engines.sql.retention import Pruner
 
 
 def progress(*arguments):
@@ -50,10 +50,9 @@ def test_what_was_removed_from_the_history_is_told(only_mails, monkeypatch, sett
     age_history("mails")
     retention = {"FAILED_RETENTION": 0, "COMPLETED_RETENTION": 0}
     settings.VTRR = {"QUEUES": {"mails": retention}}
-    trim = History._trim
-    in_twos = lambda self, *trimmed: trim(self, *trimmed[:-1], 2)  # noqa: E731
-    monkeypatch.setattr(History, "_trim", in_twos)
-    fail_at(monkeypatch, history, "_delete", 3)  # after two completed jobs and one more
+    prune = History.prune
+    monkeypatch.setattr(History, "prune", lambda self, chunk: prune(self, 2))
+    fail_at(monkeypatch, Pruner, "_delete", 3)  # after two completed jobs and one more
 
     assert progress(*command) == [3]
     stats = only_mails.mails.stats()

@@ -101,7 +101,7 @@ def test_outcomes_are_confirmed_although_the_lease_after_that_check_fails(make_q
 
     monkeypatch.setattr(queue.engine, "exchange", fail_without_outcomes)
     request = LeaseRequest([outcome(OutcomeKind.ACK, first)], 1, "w", 60, capacity=4)
-    assert queue.source.exchange(request) == LeaseReply([True], [])
+    assert queue.source.exchange(request) == LeaseReply([True], [], is_partial=True)
 
 
 def test_the_sum_has_live_workers_slots_and_the_leases_of_those_that_report_none(make_queue):

@@ -44,6 +44,7 @@ class JobSearchView(QueueView):
         except (*OUTAGE_ERRORS, ValidationError) as raised:
             error = str(raised)
         jobs, kept = search.jobs, self.queue.config.completed_retention
+        spared = self.queue.config.spared_completed
         self.names.load([key, *(job.partition_key for job in jobs)])
         query = {"task": typed["task"], "q": typed["q"], **search.remaining}
         context = {
@@ -60,7 +61,7 @@ class JobSearchView(QueueView):
             "scanned_text": markup.number(search.scanned),
             "more_url": search.remaining and self.links.search(self.queue.name, key, **query),
             "retention": "" if kept is None else markup.number(kept),
-            "per_tenant": self.queue.config.spared_completed,
+            "per_tenant": markup.number(spared) if spared else "",
         }
         return self.render("search.html", context)
 

@@ -17,7 +17,7 @@ local deleted = #entries > 0 and call('XDEL', outbox, unpack(entries)) or 0
 
 -- The entries that overflow.lua has spared are the oldest, so they are archived first.
 local spared = ARGV[2] == 'completed' and tonumber(call('HGET', key.outbox_spared, 'count'))
-if spared and (spared <= deleted or call('XLEN', outbox) == 0) then
+if spared and (spared - deleted <= 0 or call('XLEN', outbox) == 0) then
   call('UNLINK', key.outbox_spared)
 elseif spared and deleted > 0 then
   call('HSET', key.outbox_spared, 'count', spared - deleted)

@@ -26,11 +26,12 @@ end
 -- Check the oldest of the `excess` entries that don't fit, after `added` jobs have ended.
 local function trim(excess, added)
   local per_tenant, seconds = string.match(rule_spared, '^(%d+),(%d+)$')
-  local last, count = unpack(call('HMGET', key.outbox_spared, 'last', 'count'))
-  count = tonumber(count) or 0
-  if excess - count < CHUNK then return end
+  local state = call('HMGET', key.outbox_spared, 'last', 'count')
+  local last, count = state[1], tonumber(state[2]) or 0
+  if excess - count - CHUNK < 0 then return end
   local entries = call('XRANGE', key.outbox_completed, last and '(' .. last or '-', '+',
     'COUNT', math.min(excess - count, CHUNK + added))
+  if #entries == 0 then return call('UNLINK', key.outbox_spared) end -- The stream was replaced.
   for _, entry in ipairs(entries) do
     last, count = entry[1], count + 1 - spare(entry, tonumber(per_tenant))
   end
