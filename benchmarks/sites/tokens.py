@@ -18,7 +18,7 @@ app.conf["CELERY_DB_REUSE_MAX"] = 10_000  # Otherwise, each trigger reconnects t
 
 def spend(self: Any, seconds: float) -> None:
     """Report the time of the lease, which is the one that a rate's guarantee is about."""
-    job = self.vtrr_job
+    job = self.request.vtrr_job
     leased_at = job.lease_expires_at.timestamp() - get_queue(job.queue).config.lease_seconds
     jobs.report(leased_at, job.partition_key)
     time.sleep(seconds)

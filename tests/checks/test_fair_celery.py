@@ -63,3 +63,10 @@ def test_advice_for_other_kinds_of_queue_is_not_given(name, settings):
     settings.VTRR = {"QUEUES": {name: config, "default": {}}}
     settings.TASKS = {"default": FAIR_BACKEND | {"QUEUES": ["default"]}}
     assert about(name) == []
+
+
+def test_its_rate_cannot_be_by_weight(name, settings):
+    settings.VTRR = {"QUEUES": {name: {"RATE": "100/s"}}}
+    assert "vtrr.E021" not in [message.id for message in about(name)]
+    settings.VTRR = {"QUEUES": {name: {"RATE": "100/s by weight"}}}
+    assert "have no weight" in error(name)

@@ -192,7 +192,7 @@ def test_a_schedule_skips_a_tenant_whose_job_waits_for_a_retry(tasks, is_old):
     queue, task = tasks.queue, tasks.work.using(unique="until_started")
     queue.schedule("s", task, every=60, tenants=lambda: ["a", "b"], skip_if_running=True)
     with (
-        mock.patch.object(definition, "skip_started", lambda _, jobs: jobs)
+        mock.patch.object(definition, "skip_unfinished", lambda _, jobs: jobs)
         if is_old
         else nullcontext()
     ):
@@ -201,3 +201,28 @@ def test_a_schedule_skips_a_tenant_whose_job_waits_for_a_retry(tasks, is_old):
     assert (queue.retry(retried, delay=60), queue.ack(completed)) == (True, True)
     [new] = fire_schedule("s", queue)
     assert queue.job(new).partition_key == completed.partition_key
+
+
+@pytest.mark.parametrize("reads", [1, 2])
+def test_a_job_that_starts_while_its_schedule_fires_is_not_repeated(tasks, reads):
+    queue, task = tasks.queue, tasks.work.using(unique="until_started")
+    queue.schedule("s", task, every=60, partition_key="a", skip_if_running=True)
+    ids, read_jobs, started = fire_schedule("s", queue), queue.engine.read_jobs, []
+
+    def read_and_start(*args, **kwargs):
+        found = read_jobs(*args, **kwargs)
+        if spy.call_count == reads:
+            started.extend(job.id for job in queue.lease())
+        return found
+
+    with mock.patch.object(queue.engine, "read_jobs", side_effect=read_and_start) as spy:
+        assert (fire_schedule("s", queue), started) == ([], ids)
+
+
+def test_a_skipped_run_extends_the_waiting_jobs_expiry(tasks, clock):
+    queue, task = tasks.queue, tasks.work.using(unique="until_started")
+    queue.schedule("s", task, every=60, partition_key="a", skip_if_running=True, expires=90)
+    for _ in range(2):
+        fire_schedule("s", queue)
+        clock.advance(60)
+    assert (run_jobs(queue).failed, tasks.ran) == (0, ["ok"])

@@ -15,6 +15,7 @@ from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.startable import startable_jobs
+from vtrr_django.health.status import state_summary
 
 RATE = "1/m burst 10 by weight"
 
@@ -47,6 +48,18 @@ def test_no_other_lease_starts_until_the_first_ones_cost_is_known(make_queue, mo
 
     monkeypatch.setattr(queue.engine, "exchange", slow_exchange)
     assert (len(queue.lease()), meanwhile) == (1, [[]])
+
+
+def test_an_operator_can_see_and_end_the_wait_after_a_huge_job(make_queue):
+    queue = make_queue(RATE=RATE)
+    put(queue.engine, "a", "b", weight=3000)
+    queue.ack(*queue.lease())
+    summary = state_summary(Probe(queue, ProbeSession()))
+    assert f"can start at {queue.depth().available_at:%Y-%m-%d %H:%M}" in summary
+    for resumed, count in ((queue.for_tenant("b"), 0), (queue, 1)):
+        resumed.resume()
+        advance_rate(queue, 60)
+        assert len(queue.lease()) == count
 
 
 def test_a_job_that_never_starts_returns_its_whole_weight(make_queue):

@@ -46,7 +46,7 @@ def dump_callback(
         if error.path.startswith("kwargs"):
             raise
         if kwargs and error.path != "task":
-            problem = f"The callback must take the counts, and then these. {error.problem}"
+            problem = f"The callback is called with (batch, **kwargs). {error.problem}"
             raise ValidationError("kwargs", problem) from None
         detail = f", not {describe(then)}." if error.path == "task" else f". {error.problem}"
         problem = f"Must be a queue's task or a Django task that takes the counts as a dict{detail}"

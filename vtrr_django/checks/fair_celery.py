@@ -15,7 +15,7 @@ from vtrr_django.queues.registry import known_queues
 
 
 def check_fair_celery() -> Iterator[CheckMessage]:
-    """E021: A queue that ``make_fair()`` names is missing, or is also used for something else."""
+    """E021: A queue that ``make_fair()`` names is missing, misconfigured or also used otherwise."""
     configs = dict(configured_queues())
     for queue in known_queues() if configs else ():
         for problem, fix in _problems(queue, configs) if queue.holds_for else ():
@@ -39,6 +39,9 @@ def _problems(queue: Queue, configs: dict[str, QueueConfig]) -> Iterator[tuple[s
         yield f"which also has these tasks or handlers: {', '.join(queue.runnables)}", fix
     elif any(name in (declared_queues(params) or configs) for params in fair_backends()):
         yield "which FairBackend also uses", f"{fix} In TASKS, set QUEUES to the other queues."
+    if name in configs and (rate := configs[name].rate) and rate.rate.by_weight:
+        problem = "whose RATE is by weight, but Celery's own tasks have no weight"
+        yield problem, "Use a rate in jobs, or declare these tasks with @queue.task."
     for other, config in configs.items():
         if other != name and config.celery_queue == source:
             problem = f"but its Celery queue, {source!r}, is the CELERY_QUEUE of queue {other!r}"

@@ -9,6 +9,7 @@ from typing import Final
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
+from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.domain.values import pluralize
 from vtrr_django.health.probe import Probe, has_waiting_jobs
@@ -107,8 +108,16 @@ def state_summary(probe: Probe) -> str:
         return f"Throttled until {end:%Y-%m-%d %H:%M:%S} UTC. Resuming the queue ends the throttle."
     if state == "rate_limited":
         rate = None if probe.due.held else probe.queue.config.rate
-        return f"Limited to {rate.rate}." if rate else "Waiting tenants are rate limited."
+        return (
+            _rate_summary(rate.rate, probe.limits) if rate else "Waiting tenants are rate limited."
+        )
     return "Waiting tenants are paused or at their limit." if state == "blocked" else ""
+
+
+def _rate_summary(rate: Rate, stats: QueueStats | None) -> str:
+    if not (rate.by_weight and stats and (at := stats.available_at)):
+        return f"Limited to {rate}."
+    return f"Limited to {rate}. The next job can start at {at:%Y-%m-%d %H:%M:%S} UTC."
 
 
 def queue_notes(probe: Probe) -> list[str]:

@@ -83,6 +83,8 @@ class QueueLimits:
         (engine := self._queue.engine).lock_for_writing()
         was_blocked = is_blocked(engine, key)
         engine.resume(key, shares=self._shares(key))
+        if key is None and self.limiter is not None:
+            self.limiter.end_debt()
         if was_blocked:
             after_commit(engine.transaction_alias, partial(self._record_resume, key))
 

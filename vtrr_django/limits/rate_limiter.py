@@ -11,9 +11,10 @@ from uuid import uuid4
 from django.db import Error
 
 from vtrr_django.db.store import Store
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.domain.leasing.limits import availability
-from vtrr_django.domain.leasing.rate_bucket import Refund, Reservation
+from vtrr_django.domain.leasing.rate_bucket import Refund, Reservation, SharedBucket
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait
 from vtrr_django.domain.settings.config import QueueRate
 from vtrr_django.domain.settings.rates import MAX_REFILL, SECOND
@@ -106,6 +107,16 @@ class Limiter:
         own = availability(self._rate.rate.available_at(bucket.empty_at), None, now)
         is_later = own and (stats.available_at is None or stats.available_at < own["available_at"])
         return replace(stats, **own) if is_later else stats
+
+    def end_debt(self) -> None:
+        """End the wait after a job that was larger than the tokens left, with a rate by weight."""
+
+        def change(bucket: SharedBucket, now: int) -> None:
+            if bucket.empty_at is not None and bucket.empty_at > now:
+                bucket.empty_at, bucket.waiting, bucket.active = now, {}, {}
+
+        if self._rate.rate.by_weight:
+            after_commit(self._rate.database, lambda: self._row.change(change))
 
     def skip_wait(self) -> None:
         """Refill the rate's allowance, so that tests don't have to wait."""

@@ -64,7 +64,7 @@ class BatchingQueue(InspectableQueue):
         check_supported(self, self, "queue")
         text = None if name is None else storable(str(name)[:MAX_NAME_LENGTH], MAX_NAME_LENGTH)
         if then is None and kwargs:
-            raise ValidationError("kwargs", "They are the callback's, so also specify then.")
+            raise ValidationError("kwargs", "These arguments need a callback. Pass it as then=.")
         kwargs = {} if kwargs is None else kwargs
         callback = {} if then is None else dump_callback(self, then, kwargs, key)
         fields = {"partition_key": key, "name": text, **callback}
@@ -117,8 +117,7 @@ class BatchingQueue(InspectableQueue):
     def batch_results(self, batch_id: Key) -> Iterator[BatchResult]:
         """Iterate over a batch's completed jobs with their results, which are read in chunks.
 
-        Jobs with generated ids come in the order in which they were enqueued. One whose result has
-        expired is included, and has ``result_expired``.
+        They are sorted by id. One whose result has expired is included, and has ``result_expired``.
         """
         from vtrr_django.batches.results import read_results  # noqa: PLC0415 - it imports models
 

@@ -18,7 +18,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.ids import derived_job_id
 from vtrr_django.domain.periodic.timetable import Timetable, check_zone
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.schedules.skipping import skip_started
+from vtrr_django.schedules.skipping import skip_unfinished
 from vtrr_django.schedules.tenants import ScheduleTenant, tenants_function
 from vtrr_django.tasks.task import Runnable
 from vtrr_django.tasks.validation import new_jobs
@@ -141,5 +141,5 @@ class Definition:
         jobs = [self.target.prepare(job, at) for job, (_, at) in zip(jobs, due, strict=True)]
         skips = self._unique(self._item) == "until_finished"
         if skips and kind == "until_started" and engine.merges_jobs:
-            return skip_started(engine, jobs)
+            return skip_unfinished(engine, jobs)
         return jobs

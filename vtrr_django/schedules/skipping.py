@@ -6,10 +6,12 @@ for the key that keeps identical jobs from overlapping. Their payload therefore 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
+from vtrr_django.core.unique.merging import join
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.merging import StoredJob
 from vtrr_django.domain.job.unique_keys import LIVE, RUNNING, WAITING, digest_of
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.base import Engine
@@ -18,20 +20,30 @@ SCHEDULE_OPTION: Final = "vtrr_schedule"
 """The payload option with the ``until_finished`` key of a job's schedule and tenant."""
 
 
-def skip_started(engine: Engine, jobs: Sequence[NewJob]) -> list[NewJob]:
-    """Drop the ``until_finished`` jobs whose predecessor has started, and convert the others.
-
-    A predecessor from an earlier release still has its ``until_finished`` key.
-    """
+def skip_unfinished(engine: Engine, jobs: Sequence[NewJob]) -> list[NewJob]:
+    """Drop the ``until_finished`` jobs that have a predecessor, and convert the others."""
     by_key = {str(job.msg_id): job for job in jobs}
-    engine.lock_for_writing()
-    found = engine.read_jobs(msg_ids=[*by_key, *(RUNNING + digest_of(key) for key in by_key)])
-    busy = {job.options.get(SCHEDULE_OPTION, job.msg_id) for job in found}
+    previous = _predecessors(engine, by_key)
+    # A skipped job still extends its predecessor's expiry.
+    join(engine, {job.id: [by_key[key]._replace(msg_id=None)] for key, job in previous.items()})
     return [
         job._replace(
-            msg_id=WAITING + key.removeprefix(LIVE),
-            payload=change_options(job.payload, {SCHEDULE_OPTION: key}),
+            msg_id=_waiting_key(key), payload=change_options(job.payload, {SCHEDULE_OPTION: key})
         )
         for key, job in by_key.items()
-        if key not in busy
+        if key not in previous
     ]
+
+
+def _predecessors(engine: Engine, keys: Collection[str]) -> dict[str, StoredJob]:
+    """Return the unfinished job for each key. Only one from an earlier release has that key."""
+    engine.lock_for_writing()
+    # In this order, the two reads cannot miss a job that is starting.
+    found = engine.read_jobs(msg_ids=[*keys, *map(_waiting_key, keys)])
+    found += engine.read_jobs(msg_ids=[RUNNING + digest_of(key) for key in keys])
+    by_key = {job.options.get(SCHEDULE_OPTION, job.msg_id): job for job in found}
+    return {key: job for key, job in by_key.items() if key in keys and not job.is_closed}
+
+
+def _waiting_key(key: str) -> str:
+    return WAITING + key.removeprefix(LIVE)
