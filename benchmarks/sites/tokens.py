@@ -5,11 +5,10 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from django.conf import settings
-
 from benchmarks.sites import jobs
 from benchmarks.sites.rates import app, work
 from vtrr_django import get_queue
+from vtrr_django.conf import get_settings
 
 __all__ = ["work"]
 
@@ -24,7 +23,7 @@ def spend(self: Any, seconds: float) -> None:
     time.sleep(seconds)
 
 
-_tasks = {one: get_queue(one).task(spend, name=f"spend_{one}") for one in settings.VTRR["QUEUES"]}
+_tasks = {one: get_queue(one).task(spend, name=f"spend_{one}") for one in get_settings().queues}
 
 
 def send(queue: str, tenant: str, n: int, seconds: float, weight: int) -> None:

@@ -13,7 +13,7 @@ from tests.contract.stores import every_store
 from vtrr_django import ConfigurationError, conf
 from vtrr_django.client.local import local_queue
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql import retention
+from vtrr_django.engines.sql import history, retention
 from vtrr_django.models import CompletedJob
 
 DAY = 86_400
@@ -110,3 +110,16 @@ def test_a_call_reads_a_bounded_part_of_50_000_tenants(make_queue, monkeypatch):
         with rows_read(queue.config.database) as statements:
             assert queue.prune()["completed"] == removed
         assert sum(rows for rows, _ in statements) < 30_000, sorted(statements)[-3:]
+
+
+@pytest.mark.stores("sqlite")
+@pytest.mark.parametrize(("given", "last"), [({}, 2), ({"COMPLETED_RETENTION": None}, 3)])
+def test_a_large_history_is_not_counted_for_every_poll(make_queue, monkeypatch, given, last):
+    monkeypatch.setattr(history, "_MAX_RECOUNTED", 1)
+    queue = make_queue(**given)
+    for expected in (1, 2, last):
+        put(queue.engine, "a")
+        drain(queue.engine)
+        assert queue.stats()["completed"] == expected
+    monkeypatch.setattr(history, "_COUNT_SECONDS", 0)
+    assert queue.stats()["completed"] == 3

@@ -110,7 +110,7 @@ def test_what_is_done_once_is_told(only_mails, monkeypatch):
 @pytest.mark.parametrize("of", [[], ["--partition=acme"]])
 def test_a_look_that_fails_afterwards_undoes_no_news(only_mails, monkeypatch, command, of):
     put(only_mails)
-    for look in ("stats", "partitions"):
+    for look in ("depth", "partitions"):
         fail_after(monkeypatch, Queue, look, 0)
 
     told = call(command, *of)

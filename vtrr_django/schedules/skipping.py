@@ -41,7 +41,7 @@ def _predecessors(engine: Engine, keys: Collection[str]) -> dict[str, StoredJob]
     # In this order, the two reads cannot miss a job that is starting.
     found = engine.read_jobs(msg_ids=[*keys, *map(_waiting_key, keys)])
     found += engine.read_jobs(msg_ids=[RUNNING + digest_of(key) for key in keys])
-    by_key = {job.options.get(SCHEDULE_OPTION, job.msg_id): job for job in found}
+    by_key = {str(job.options.get(SCHEDULE_OPTION, job.msg_id)): job for job in found}
     return {key: job for key, job in by_key.items() if key in keys and not job.is_closed}
 
 

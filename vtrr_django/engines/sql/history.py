@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, fields, replace
 from functools import partial
@@ -44,6 +45,9 @@ _COPIED = ("id", "task_name", "payload", "partition_key", "weight", "priority", 
 _REQUEUED = (*_COPIED, "parent_id")
 
 _RECENT = 20
+
+_MAX_RECOUNTED, _COUNT_SECONDS = 100_000, 60.0
+"""With ``PARTITION_RETENTION``, a larger count of completed jobs is cached for this long."""
 
 _OMITTED_PAYLOAD = '{"omitted":"The database could not store the arguments."}'
 
@@ -174,6 +178,7 @@ class History:
         self._results = pruner(RESULT, "vtrr_result", "completed_at")
         self._completed = pruner(COMPLETED, "vtrr_completed", "completed_at")
         self._failed = pruner(FAILED, "vtrr_failed", "failed_at")
+        self._last_count = 0, 0.0
 
     @property
     def members(self) -> Members:
@@ -327,12 +332,21 @@ class History:
         return self.store.with_retries(
             lambda: replace(
                 stats,
-                completed=stats.completed + self._rows(CompletedJob).count(),
+                completed=stats.completed + self._count_completed(),
                 failed=stats.failed + self._rows(FailedJob).count(),
                 recent_failures=self._recent(FailedJob, "failed_at", "reason"),
                 recent_runs=self._recent(CompletedJob, "completed_at", "runtime"),
             )
         )
+
+    def _count_completed(self) -> int:
+        """Count the completed jobs. The dashboard polls this, and tenants' jobs can be millions."""
+        count, counted_at = self._last_count
+        is_slow = count > _MAX_RECOUNTED and self.config.spared_completed
+        if not is_slow or time.monotonic() - counted_at >= _COUNT_SECONDS:
+            count = self._rows(CompletedJob).count()
+            self._last_count = count, time.monotonic()
+        return count
 
     def failed_job_ids(self, partition_key: str) -> list[str]:
         rows = self.store.read(

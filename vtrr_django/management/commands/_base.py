@@ -282,8 +282,8 @@ def display_key(key: str) -> str:
 def count_waiting(queue: Queue, key: str | None) -> tuple[int, int]:
     """Return the numbers of ready and scheduled jobs of a queue or tenant."""
     if key is None:
-        stats = queue.stats()
-        return stats["ready"], stats["scheduled"]
+        stats = queue.depth()
+        return stats.ready, stats.scheduled
     tenants = queue.partitions(key)
     return sum(tenant.ready for tenant in tenants), sum(tenant.scheduled for tenant in tenants)
 
