@@ -111,6 +111,7 @@ def use_everything(store, queue, key, admin):
     )  # An old worker.
     if store.name == "redis":
         engine.commands.call("HSET", engine.commands.keys["average"], key, "")
+        engine.commands.call("HSET", engine.commands.keys["outbox_spared"], f":{key}", "1-0 ")
     else:
         RuntimeAverage.objects.using(store.alias).create(
             queue=queue.name, partition_key=key, seconds=1

@@ -2,7 +2,7 @@
 --
 -- NEEDS    partitions
 -- KEYS     partition settings partition_virtual_time average limits blocked due due_groups
---          prefetched
+--          prefetched outbox_spared
 -- ARGV     2 partition key
 
 local name = ARGV[2]
@@ -16,6 +16,7 @@ call('HDEL', key.average, name)
 call('HDEL', key.limits, name)
 call('HDEL', key.prefetched, name)
 call('HDEL', key.average, name .. NUL)
+call('HDEL', key.outbox_spared, ':' .. name)
 call('ZREM', key.blocked, name)
 
 -- Older workers leave entries behind. See delays.lua.
