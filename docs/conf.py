@@ -1,9 +1,10 @@
 """Sphinx's settings for ``make docs``.
 
 The source folder is the repository, so that the Markdown links work both there and in the site.
-The README is the home page, and its table of pages is the navigation.
+The README is the home page, and ``docs/contents.md`` is the navigation.
 """
 
+import posixpath
 import re
 import shutil
 from pathlib import Path
@@ -49,11 +50,16 @@ django.setup()
 
 
 def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
-    """Give the README a table of contents for each row of its table of pages."""
+    """Give the README a table of contents for each section of the contents page."""
+    if page == "docs/contents":
+        source[0] = f"---\norphan: true\n---\n{source[0]}"  # The navigation doesn't list itself.
     if page != root_doc:
         return
-    for caption, links in re.findall(r"^\| (.+?) \| (\[.+) \|$", source[0], re.MULTILINE):
-        pages = "\n".join(re.findall(r"\]\((\S+)\.md\)", links))
+    contents = Path(app.srcdir, "docs/contents.md").read_text(encoding="utf-8")
+    for section in contents.split("\n## ")[1:]:
+        caption = section.splitlines()[0]
+        links = re.findall(r"\]\((\S+)\.md\)", section)
+        pages = "\n".join(posixpath.normpath(f"docs/{link}") for link in links)
         source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{pages}\n```\n"
 
 

@@ -22,7 +22,7 @@ def source(pattern):
 
 
 def test_every_image_is_used_and_the_source_names_existing_pages():
-    # "make docs" checks the links, and that the README lists every page.
+    # "make docs" checks the links, and that contents.md lists every page.
     images = re.findall(r"images/([\w.-]+)\)", "".join(map(read, PAGES)))
     assert set(images) == {path.name for path in ROOT.glob("docs/images/*")}
     assert set(re.findall(r"docs/([\w/-]+)\.md", source("*.py"))) <= set(PAGES)
