@@ -237,3 +237,12 @@ def test_stopping_a_task_that_has_yielded_sends_task_finished(queue, connect):
     run_slice(queue)
     queue.stop(result.id)
     assert finished == ["FAILED"]
+
+
+@sqlite
+def test_discard_logs_its_reason_without_a_traceback(queue, caplog):
+    result = on(queue, tasks.misbehave).enqueue("discard")
+    work(queue, result)
+    assert "not wanted" in caplog.text
+    assert "Traceback" not in caplog.text
+    assert "Traceback" in result.errors[0].traceback

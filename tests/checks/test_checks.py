@@ -677,6 +677,13 @@ def test_w027_an_ambiguous_rate(settings, queue, key):
     assert "is read as 10/d" in message.msg
 
 
+def test_w027_a_capital_m(settings):
+    settings.VTRR = {"QUEUES": {"q": {"RATE": "1000/M by weight"}}}
+    message = only()
+    assert message.id == "vtrr.W027"
+    assert "not months" in message.msg
+
+
 def test_w027_reports_a_shared_rate_once(settings):
     queues = {"a": {"RATE": "api"}, "b": {"RATE": "api"}}
     settings.VTRR = {"RATES": {"api": "10.000/d"}, "QUEUES": queues}

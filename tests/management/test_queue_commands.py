@@ -72,7 +72,7 @@ def test_an_unknown_queue_is_refused_with_the_nearest_name(shop, command):
 @pytest.mark.parametrize("command", ["vtrr_pause", "vtrr_resume", "vtrr_purge", "vtrr_share"])
 def test_a_partition_key_that_cannot_be_is_refused(shop, command):
     more = {"interactive": False} if command == "vtrr_purge" else {}
-    with pytest.raises(CommandError, match="partition"):
+    with pytest.raises(CommandError, match="--tenant"):
         call(command, queue="mails", partition="x" * 256, **more)
 
 
@@ -267,16 +267,16 @@ def test_pause_and_resume_a_partition(only_mails):
     put(only_mails, 1, "other")
     said = call("vtrr_pause", "--partition=acme")
     assert numbers(said) == [1, 0]
-    assert "paused" in call("vtrr_resume"), "Resuming the queue leaves the tenant paused."
+    assert "still paused" in call("vtrr_resume"), "The tenant stays paused."
     assert [job.partition_key for job in only_mails.mails.lease(2)] == ["other"]
     call("vtrr_resume", "--partition=acme")
     assert [job.partition_key for job in only_mails.mails.lease(2)] == ["acme"]
 
 
 def test_resuming_a_partition_of_a_paused_queue_says_so(only_mails):
-    assert "paused" not in call("vtrr_resume", "--partition=acme")
+    assert "still paused" not in call("vtrr_resume", "--partition=acme")
     only_mails.mails.pause()
-    assert "paused" in call("vtrr_resume", "--partition=acme")
+    assert "still paused" in call("vtrr_resume", "--partition=acme")
 
 
 def test_the_partition_without_a_key_is_one_like_others(only_mails):

@@ -58,7 +58,32 @@ def test_vtrr_resume_reports_the_throttles_that_remain(ocr):
     out = call("vtrr_resume", "--queue=ocr", "--partition=acme")
     assert "ocr" in line_with(out, "throttled until")
     assert "1/m" in out
+    assert "Resumed" in out
     out = call("vtrr_resume", "--queue=ocr")
     assert "throttled" in line_with(out, "Some tenants")
+    assert "Resumed" in out
     assert ("scans" in out) == get_queue("scans").depth().rate_limited
     assert [job.partition_key for job in ocr.lease(2)] == ["acme"]
+
+
+def test_a_capital_m_gets_one_warning(ocr, capsys, caplog):
+    assert "rate 1000/m" in call("vtrr_share", queue="ocr", tenant="acme", rate="1000/M")
+    assert "not months" in capsys.readouterr().err
+    ocr.set_partition("acme", rate="1000/MIN")
+    assert not caplog.records
+    ocr.set_partition("acme", rate="1000 per 3M, burst 5")
+    assert "not months" in caplog.text
+
+
+def test_the_wait_after_a_large_job_is_shown_until_it_is_ended(transactional_db, settings):
+    settings.VTRR = {"QUEUES": {"llm": {"RATE": "1/m by weight"}}}
+    queue = get_queue("llm")
+    put(queue.engine, "acme", weight=1000)
+    assert "until" not in call("vtrr_stats")
+    queue.lease()
+    end = queue.depth().available_at
+    assert f"until {end:%Y-%m-%d %H:%M:%S}" in call("vtrr_stats")
+    [data] = json.loads(call("vtrr_stats", "--json"))
+    assert data["rate_limited_until"].startswith(f"{end:%Y-%m-%dT%H:%M:%S}")
+    assert "Resumed" in call("vtrr_resume")
+    assert "Nothing changed" in call("vtrr_resume")

@@ -1,10 +1,14 @@
 """Keys, ids, queue names and numbers as they are typed or pasted."""
 
+import json
+
 import pytest
-from django.core.management import CommandError
+from django.core.management import CommandError, load_command_class
 
 from tests.management.manage import call
+from tests.management.output import error_of, line_with
 from tests.management.test_queue_commands import bury, put
+from vtrr_django import StoreUnavailable
 
 
 def test_mistyped_tenant_gets_a_warning_every_time(only_mails, capsys):
@@ -63,3 +67,79 @@ def test_numbers(only_mails):
         call("vtrr_share", "--partition=big", "--share=1,500")
 
     assert [(one.share, one.limit) for one in only_mails.mails.partitions()] == [(1.5, 1500)]
+
+
+def parse(name, *arguments):
+    return load_command_class("vtrr_django", name).create_parser("", name).parse_args(arguments)
+
+
+@pytest.mark.parametrize("name", ["pause", "resume", "share", "requeue", "purge", "erase", "stats"])
+def test_every_spelling_of_the_tenant(only_mails, name):
+    command = [f"vtrr_{name}", *(["--no-input"] if name in {"purge", "erase"} else [])]
+    for flag in ("--tenant", "--partition", "--part"):
+        assert "'2'" in call(*command, flag, "2")
+    for keyword in ("tenant", "partition"):
+        assert "'2'" in call(*command, **{keyword: 2})
+    assert parse(*command, "--t").traceback
+
+
+@pytest.mark.parametrize("command", ["vtrr_share", "vtrr_erase"])
+def test_a_missing_tenant_is_a_usage_error(command):
+    with pytest.raises(CommandError, match="--tenant") as caught:
+        call(command)
+    assert caught.value.returncode == 2
+
+
+def test_stats_lists_one_tenant_or_all(shop, capsys):
+    def listed(*arguments, **options):
+        mails, _ = json.loads(call("vtrr_stats", *arguments, "--json", **options))
+        return {tenant["partition_key"] for tenant in mails["partitions"]}
+
+    put(shop)
+    shop.mails.pause("")
+    assert listed("--tenant=acme") == {"acme"}
+    assert listed("--partition", "") == {""}
+    assert listed("--tenants") == listed("--partition") == listed("--pa") == {"acme", ""}
+    assert listed(tenants=True) == listed(partitions=True) == {"acme", ""}
+    assert capsys.readouterr().err == ""
+    assert listed("--tenant=Acme") == set()
+    assert "Did you mean 'acme'?" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("tenant", [None, "acme"])
+def test_all_queues_reports_which_ones_changed(shop, tenant):
+    put(shop)
+    for command, paused in (("vtrr_pause", True), ("vtrr_resume", False)):
+        call(command, queue="mails", tenant=tenant)
+        assert "mails" in line_with(call(command, "--all-queues", tenant=tenant), "Nothing changed")
+        found = shop.uploads.partitions(tenant) if tenant else [shop.uploads.depth()]
+        assert any(one.paused for one in found) == paused
+
+
+def test_all_queues_continues_after_an_outage_but_not_after_bad_input(shop, monkeypatch):
+    def unavailable(*args, **kwargs):
+        raise StoreUnavailable("down")
+
+    assert "--queue" in error_of("vtrr_pause", "--all-queues", "--queue=uploads")
+    assert not shop.uploads.depth().paused
+    monkeypatch.setattr(shop.mails.engine, "pause", unavailable)
+    assert "mails" in error_of("vtrr_pause", "--all-queues")
+    assert shop.uploads.depth().paused
+
+
+@pytest.mark.parametrize(
+    ("command", "option"),
+    [
+        ("vtrr_worker", "shutdown_timeout"),
+        ("vtrr_worker", "poll_interval"),
+        ("vtrr_erase", "wait"),
+        ("vtrr_stats", "watch"),
+    ],
+)
+def test_durations(command, option):
+    flag = f"--{option.replace('_', '-')}"
+    valid = {"1e1": 10, "200ms": 0.2, "30s": 30, "5m": 300, "1h": 3600, " 1,5 Hours": 5400}
+    assert {text: getattr(parse(command, flag, text), option) for text in valid} == valid
+    for text in ("", "m", "5x", "1h30m"):
+        assert "such as 30s" in error_of(command, flag, text)
+    assert "ambiguous" in error_of(command, **{option: "1,500s"})

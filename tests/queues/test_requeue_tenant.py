@@ -87,7 +87,7 @@ def test_command(make_queue, monkeypatch):
     monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.MAX_PER_REQUEUE", 2)
     queue = make_queue()
     other, *_ = failed(queue, "other", "", *["acme"] * 4)
-    with pytest.raises(CommandError, match="--partition"):
+    with pytest.raises(CommandError, match="--tenant"):
         command(queue, other, "--partition=")
     assert numbers(command(queue, "--partition=acme", "--limit=1")) == [1]
     assert numbers(command(queue, "--partition=acme", "--all")) == [3]

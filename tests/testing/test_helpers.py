@@ -46,8 +46,8 @@ def test_run_jobs_takes_one_queue_or_its_name(configure):
     task = queue.task(lambda self: None)
     task.enqueue(partition_key="a", on_commit=False)
     assert_enqueued(task, partition_key="a", on_commit=False)
-    with pytest.raises(TypeError, match="one queue or its name"):
-        run_jobs([queue])
+    with pytest.raises(TypeError, match="a queue, its name"):
+        run_jobs([queue, None])
     assert run_jobs(queue.name).succeeded == 1
 
 
@@ -176,3 +176,42 @@ def test_assert_enqueued_lists_the_waiting_jobs(configure):
         f"Queue {queue.name!r} has 1 waiting job:",
         f"  {send.name}(to='ann', partition_key='acme')",
     ]
+
+
+@pytest.fixture
+def two_queues(isolated_queues, settings):
+    settings.VTRR = {"QUEUES": {uuid.uuid4().hex: {} for _ in range(2)}}
+    return [get_queue(name) for name in settings.VTRR["QUEUES"]]
+
+
+def test_several_queues_enqueue_for_each_other(two_queues):
+    first, second = two_queues
+    parents = []
+
+    def bounce(self, left, parent=None):
+        if parent:
+            parents.append(two_queues[(left + 1) % 2].find(parent).status)
+        if left:
+            tasks[(left - 1) % 2].enqueue(left - 1, self.job.id, partition_key=str(left))
+
+    tasks = [queue.task(bounce) for queue in two_queues]
+    tasks[1].enqueue(5, partition_key="a")
+    assert run_jobs(two_queues, max_jobs=2).succeeded == 2
+    assert run_jobs((first.name, second, first)).succeeded == 4
+    assert parents == ["completed"] * 5
+
+
+def test_delays_are_skipped_in_turn_after_the_ready_jobs_of_all_queues(two_queues):
+    order = []
+
+    def record(self, name):
+        order.append(name)
+        if name == "poll" and "late" not in order:
+            raise Snooze(60)
+
+    first, second = (queue.task(record) for queue in two_queues)
+    first.enqueue("poll", partition_key="a", delay=60)
+    second.enqueue("late", partition_key="a", delay=90)
+    second.enqueue("ready", partition_key="a")
+    run_jobs(two_queues, skip_delays=True)
+    assert order == ["ready", "poll", "late", "poll"]

@@ -70,7 +70,7 @@ def check_rates(**kwargs: Any) -> Iterator[CheckMessage]:
 
 
 def check_ambiguous_rates(**kwargs: Any) -> Iterator[CheckMessage]:
-    """W027: A rate's decimal point may have been meant as a thousand separator."""
+    """W027: A rate's decimal point or unit may have been meant differently."""
     rates: dict[str, object] = {}
     for name, config in configured_queues():
         if config.rate is not None:
@@ -85,6 +85,8 @@ def check_ambiguous_rates(**kwargs: Any) -> Iterator[CheckMessage]:
     for path, rate in rates.items():
         if isinstance(rate, Rate) and (warning := rate_warning(rate)):
             hint = "In a rate, a point marks decimals and a comma marks thousands."
+            if warning == rate.warning:
+                hint = "A rate's units are ms, s, m, h, d and w, in either case."
             yield checks.Warning(warning, hint=hint, obj=path, id="vtrr.W027")
 
 

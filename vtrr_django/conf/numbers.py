@@ -7,7 +7,12 @@ locale's format. With ``USE_THOUSAND_SEPARATOR``, it reads "1,5" as 15 in Englis
 from __future__ import annotations
 
 import re
+from string import ascii_lowercase
 from typing import TypeVar
+
+from vtrr_django.domain.settings.rates import SECOND, SHORT_UNITS, UNITS
+from vtrr_django.domain.values import Duration, describe
+from vtrr_django.exceptions import ValidationError
 
 Number = TypeVar("Number", int, float)
 
@@ -62,3 +67,26 @@ def parse_number(text: str, kind: type[Number], *, thousand_separator: str = ","
         plain = plain.replace(match["separator"], "")
     plain = plain.replace(",", ".")
     return kind(plain.removesuffix(".0") if kind is int else plain)
+
+
+def parse_seconds(text: str) -> float:
+    """Return the seconds in a text such as "30", "30s" or "1.5 hours", or raise ValueError."""
+    plain = text.strip().lower()
+    number = plain.rstrip(ascii_lowercase) or plain  # The caller's range check rejects "inf".
+    try:
+        microseconds, _ = UNITS[SHORT_UNITS[plain.removeprefix(number) or "s"]]
+        return parse_number(number, float) * (microseconds / SECOND)
+    except AmbiguousNumberError:
+        raise
+    except (KeyError, ValueError):
+        raise ValueError(
+            f"Must be seconds or a duration such as 30s, 5m or 1h, not {describe(text)}."
+        ) from None
+
+
+def seconds_option(value: Duration | str, path: str) -> Duration:
+    """Convert an option to seconds if it is text. The caller checks its range."""
+    try:
+        return parse_seconds(value) if isinstance(value, str) else value
+    except ValueError as error:
+        raise ValidationError(path, str(error)) from error

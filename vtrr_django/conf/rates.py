@@ -90,8 +90,9 @@ def rate_spellings(text: str, *, thousand_separator: str, decimal_separator: str
 
 
 def rate_warning(rate: Rate) -> str | None:
-    """Return a warning if a rate's decimal point may have been meant as a thousand separator."""
+    """Return a warning if a rate's decimal point or unit may have been meant differently."""
     if spellings := rate_spellings(rate.text, thousand_separator=".", decimal_separator="."):
         large, small = spellings
-        return f"The rate {rate} is ambiguous, and is read as {small}. Write {large} or {small}."
-    return None
+        warning = f"The rate {rate} is ambiguous, and is read as {small}. Write {large} or {small}."
+        return f"{warning} {rate.warning}" if rate.warning else warning
+    return rate.warning

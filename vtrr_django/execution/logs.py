@@ -9,7 +9,7 @@ import time
 
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import pluralize
-from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.exceptions import Discard, StoreUnavailable
 from vtrr_django.execution.error_text import shortened
 
 
@@ -25,7 +25,15 @@ def _shorten_exceptions(record: logging.LogRecord) -> bool:
     return True
 
 
+def omit_discard_traceback(record: logging.LogRecord) -> bool:
+    """A logging filter that removes the traceback of ``Discard``, which is raised on purpose."""
+    if record.exc_info and (kind := record.exc_info[0]) and issubclass(kind, Discard):
+        record.exc_info = None
+    return True
+
+
 logger = logging.getLogger("vtrr_django.worker")
+logger.addFilter(omit_discard_traceback)
 logger.addFilter(_shorten_exceptions)
 
 FIRST_PAUSE, LONGEST_PAUSE = 0.5, 5.0

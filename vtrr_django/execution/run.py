@@ -39,7 +39,7 @@ from vtrr_django.execution.context import MaxRetriesExceeded, Runnable, TaskCont
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.job_options import RestoredContext, check_expiry
 from vtrr_django.execution.leases import Lease
-from vtrr_django.execution.logs import label, logger
+from vtrr_django.execution.logs import label, logger, omit_discard_traceback
 from vtrr_django.execution.steps_yielding import open_steps
 from vtrr_django.execution.time_limits import Watchdog
 
@@ -345,6 +345,10 @@ def _requested_outcome(lease: Lease, exc: Any, runnable: Runnable) -> Outcome | 
             delay = check_delay(exc.delay, "Snooze.delay")
             return make_outcome(OutcomeKind.SNOOZE, lease, delay=delay)
         case Discard():
+            # The Tasks framework also logs the failure. If its loggers were created on import,
+            # disable_existing_loggers could turn them off.
+            for name in ("django.tasks", "django_tasks"):
+                logging.getLogger(name).addFilter(omit_discard_traceback)
             return fail(lease, exc, error_text.given_reason(exc.reason))
         case Retry():
             return _retry(lease, exc.exc, check_delay(exc.delay, "Retry.delay"))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any
 
@@ -23,11 +23,10 @@ from vtrr_django.testing.isolation import SilentDispatcher, database_engine, war
 
 if TYPE_CHECKING:
     from vtrr_django.contrib.celery import VTRRQueue
-    from vtrr_django.engines.sql.engine import SQLEngine
 
 
 def run_jobs(
-    queue: Queue | VTRRQueue | str = DEFAULT_QUEUE,
+    queue: Queue | VTRRQueue | str | Sequence[Queue | VTRRQueue | str] = DEFAULT_QUEUE,
     *,
     max_jobs: int = 1000,
     skip_delays: bool = False,
@@ -39,7 +38,8 @@ def run_jobs(
     limits are not enforced. Emits ``NotIsolatedWarning`` if other processes share the queue.
 
     Args:
-        queue: The queue to run jobs from, or its name.
+        queue: The queue to run jobs from, or its name. The queues in a list take turns until
+            none has a job left.
         max_jobs: The maximum number of runs, in case jobs keep snoozing or enqueuing more jobs.
         skip_delays: Also run delayed, retried and snoozed jobs, in due order, without waiting.
             Rate limits and throttles are skipped too.
@@ -49,49 +49,96 @@ def run_jobs(
     Raises:
         ConfigurationError: ``skip_delays`` was given, but the jobs are not in a database.
     """
+    given = queue if isinstance(queue, list | tuple) and queue else [queue]
+    sources = dict.fromkeys(_checked_queue(one, skip_delays=skip_delays) for one in given)
+    for source in sources:
+        warn_unless_isolated(source)
+    consumers = [_Consumer(source, interrupt=interrupt) for source in sources]
+    skipping = consumers.copy() if skip_delays else []
+    runs = 0
+    while runs < max_jobs:
+        # Signals are sent after the lease, so a receiver may have enqueued a job since.
+        turn = _next_turn(consumers, _Consumer.lease) or _next_turn(consumers, _Consumer.lease)
+        if not turn and sum(_maintain(one.tracker.source) for one in consumers):
+            turn = _next_turn(consumers, _Consumer.lease)
+        turn = turn or _next_turn(skipping, _Consumer.lease_without_waiting)
+        if not turn:
+            break
+        consumer, lease = turn
+        consumer.run(lease)
+        runs += not (interrupt and lease.outcome and lease.outcome.yielded)
+        if len(consumers) > 1:
+            consumer.lease(0)  # The next queue's job may depend on this outcome.
+    for consumer in consumers:
+        consumer.lease(0)
+    return summarize(consumer.tracker for consumer in consumers)
+
+
+def _checked_queue(queue: object, *, skip_delays: bool) -> Any:
     # A VTRRQueue has its queue in an attribute.
     source: Any = get_queue(queue) if isinstance(queue, str) else getattr(queue, "queue", queue)
     if not hasattr(source, "source"):
-        raise TypeError(f"queue: Must be one queue or its name, not {describe(queue)}.")
-    engine = database_engine(source)
-    if skip_delays and engine is None:
+        raise TypeError(
+            f"queue: Must be a queue, its name or a non-empty list of them, not {describe(queue)}."
+        )
+    if database_engine(source) is None and skip_delays:
         raise ConfigurationError(
             f"skip_delays: Queue {source.name!r} must be in the test database. Use the "
             "isolated_queues pytest fixture or vtrr_django.testing.IsolatedQueuesMixin."
         )
-    warn_unless_isolated(source)
-    if engine is not None:
-        with _autocommit_for_receivers(source):
-            engine.reclaim()  # New tenants get their turn on commit, which a test never does.
-    tracker = LeaseTracker(source.source, new_worker_id(), NoHooks())
-    tracker.interrupts = interrupt
-    runner = _runner(source)
+    return source
 
-    def finish_and_lease(finished: list[Lease], count: int = 1) -> list[Lease]:
-        with _autocommit_for_receivers(source):
-            return tracker.finish_and_lease(finished, count)
 
-    finished: list[Lease] = []
-    runs = 0
-    while runs < max_jobs:
-        # Signals are sent after the lease, so a receiver may have enqueued a job since.
-        leases = finish_and_lease(finished) or finish_and_lease([])
-        finished = []
-        if not leases and _maintain(tracker.source):
-            leases = finish_and_lease([])
-        if skip_delays and engine is not None:
-            leases = leases or _lease_without_waiting(source, engine, finish_and_lease)
-        if not leases:
-            break
-        [lease] = leases
+class _Consumer:
+    """Leases and runs the jobs of one queue."""
+
+    def __init__(self, queue: Queue, *, interrupt: bool) -> None:
+        self._queue = queue
+        self._engine = database_engine(queue)
+        if self._engine is not None:
+            with _autocommit_for_receivers(queue):
+                # New tenants get their turn on commit, which a test never does.
+                self._engine.reclaim()
+        self.tracker = LeaseTracker(queue.source, new_worker_id(), NoHooks())
+        self.tracker.interrupts = interrupt
+        self._runner = _runner(queue)
+        self._finished: list[Lease] = []
+
+    def lease(self, count: int = 1) -> list[Lease]:
+        """Save the last job's outcome, and lease up to ``count`` jobs."""
+        finished, self._finished = self._finished, []
+        with _autocommit_for_receivers(self._queue):
+            return self.tracker.finish_and_lease(finished, count)
+
+    def lease_without_waiting(self) -> list[Lease]:
+        """Skip rate limits and throttles, and then delays until there is a job."""
+        if self._engine is None:
+            return []
+        self._engine.controls.skip_limits()
+        if (limiter := self._queue.limits.limiter) is not None:
+            limiter.skip_wait()
+        leases = self.lease()
+        while not leases and self._engine.skip_delay():
+            leases = self.lease()
+        return leases
+
+    def run(self, lease: Lease) -> None:
         with simulate_autocommit():
-            runner.run(lease)
-        runs += not (interrupt and lease.outcome and lease.outcome.yielded)
-        _warn_if_overdue(source, lease)
+            self._runner.run(lease)
+        _warn_if_overdue(self._queue, lease)
         if lease.outcome is not None:
-            finished = [lease]
-    finish_and_lease(finished, 0)
-    return summarize([tracker])
+            self._finished = [lease]
+
+
+def _next_turn(
+    consumers: list[_Consumer], lease: Callable[[_Consumer], list[Lease]]
+) -> tuple[_Consumer, Lease] | None:
+    """Lease a job from the first consumer that has one, and move that to the end of the list."""
+    for index, consumer in enumerate(consumers):
+        if leases := lease(consumer):
+            consumers.append(consumers.pop(index))
+            return consumer, leases[0]
+    return None
 
 
 def _warn_if_overdue(queue: Queue, lease: Lease) -> None:
@@ -110,19 +157,6 @@ def _maintain(source: JobSource) -> bool:
     with simulate_autocommit():
         queue.archive()
         return bool(queue.finish_batches() + source.repair_locks())
-
-
-def _lease_without_waiting(
-    queue: Queue, engine: SQLEngine, finish_and_lease: Callable[[list[Lease]], list[Lease]]
-) -> list[Lease]:
-    """Skip rate limits and throttles, and then delays until there is a job."""
-    engine.controls.skip_limits()
-    if queue.limits.limiter is not None:
-        queue.limits.limiter.skip_wait()
-    leases = finish_and_lease([])
-    while not leases and engine.skip_delay():
-        leases = finish_and_lease([])
-    return leases
 
 
 def _autocommit_for_receivers(queue: Queue) -> AbstractContextManager[None]:

@@ -135,7 +135,7 @@ def test_unknown_fields_get_a_warning(queue, file, capsys):
         (["--map=Mail"], "--map"),
         (["--map=A=SendEmail", "--task=SendEmail"], "--task"),
         (["--partition=a", "--partition-field=b"], "not allowed with"),
-        (["--partition=" + "x" * 256], "--partition"),
+        (["--partition=" + "x" * 256], "--tenant"),
         (["--task=SendMail"], "SendEmail"),
         (["--map=Mail=SendMail"], "SendEmail"),
         (["--queue=emials"], "emials"),
@@ -197,7 +197,7 @@ def test_partitions(queue, file):
 
 def test_a_partition_from_deep_inside(queue, file):
     file.jobs({"payload": envelope(user={"id": 17})})
-    apply(file, "--partition-field=user.id")
+    apply(file, "--tenant-field=user.id")
     assert [job.partition_key for job in drain(queue)] == ["17"]
 
 

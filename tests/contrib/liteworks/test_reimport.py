@@ -66,10 +66,10 @@ def test_purged_jobs_are_imported_with_again(queue, file):
     apply(file, "--partition=wrong")
     queue.ack(queue.lease()[0])
     assert queue.purge() == 2
-    assert counts(apply(file, "--partition=right")) == [0, 0, 0]
+    assert counts(apply(file, "--tenant=right")) == [0, 0, 0]
     # The one that ran is in the history, as a job of another tenant: said, not overwritten.
-    assert ids[0] in refusal(file, "--again", "--partition=right")
-    assert counts(apply(file, "--again", "--partition=right", "--skip-unreadable")) == [2, 0, 0]
+    assert ids[0] in refusal(file, "--again", "--tenant=right")
+    assert counts(apply(file, "--again", "--tenant=right", "--skip-unreadable")) == [2, 0, 0]
     assert [(job.id, job.partition_key) for job in drain(queue)] == [
         (job_id, "right") for job_id in ids[1:]
     ]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from functools import lru_cache
 from typing import Final
@@ -35,7 +35,7 @@ UNITS: Final = {
     "d": (24 * 3600 * SECOND, "day days"),
     "w": (7 * 24 * 3600 * SECOND, "week weeks"),
 }
-_SHORT_UNITS: Final = {
+SHORT_UNITS: Final = {
     name: short for short, (_, names) in UNITS.items() for name in (short, *names.split())
 }
 _INTEGER = r"(?:[1-9][0-9]{0,2}(?:[,_][0-9]{3}){1,2}|[0-9]{1,9})"
@@ -53,12 +53,14 @@ class Rate:
 
     A job spends one token, unless the rate is by weight. ``tokens_per_weight`` is then 1, or less
     if ``interval`` was rounded up, which would waste much of a rate of millions per minute.
+    ``warning`` is set if the unit was written in a way that may have meant another one.
     """
 
     text: str
     interval: int
     burst: int
     tokens_per_weight: Fraction | None = None
+    warning: str | None = field(default=None, compare=False, repr=False)
 
     def __str__(self) -> str:
         return self.text
@@ -116,7 +118,7 @@ def check_queue_rate(value: object, path: str) -> Rate | None:
     given = " ".join(value.lower().split()) if isinstance(value, str) else ""
     given, by_weight = _BY_WEIGHT.subn("", given, count=1)
     match = _RATE.fullmatch(re.sub(" ?tokens?", "", given) if by_weight else given)
-    if match is None or match["unit"] not in _SHORT_UNITS:
+    if match is None or match["unit"] not in SHORT_UNITS:
         hint = ""
         if by_weight or "token" in given or "weight" in given:
             hint = ' A queue\'s RATE in tokens looks like "60000/m by weight".'
@@ -134,7 +136,7 @@ def check_queue_rate(value: object, path: str) -> Rate | None:
             f"Must not contain 0, as {describe(value)} does. Use None for no limit, or pause the "
             "tenant or queue to stop its jobs.",
         )
-    unit = _SHORT_UNITS[match["unit"]]
+    unit = SHORT_UNITS[match["unit"]]
     interval = Fraction(periods or 1) * UNITS[unit][0] / Fraction(count)
     text = f"{count}/{'' if periods == '1' else periods}{unit}" + (burst and f" burst {burst}")
     rate = Rate(text, math.ceil(interval), int(burst or math.ceil(SECOND / interval)))
@@ -147,6 +149,12 @@ def check_queue_rate(value: object, path: str) -> Rate | None:
             f"{describe(value)} is out of range. A rate must be at most 1,000,000 per second, and "
             "must allow its burst within 31 days.",
         )
+    if re.search(r"M\b", str(value)):
+        warning = (
+            f'In the rate {describe(value)}, "M" means minutes, not months. Write "m" for a '
+            'minute, or "30d" for a month.'
+        )
+        return replace(rate, warning=warning)
     return rate
 
 

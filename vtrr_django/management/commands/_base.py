@@ -6,7 +6,7 @@ import contextlib
 import io
 import os
 import sys
-from argparse import ArgumentTypeError
+from argparse import SUPPRESS, ArgumentTypeError
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
@@ -16,7 +16,13 @@ from django.db import Error as DatabaseFailure
 from django.db import connections
 
 from vtrr_django.conf import get_config
-from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
+from vtrr_django.conf.numbers import (
+    AmbiguousNumberError,
+    Number,
+    parse_number,
+    parse_seconds,
+    seconds_option,
+)
 from vtrr_django.connections import schemas
 from vtrr_django.db.deadlines import own_calls
 from vtrr_django.domain.context.repeatable import repeatable
@@ -34,9 +40,11 @@ class QueueCommand(BaseCommand):
 
     Attributes:
         progress: The noun and verb that describe partial progress, such as ``("job", "deleted")``.
+        durations: The options in seconds. ``call_command()`` doesn't parse keyword arguments.
     """
 
     progress = ("", "done")
+    durations: tuple[str, ...] = ()
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         """Return a parser whose ``int`` and ``float`` options accept any locale's format."""
@@ -51,6 +59,8 @@ class QueueCommand(BaseCommand):
                 # The terminal may not be able to encode a tenant's key.
                 stream.reconfigure(errors="backslashreplace")
         try:
+            for name in options.keys() & self.durations:
+                options[name] = seconds_option(options[name], name)
             return super().execute(*args, **options)
         except BrokenPipeError:
             # The reader has exited. Redirect stdout so that the final flush succeeds.
@@ -87,7 +97,7 @@ class QueueCommand(BaseCommand):
         """Warn if a tenant key seems to be mistyped. Call this before changing the tenant."""
         if key is None:
             return
-        key = check_partition_key(key, "--partition", required=False)
+        key = check_partition_key(key, "--tenant", required=False)
         try:
             unknown = check_tenant(queue, key)
         except (StoreUnavailable, ConfigurationError) as error:
@@ -102,6 +112,16 @@ class QueueCommand(BaseCommand):
                 options,
             )
 
+    def warn_if_unknown_everywhere(
+        self, runner: MultiQueueRunner, key: str, options: dict[str, Any]
+    ) -> None:
+        """Warn if none of the runner's available queues knows a tenant."""
+        unknown: dict[Queue, object] = {}
+        runner.run(lambda queue: unknown.update({queue: check_tenant(queue, key)}))
+        if all(unknown.values()):
+            for queue in unknown:
+                self.warn_if_unknown(queue, key, options)
+
 
 class TenantCommand(QueueCommand):
     """A command for one queue or one of its tenants."""
@@ -110,19 +130,52 @@ class TenantCommand(QueueCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         add_queue_argument(parser)
-        parser.add_argument(
-            "--partition",
-            metavar="KEY",
-            required=self.needs_tenant,
-            help='The key (partition_key) of a tenant. Use "" for jobs without a tenant.'
+        add_tenant_argument(
+            parser,
+            'The key (partition_key) of a tenant. Use "" for jobs without a tenant.'
             + (" Required." if self.needs_tenant else " Default: the whole queue."),
         )
 
     def select(self, options: dict[str, Any]) -> tuple[Queue, Any]:
         """Return the queue and the tenant's key, if any."""
+        if self.needs_tenant:
+            require_tenant(options)
         queue, key = select_queue(options["queue"]), options["partition"]
         self.warn_if_unknown(queue, key, options)
         return queue, key
+
+
+class PauseCommand(TenantCommand):
+    """A command that pauses or resumes one queue or all queues, or a tenant in them."""
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        super().add_arguments(parser)
+        parser.add_argument(
+            "--all-queues",
+            action="store_true",
+            help="Apply to all configured queues. Cannot be combined with --queue.",
+        )
+
+    def select_all(self, options: dict[str, Any]) -> tuple[MultiQueueRunner, str | None]:
+        """Return a runner for the selected queues, and the tenant's key, if any."""
+        if not options.get("all_queues"):
+            queue, key = self.select(options)
+            return MultiQueueRunner([queue]), key
+        if options["queue"] is not None:
+            raise CommandError("--all-queues cannot be combined with --queue.")
+        if (key := options["partition"]) is not None:
+            key = check_partition_key(key, "--tenant", required=False)
+            # This has its own runner, so that a failed lookup doesn't skip the queue.
+            self.warn_if_unknown_everywhere(MultiQueueRunner(all_queues()), key, options)
+        return MultiQueueRunner(all_queues()), key
+
+
+def seconds_argument(text: str) -> float:
+    """Parse an option in seconds, which can have a unit."""
+    try:
+        return parse_seconds(text)
+    except ValueError as error:
+        raise ArgumentTypeError(str(error)) from error
 
 
 def _number(kind: type[Number], text: str) -> Number:
@@ -194,6 +247,22 @@ def add_queue_argument(parser: CommandParser) -> None:
         metavar="NAME",
         help="The queue's name. Required if more than one queue is configured.",
     )
+
+
+def add_tenant_argument(parser: CommandParser, help_text: str, *, alias: bool = True) -> None:
+    """Add ``--tenant`` and its alias ``--partition``. Both set ``options["partition"]``."""
+    # They are separate arguments, because call_command() only accepts one name for each.
+    parser.add_argument("--tenant", dest="partition", metavar="KEY", help=help_text)
+    if alias:
+        parser.add_argument("--partition", metavar="KEY", help="An alias of --tenant.")
+    # --tenant would make this abbreviation of --traceback ambiguous.
+    parser.add_argument("--t", dest="traceback", action="store_true", help=SUPPRESS)
+
+
+def require_tenant(options: dict[str, Any]) -> None:
+    """Raise CommandError, with the exit status of a usage error, if no tenant was specified."""
+    if options["partition"] is None:
+        raise CommandError("--tenant is required.", returncode=2)
 
 
 def add_noinput_argument(parser: CommandParser) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.conf.numbers import parse_number
-from vtrr_django.management.commands._base import add_queues_argument
+from vtrr_django.management.commands._base import add_queues_argument, seconds_argument
 
 _UNITS = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
 
@@ -76,11 +76,11 @@ def add_worker_arguments(parser: CommandParser) -> None:
     )
     parser.add_argument(
         "--shutdown-timeout",
-        type=float,
+        type=seconds_argument,
         metavar="SECONDS",
         help=(
             "After SIGTERM or Ctrl-C, wait this long for running jobs, then return them to "
-            "the queue and exit with status 0. Default: no limit."
+            "the queue and exit with status 0. For example, 25, 30s or 5m. Default: no limit."
         ),
     )
     parser.add_argument(
@@ -94,13 +94,13 @@ def add_worker_arguments(parser: CommandParser) -> None:
     )
     parser.add_argument(
         "--poll-interval",
-        type=float,
+        type=seconds_argument,
         default=0.5,
         metavar="SECONDS",
         help=(
             "Seconds between polls. While the queue stays empty, shorter intervals increase "
             "to 2 seconds. On PostgreSQL, Redis and SQLite, a new job also wakes the worker. "
-            "Default: 0.5."
+            "Accepts a unit, as in 200ms or 5s. Default: 0.5."
         ),
     )
     parser.add_argument(

@@ -14,12 +14,14 @@ from vtrr_django.management.commands._base import (
     QueueCommand,
     add_noinput_argument,
     add_queues_argument,
+    add_tenant_argument,
     describe_scope,
     quoted,
+    require_tenant,
+    seconds_argument,
     select_queues,
 )
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.tenant_lookup import check_tenant
 
 POLL_INTERVAL = 1.0
 
@@ -27,6 +29,7 @@ POLL_INTERVAL = 1.0
 class Command(QueueCommand):
     """Erase a tenant from some or all queues."""
 
+    durations = ("wait",)
     help = (
         "Permanently deletes a tenant's waiting, completed and failed jobs, results, statistics "
         "and settings. If its jobs are still running, the tenant stays paused and the command "
@@ -35,27 +38,26 @@ class Command(QueueCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         add_queues_argument(parser)
-        parser.add_argument(
-            "--partition",
-            metavar="KEY",
-            required=True,
-            help="The key (partition_key) of the tenant. Required, and must not be empty.",
+        add_tenant_argument(
+            parser,
+            "The key (partition_key) of the tenant. Required, and must not be empty.",
         )
         parser.add_argument(
             "--wait",
-            type=float,
+            type=seconds_argument,
             default=0.0,
             metavar="SECONDS",
-            help="How long to wait for the tenant's running jobs to finish. Default: 0.",
+            help="How long to wait for the tenant's running jobs, such as 30s or 5m. Default: 0.",
         )
         add_noinput_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        key = checks.check_partition_key(options["partition"], "--partition", required=True)
+        require_tenant(options)
+        key = checks.check_partition_key(options["partition"], "--tenant", required=True)
         wait = checks.check_seconds(options["wait"], "--wait", 0, checks.MAX_DELAY)
         queues = select_queues(options["queue"])
         runner = MultiQueueRunner(queues)
-        self._warn_if_unknown_everywhere(runner, key, options)
+        self.warn_if_unknown_everywhere(runner, key, options)
         if options["interactive"]:
             self.confirm(
                 "erase",
@@ -76,15 +78,6 @@ class Command(QueueCommand):
                 f"Tenant {quoted(key)} is only partly erased, and stays paused. Run this command "
                 "again, or use --wait."
             )
-
-    def _warn_if_unknown_everywhere(
-        self, runner: MultiQueueRunner, key: str, options: dict[str, Any]
-    ) -> None:
-        unknown: dict[Queue, object] = {}
-        runner.run(lambda queue: unknown.update({queue: check_tenant(queue, key)}))
-        if all(unknown.values()):
-            for queue in unknown:
-                self.warn_if_unknown(queue, key, options)
 
     def _erase(self, queue: Queue, key: str, options: dict[str, Any]) -> None:
         previous = self._remaining.pop(queue, None)

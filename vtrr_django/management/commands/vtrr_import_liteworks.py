@@ -115,18 +115,24 @@ class Command(QueueCommand):
         )
         tenants = parser.add_argument_group("tenants").add_mutually_exclusive_group()
         tenants.add_argument(
-            "--partition",
+            "--tenant",
+            dest="partition",
             default="",
             metavar="KEY",
             help='Assign every job to this tenant. Default: "" (no tenant).',
         )
         tenants.add_argument(
-            "--partition-field",
+            "--tenant-field",
+            dest="partition_field",
             metavar="FIELD",
             help=(
                 "Read each job's tenant from this message field, such as user.id. The value must "
-                "be a string or an integer. Cannot be combined with --partition."
+                "be a string or an integer. Cannot be combined with --tenant."
             ),
+        )
+        tenants.add_argument("--partition", default="", metavar="KEY", help="An alias of --tenant.")
+        tenants.add_argument(
+            "--partition-field", metavar="FIELD", help="An alias of --tenant-field."
         )
         ids = parser.add_argument_group("job ids", IDS_HELP)
         ids.add_argument(
@@ -204,7 +210,7 @@ def _import_options(options: dict[str, Any]) -> ImportOptions:
         task=options["task"],
         mapping=mapping,
         envelope=Envelope(options["type_key"], options["data_key"]),
-        partition=check_partition_key(options["partition"], "--partition", required=False),
+        partition=check_partition_key(options["partition"], "--tenant", required=False),
         partition_field=options["partition_field"],
         source=options["source"],
         prefix_ids=options["prefix_ids"],

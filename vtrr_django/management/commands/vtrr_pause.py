@@ -5,10 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from vtrr_django.domain.calls.all_tenants import or_all
-from vtrr_django.management.commands._base import TenantCommand, describe_backlog, describe_scope
+from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.management.commands._base import PauseCommand, describe_backlog, describe_scope
+from vtrr_django.queues.queue import Queue
 
 
-class Command(TenantCommand):
+class Command(PauseCommand):
     """Pause a queue or one tenant."""
 
     progress = ("", "paused")
@@ -18,11 +20,25 @@ class Command(TenantCommand):
     )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = self.select(options)
-        queue.pause(or_all(key))
-        self.info(
-            f"Paused {describe_scope(key, queue)}. Running jobs will finish. No new jobs will "
-            "start.\n"
-            f"{describe_backlog(queue, key)}",
-            options,
-        )
+        runner, key = self.select_all(options)
+        runner.run(lambda queue: self.info(_pause(queue, key), options), *self.progress)
+        runner.raise_errors()
+
+
+def _pause(queue: Queue, key: str | None) -> str:
+    scope = describe_scope(key, queue)
+    if _is_paused(queue, key):
+        result = f"Nothing changed, because {scope} is already paused."
+    else:
+        result = f"Paused {scope}. Running jobs will finish. No new jobs will start."
+    queue.pause(or_all(key))  # In either case, because an earlier call may have failed partway.
+    return f"{result}\n{describe_backlog(queue, key)}"
+
+
+def _is_paused(queue: Queue, key: str | None) -> bool:
+    try:
+        if key is None:
+            return queue.engine.depth().paused
+        return any(tenant.paused for tenant in queue.partitions(key))
+    except StoreUnavailable:
+        return False

@@ -14,6 +14,7 @@ from vtrr_django.exceptions import count_progress
 from vtrr_django.management.commands._base import (
     QueueCommand,
     add_queue_argument,
+    add_tenant_argument,
     quoted,
     select_queue,
 )
@@ -35,10 +36,9 @@ class Command(QueueCommand):
             "ids", nargs="*", type=str.strip, metavar="ID", help="The id of a failed job."
         )
         add_queue_argument(parser)
-        parser.add_argument(
-            "--partition",
-            metavar="KEY",
-            help='Requeue the failed jobs of this tenant. Use "" for jobs without a tenant.',
+        add_tenant_argument(
+            parser,
+            'Requeue the failed jobs of this tenant. Use "" for jobs without a tenant.',
         )
         parser.add_argument(
             "--all", action="store_true", help="Requeue all failed jobs, oldest first."
@@ -47,7 +47,7 @@ class Command(QueueCommand):
             "--limit",
             type=int,
             metavar="N",
-            help="Requeue at most N jobs, oldest first. Requires --all or --partition.",
+            help="Requeue at most N jobs, oldest first. Requires --all or --tenant.",
         )
         parser.add_argument(
             "--restart",
@@ -58,9 +58,9 @@ class Command(QueueCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         ids, limit, key = options["ids"], options["limit"], options["partition"]
         if ids and (options["all"] or key is not None or limit is not None):
-            raise CommandError("Job ids cannot be combined with --all, --partition or --limit.")
+            raise CommandError("Job ids cannot be combined with --all, --tenant or --limit.")
         if not ids and not options["all"] and key is None:
-            raise CommandError("Specify job ids, --partition or --all.")
+            raise CommandError("Specify job ids, --tenant or --all.")
         if limit is not None and limit < 1:
             raise CommandError(f"--limit must be at least 1, not {limit}.")
         queue = select_queue(options["queue"])
@@ -80,7 +80,7 @@ class Command(QueueCommand):
         if missed:
             raise CommandError(
                 f"These ids are not failed jobs in queue {queue.name}: "
-                f"{', '.join(map(repr, missed))}. To select a tenant, use --partition."
+                f"{', '.join(map(repr, missed))}. To select a tenant, use --tenant."
             )
 
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import timedelta
 from typing import Any
 
 from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.management.commands._base import (
-    TenantCommand,
+    PauseCommand,
     describe_backlog,
     describe_scope,
     describe_throttle,
@@ -17,7 +18,7 @@ from vtrr_django.management.commands._base import (
 from vtrr_django.queues.queue import Queue, get_queue
 
 
-class Command(TenantCommand):
+class Command(PauseCommand):
     """Resume a queue or one tenant."""
 
     progress = ("", "resumed")
@@ -27,12 +28,41 @@ class Command(TenantCommand):
     )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = self.select(options)
-        queue.resume(or_all(key))
-        self.info(f"Resumed {describe_scope(key, queue)}. {describe_backlog(queue, key)}", options)
+        runner, key = self.select_all(options)
+        runner.run(lambda queue: self.info(_resume(queue, key), options), *self.progress)
+        runner.run(lambda queue: self._print_hints(queue, key, options))
+        runner.raise_errors()
+
+    def _print_hints(self, queue: Queue, key: str | None, options: dict[str, Any]) -> None:
         with suppress(StoreUnavailable):  # Resuming succeeded, and these hints are optional.
             for hint in _queue_hints(queue) if key is None else _tenant_hints(queue, key):
                 self.info(hint, options)
+
+
+def _resume(queue: Queue, key: str | None) -> str:
+    scope = describe_scope(key, queue)
+    if _needs_resuming(queue, key):
+        result = f"Resumed {scope}."
+    else:
+        result = f"Nothing changed, because {scope} is not paused or throttled."
+    queue.resume(or_all(key))  # In either case, because an earlier call may have failed partway.
+    return f"{result} {describe_backlog(queue, key)}"
+
+
+def _needs_resuming(queue: Queue, key: str | None) -> bool:
+    try:
+        if key is not None:
+            return any(tenant.paused or tenant.throttled_until for tenant in queue.partitions(key))
+        stats = queue.depth()
+    except StoreUnavailable:
+        return True
+    if stats.paused or stats.throttled_until:
+        return True
+    # Resuming also ends the wait after a large job, if the rate is by weight.
+    rate = queue.config.rate
+    if rate and rate.rate.by_weight and stats.available_at and stats.now:
+        return stats.available_at - stats.now > timedelta(microseconds=rate.rate.interval)
+    return False
 
 
 def _tenant_hints(queue: Queue, key: str) -> Iterator[str]:
@@ -40,12 +70,11 @@ def _tenant_hints(queue: Queue, key: str) -> Iterator[str]:
     stats = queue.engine.depth()
     if state := "paused" if stats.paused else describe_throttle(stats):
         yield (
-            f"Queue {queue.name} is still {state}. To resume it, run vtrr_resume without "
-            "--partition."
+            f"Queue {queue.name} is still {state}. To resume it, run vtrr_resume without --tenant."
         )
     for tenant in queue.partitions(key):
         if tenant.rate:
-            yield f"The tenant's rate of {tenant.rate} still applies."
+            yield f"The tenant's rate of {tenant.rate} still applies in queue {queue.name}."
 
 
 def _queue_hints(queue: Queue) -> Iterator[str]:
@@ -54,11 +83,11 @@ def _queue_hints(queue: Queue) -> Iterator[str]:
     if held:
         states = sorted({"paused" if tenant.paused else "throttled" for tenant in held})
         yield (
-            f"Some tenants are still {' or '.join(states)}. List them with vtrr_stats "
-            "--partitions, and resume each with --partition."
+            f"Some tenants in queue {queue.name} are still {' or '.join(states)}. List them with "
+            "vtrr_stats --tenants, and resume each with --tenant."
         )
     if (rate := queue.config.rate) is not None:
-        yield f"The queue's rate of {rate.rate} still applies."
+        yield f"The rate of {rate.rate} still applies to queue {queue.name}."
         for name in rate.queues:
             if throttle := describe_throttle(get_queue(name).engine.depth()):
                 yield f"Queue {name} shares the rate, and is still {throttle}."

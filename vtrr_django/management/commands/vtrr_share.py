@@ -79,6 +79,7 @@ class Command(TenantCommand):
         }
         if (rate := check_rate(changes.get("rate"), "rate")) and (warning := rate_warning(rate)):
             self.warn(f"Warning: {warning}", options)
+            changes["rate"] = rate.text  # Otherwise set_partition() would warn again.
         if changes:
             queue.set_partition(key, **changes)
         with count_progress(lambda: 1 if changes else 0):

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass, field
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
@@ -16,15 +17,19 @@ from django.db import Error as DatabaseFailure
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.settings.config import QueueRate
 from vtrr_django.domain.statistics.durations import duration
+from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import queue_state, tenant_state
 from vtrr_django.management.commands._base import (
+    MultiQueueRunner,
     QueueCommand,
     add_queues_argument,
+    add_tenant_argument,
     describe_throttle,
     display_key,
     quoted,
+    seconds_argument,
     select_queues,
 )
 from vtrr_django.management.commands._table import table
@@ -48,6 +53,7 @@ TENANT_HEADERS = (
 class Command(QueueCommand):
     """Print the counts of queues and their tenants."""
 
+    durations = ("watch",)
     help = (
         'Shows the job counts of each queue. "Tenants waiting" counts tenants with ready jobs, and '
         '"oldest wait" is the age of the oldest ready job. Orphaned jobs are also listed, unless '
@@ -57,9 +63,19 @@ class Command(QueueCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         add_queues_argument(parser)
         parser.add_argument(
-            "--partitions",
+            "--tenants",
+            dest="partitions",
             action="store_true",
             help="Also list up to 1,000 tenants per queue, most ready jobs first.",
+        )
+        add_tenant_argument(parser, "List only this tenant below the queues' totals.", alias=False)
+        # --partition is an abbreviation of this, so it works both with and without a key.
+        parser.add_argument(
+            "--partitions",
+            nargs="?",
+            const=True,
+            metavar="KEY",
+            help="An alias of --tenants, or of --tenant if it has a key.",
         )
         output = parser.add_mutually_exclusive_group()
         output.add_argument(
@@ -70,24 +86,30 @@ class Command(QueueCommand):
         output.add_argument(
             "--watch",
             nargs="?",
-            type=float,
+            type=seconds_argument,
             const=DEFAULT_WATCH,
             metavar="SECONDS",
             help=(
-                "Refresh every SECONDS (2 if omitted) until you press Ctrl-C. Default: print once."
+                "Refresh every SECONDS (such as 30s or 5m, or 2 if omitted) until you press "
+                "Ctrl-C. Default: print once."
             ),
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
         queues = select_queues(options["queue"])
         partitions, watch = options["partitions"], options["watch"]
+        key = partitions if isinstance(partitions, str) else options.get("partition")
+        if key is not None:
+            key = check_partition_key(key, "--tenant", required=False)
+            self.warn_if_unknown_everywhere(MultiQueueRunner(queues), key, options)
+        load = partial(_load, queues, key, partitions=bool(partitions) or key is not None)
         if options["json"]:
-            results = _load(queues, partitions=partitions)
+            results = load()
             data = [result.as_dict() for result in results]
             self.stdout.write(json.dumps(data, cls=DjangoJSONEncoder, indent=2))
             _raise_errors(results)
         elif watch is None:
-            results = _load(queues, partitions=partitions)
+            results = load()
             self.stdout.write(_report(results))
             if options["queue"] is None:
                 for sentence in orphans.warnings(orphans.find(queues)):
@@ -98,13 +120,13 @@ class Command(QueueCommand):
                 f"--watch must be greater than 0 and at most {MAX_WATCH:,} seconds, not {watch:g}."
             )
         else:
-            self._watch(queues, watch, partitions=partitions)
+            self._watch(load, watch)
 
-    def _watch(self, queues: Sequence[Queue], seconds: float, *, partitions: bool) -> None:
+    def _watch(self, load: Callable[[], list[_Result]], seconds: float) -> None:
         clear = CLEAR if self.stdout.isatty() else ""
         try:
             while True:
-                report = _report(_load(queues, partitions=partitions))
+                report = _report(load())
                 self.stdout.write(f"{clear}{time.strftime('%X')}\n{report}\n")
                 self.stdout.flush()
                 time.sleep(seconds)
@@ -118,6 +140,8 @@ class _Result:
 
     name: str
     rate: QueueRate | None
+    key: str | None
+    rate_limited_until: datetime | None = None
     state: str = ""
     throttle: str = ""
     stats: dict[str, Any] = field(default_factory=dict)
@@ -127,6 +151,8 @@ class _Result:
     def as_dict(self) -> dict[str, Any]:
         rate = self.rate and self.rate.rate.text
         data = {"queue": self.name, **self.stats, "state": self.state, "rate": rate}
+        if self.rate is not None:
+            data["rate_limited_until"] = self.rate_limited_until
         if self.partitions is not None:
             data["partitions"] = [
                 asdict(tenant) | {"state": tenant_state(tenant)} for tenant in self.partitions
@@ -136,17 +162,17 @@ class _Result:
         return data
 
 
-def _load(queues: Sequence[Queue], *, partitions: bool) -> list[_Result]:
+def _load(queues: Sequence[Queue], key: str | None, *, partitions: bool) -> list[_Result]:
     """Load each queue. If all are unavailable, raise the first error."""
     session = ProbeSession()  # This also replaces connections that broke during --watch.
-    found = [_load_queue(Probe(queue, session), partitions=partitions) for queue in queues]
+    found = [_load_queue(Probe(queue, session), key, partitions=partitions) for queue in queues]
     if not any(result.stats for result in found) and (error := found[0].error) is not None:
         raise error
     return found
 
 
-def _load_queue(probe: Probe, *, partitions: bool) -> _Result:
-    result = _Result(probe.queue.name, probe.queue.config.rate)
+def _load_queue(probe: Probe, key: str | None, *, partitions: bool) -> _Result:
+    result = _Result(probe.queue.name, probe.queue.config.rate, key)
     try:
         result.stats = probe.queue.stats()
     except _OUTAGE_ERRORS as error:
@@ -162,14 +188,26 @@ def _load_queue(probe: Probe, *, partitions: bool) -> _Result:
             }
     result.state = queue_state(probe)
     result.throttle = describe_throttle(probe.stats) if probe.stats else ""
+    result.rate_limited_until = _rate_limited_until(probe)
     if probe.error:
         result.error = result.error or StoreUnavailable(probe.error)
     if partitions and result.stats:
         try:
-            result.partitions = probe.queue.partitions()
+            result.partitions = probe.queue.partitions(key)
         except _OUTAGE_ERRORS as error:
             result.error = result.error or error
     return result
+
+
+def _rate_limited_until(probe: Probe) -> datetime | None:
+    """Return when the queue's ``RATE`` lets the next job start, or None if it does now."""
+    if probe.stats is None or (limiter := probe.queue.limits.limiter) is None:
+        return None
+    unthrottled = replace(probe.stats, available_at=None)
+    stats = probe.query_database(partial(limiter.add_status, unthrottled), "reading the rate")
+    if stats and stats.available_at and stats.available_at > (stats.now or datetime.now(UTC)):
+        return stats.available_at
+    return None
 
 
 def _raise_errors(results: Sequence[_Result]) -> None:
@@ -184,7 +222,7 @@ def _report(results: Sequence[_Result]) -> str:
     parts = [table(QUEUE_HEADERS, [_queue_row(result) for result in results])]
     for result in results:
         if result.partitions is not None:
-            parts.append(_partition_report(result.name, result.partitions))
+            parts.append(_partition_report(result.name, result.key, result.partitions))
     if limits := [line for result in results for line in _describe_limits(result)]:
         parts.append("\n".join(limits))
     return "\n\n".join(parts)
@@ -196,13 +234,15 @@ def _describe_limits(result: _Result) -> Iterator[str]:
         others = ", ".join(name for name in result.rate.queues if name != result.name)
         shared = others and f", shared with {others}"
         yield f"Queue {result.name} has a rate of {result.rate.rate}{shared}."
+    if end := result.rate_limited_until:
+        yield f"Queue {result.name} is rate limited until {end:%Y-%m-%d %H:%M:%S} UTC."
     if result.throttle:
         yield f"Queue {result.name} is {result.throttle}. To end that, run vtrr_resume."
     for tenant in result.partitions or ():
         if throttle := describe_throttle(tenant):
             yield (
                 f"Tenant {quoted(tenant.partition_key)} in queue {result.name} is {throttle}. To "
-                "end that, run vtrr_resume with --partition."
+                "end that, run vtrr_resume with --tenant."
             )
 
 
@@ -220,7 +260,9 @@ def _queue_row(result: _Result) -> list[object]:
     ]
 
 
-def _partition_report(name: str, found: Sequence[PartitionStats]) -> str:
+def _partition_report(name: str, key: str | None, found: Sequence[PartitionStats]) -> str:
+    if not found and key is not None:
+        return f"Tenant {quoted(key)} has no waiting or running jobs in queue {name}."
     if not found:
         return f"Queue {name} has no tenants with jobs or settings."
     headers, rows = list(TENANT_HEADERS), [_partition_row(tenant) for tenant in found]

@@ -73,6 +73,8 @@ class Command(QueueCommand):
         "them to the queue and exits immediately."
     )
 
+    durations = ("poll_interval", "shutdown_timeout")
+
     _can_repeat = False
     """Whether running this process's command line again would run this command."""
 
