@@ -71,6 +71,8 @@ LIMITS = {
     "running_searched": "vtrr_django.admin.queues.job_list.MAX_SEARCHED",
     "running_per_search": "vtrr_django.admin.queues.job_list.MAX_PER_PAGE",
     "tenants": "vtrr_django.admin.queues.queue_detail.MAX_TENANTS",
+    "lookup_tenants": "vtrr_django.admin.queues.lookup.MAX_TENANTS",
+    "lookup_listed": "vtrr_django.admin.queues.lookup.MAX_LISTED",
     "workers": "vtrr_django.admin.queues.queue_detail.MAX_WORKERS",
     "redis_scan_pages": "vtrr_django.engines.redis.orphans._PAGES",
 }
@@ -93,6 +95,14 @@ def on_databases(*, slow=False):
 def queue_url(queue, page="detail", *args, **query):
     url = reverse(f"admin:vtrr_django_queuestate_{page}", args=[queue.name, *args])
     return f"{url}?{urlencode(query)}" if query else url
+
+
+def tenant_url(key):
+    return reverse("admin:vtrr_django_queuestate_tenant", query={"key": key})
+
+
+def lookup_url(text):
+    return reverse("admin:vtrr_django_queuestate_lookup", query={"q": text})
 
 
 def action_url(queue, action):
@@ -118,6 +128,8 @@ def all_urls(queue):
     return [
         QUEUES,
         queue_url(queue),
+        queue_url(queue, tab="fairness"),
+        tenant_url(ready.partition_key),
         queue_url(queue, "partition", key=ready.partition_key),
         *(queue_url(queue, "jobs", state) for state in ("ready", "scheduled", "leased")),
         queue_url(queue, "jobs", "leased", worker=leased.worker_id),

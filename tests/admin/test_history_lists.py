@@ -13,6 +13,7 @@ from tests.admin.helpers import (
     add_failed,
     failed_ids,
     get_page,
+    history_url,
     ids,
     on_databases,
     run,
@@ -304,3 +305,10 @@ def test_lists_without_time_zone_support(alias, settings, root, small_windows):
     for query in ("?failed_at__year=2026", "?failed_at__gte=2026-03-05T00:00:00%2B00:00"):
         newer, older = windows(root, query)
         assert newer + older == [row.id for row in reversed(rows)]
+
+
+def test_job_page_is_headed_by_the_task(alias, root):
+    [row] = add_failed(alias, "one")
+    page = get_page(root, history_url(row))
+    assert page.one(".vtrr h1").text == row.task_name
+    assert page.one(".vtrr-of").text == f"Failed job {row.id}"

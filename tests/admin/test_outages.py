@@ -26,12 +26,14 @@ from tests.admin.helpers import (
     ids,
     job_url,
     logged,
+    lookup_url,
     messages,
     parse,
     post_forms,
     queue_url,
     submit,
     tenant_stats,
+    tenant_url,
 )
 from tests.contract.jobs import put
 from tests.health.conftest import broken, unmigrated
@@ -90,6 +92,18 @@ def test_overview_reports_each_store_separately(queue, offline, root):
     for row, cause in ((redis, "Redis"), (lost, "nowhere")):
         assert row.select(".vtrr-is-bad")
         assert cause in alerts(row)[0]
+
+
+def test_tenant_is_found_and_shown_in_the_available_queues(queue, offline, root):
+    [job_id] = put(queue.engine, "acme")
+
+    found, page = get_page(root, lookup_url("acme")), get_page(root, tenant_url("acme"))
+
+    assert page.url in found.urls
+    assert len(alerts(found)) == len(alerts(page)) == 4
+    states = [row.texts("td")[1] for row in page.select("#queues tbody tr")]
+    assert states == ["Waiting", *["Unavailable"] * 4]
+    assert (page.texts(".vtrr-id"), len(post_forms(page))) == ([job_id], 1)
 
 
 @pytest.mark.parametrize(("name", "cause"), [("offline", "Redis"), ("lost", "nowhere")])

@@ -23,7 +23,9 @@ from tests.admin.helpers import (
     get_page,
     history_url,
     job_url,
+    lookup_url,
     queue_url,
+    tenant_url,
 )
 from tests.batches.helpers import Tasks
 from tests.contract.jobs import job, put
@@ -47,7 +49,7 @@ def few_queries(store):
     ContentType.objects.get_for_models(QueueState, FailedJob, CompletedJob)  # Fill the cache.
 
     @contextmanager
-    def check():
+    def check(extra=0):
         queries = []
         with ExitStack() as stack:
             captures = [CaptureQueriesContext(connections[one]) for one in store.databases]
@@ -55,7 +57,7 @@ def few_queries(store):
                 stack.enter_context(capture)
             yield queries
         queries += [query["sql"] for capture in captures for query in capture]
-        assert len(queries) <= MAX_QUERIES, "\n".join(queries)
+        assert len(queries) <= MAX_QUERIES + extra, "\n".join(queries)
 
     return check
 
@@ -83,8 +85,9 @@ def test_every_page(queue, client, few_queries):
         queue_url(queue, "jobs", "leased", partition=" no Body", worker="w"),
     ]
 
-    for url in [*all_urls(queue), queue_url(queue, "purge"), *unknown]:
-        with few_queries():
+    for url in [*all_urls(queue), queue_url(queue, "purge"), lookup_url("tenant"), *unknown]:
+        # A tenant's page for all queues lists both ready and scheduled jobs.
+        with few_queries(extra=3 if url == tenant_url("acme") else 0):
             response = client.get(url)
         assert response.status_code == 200, url
         assert "vtrr-trouble" not in response.text or url == QUEUES, url

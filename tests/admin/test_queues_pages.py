@@ -1,6 +1,7 @@
 """The overview and the page of a queue: statistics, status and the tenant table."""
 
 from datetime import UTC, datetime, timedelta
+from unittest.mock import ANY
 
 import pytest
 from django.db import connection
@@ -108,7 +109,9 @@ def test_statistics(queue, root):
     ]
     assert len(page.select("figure svg", role="img")) == len(page.select("details table")) == 4
     rows = {one.one("th").text: one for one in page.select("section tbody tr")}
-    assert rows["acme"].texts(".vtrr-n")[:6] == ["1", "4", "1 / 2", "–", "4 / 1", "3"]
+    assert rows["acme"].texts(".vtrr-n") == ["1", "4", "1 / 2", ANY, "–", "4 / 1"]
+    _, acme = get_page(root, page.links["Fairness"]).select("#partitions tbody tr")
+    assert acme.texts(".vtrr-n") == ["1", "3", ANY, "100 % / 100 %", ANY]
     assert rows.keys() >= {"worker-7", "worker-8"}
     assert [name for name, one in rows.items() if one.select(".vtrr-is-paused")] == ["globex"]
     assert [name for name, one in rows.items() if one.select(".vtrr-is-idle")] == ["stopped"]
@@ -132,6 +135,16 @@ def test_charts_have_a_legend_with_one_tenant_or_none(queue, root):
     QueueSample.objects.update(ready=1, waiting='{"acme": 1}')
     assert [len(legend) for legend in legends()] == [1, 2, 2, 2]
     assert legends()[0] == ["acme"]
+
+
+def test_backlog_chart_includes_jobs_enqueued_since_the_last_sample(queue, root):
+    queue.measure()
+    put(queue.engine, "acme", "acme", "globex")
+
+    chart = get_page(root, queue_url(queue)).select("figure")[0]
+
+    assert chart.one(".vtrr-top").text == "3 jobs"
+    assert chart.texts(".vtrr-legend li") == ["acme", "globex"]
 
 
 def test_invalid_urls_are_not_found(queue, root):

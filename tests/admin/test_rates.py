@@ -35,7 +35,7 @@ def test_set_and_reset_a_rate(make_queue, root):
     assert tenant_stats(queue).rate == "2/m"
 
     submit(root, get_page(root, url), "rate", rate=" 100 per Minute ")
-    assert "100/m" in get_page(root, queue_url(queue)).texts("#partitions td")
+    assert "100/m" in get_page(root, queue_url(queue, tab="fairness")).texts("#partitions td")
     assert "100/m" in logged()[-1]
 
     response = submit(root, get_page(root, url), "rate", rate="<b>fast</b>")
@@ -74,6 +74,20 @@ def test_queue_page_names_the_queues_that_share_its_rate(db, settings, root):
     queues = {"ocr": {"RATE": "api"}, "scans": {"RATE": "api"}, "mails": {}}
     settings.VTRR = {"RATES": {"api": "5/s"}, "QUEUES": queues}
     assert facts(get_page(root, queue_url(get_queue("ocr"))))["Rate"] == "5/s shared with scans"
+
+
+def test_queue_page_shows_until_when_its_rate_holds_jobs_back(make_queue, root):
+    def times():
+        page = get_page(root, queue_url(queue))
+        return [one["datetime"] for one in page.select(".vtrr-note time")]
+
+    queue = make_queue(RATE="1/h")
+    put(queue.engine, "acme", "acme")
+    assert times() == []
+    assert queue.lease()
+    assert times() == [queue.depth().available_at.isoformat()]
+    queue.throttle(7200)
+    assert times() == [queue.depth().throttled_until.isoformat()]
 
 
 @pytest.mark.parametrize("key", [None, "acme"])

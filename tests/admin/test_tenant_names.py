@@ -1,5 +1,6 @@
 """Display names from the TENANT_NAMES setting."""
 
+import json
 from uuid import UUID
 
 import pytest
@@ -92,12 +93,13 @@ def test_only_the_tenants_on_the_page_are_looked_up(queue, root, use_names):
     queue.pause("t07")
     QueueSample.objects.all().delete()
     minute = queue.depth().now.replace(second=0, microsecond=0)
-    QueueSample.objects.create(queue=queue.name, at=minute, ready=1, waiting='{"charted": 1}')
+    charted = dict.fromkeys("abcdef", 10)
+    QueueSample.objects.create(queue=queue.name, at=minute, ready=60, waiting=json.dumps(charted))
     use_names(lambda keys: calls.append(sorted(keys)) or {})
 
     get_page(root, queue_url(queue, p=2))
 
-    assert calls == [["charted", "t07", "t50"]]
+    assert calls == [[*charted, "t07", "t50"]]
 
 
 @pytest.mark.parametrize("source", [lambda keys: 1 / 0, list], ids=["raises", "returns a list"])

@@ -267,6 +267,15 @@ def test_statistics_and_charts(board, browser, queue):
     assert set(browser.texts("#waiting .legend li")) == {"acme", "globex", "initech"}
 
 
+def test_peak_includes_jobs_enqueued_since_the_last_sample(board, browser, queue):
+    measure_now(queue)
+    put(queue, *["constructor"] * 44)  # Every JavaScript object inherits this key.
+    board.enter(queue.name)
+
+    assert "Peak: 44 ready" in browser.texts("#waiting p")
+    assert browser.texts("#waiting .legend li") == ["constructor"]
+
+
 def test_backlog_that_was_not_recorded_is_unknown_rather_than_zero(board, browser, queue):
     others = {f"o{n}": 50 for n in range(TOP_BACKLOGS)}
     now = queue.figures.totals().now

@@ -4,7 +4,7 @@ from uuid import UUID
 
 import pytest
 
-from tests.admin.helpers import FAILED, QUEUES, all_urls, fill, queue_url
+from tests.admin.helpers import COMPLETED, FAILED, QUEUES, all_urls, fill, queue_url
 from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import put
 from vtrr_django.domain.statistics.histogram import Histogram
@@ -75,3 +75,6 @@ def test_long_keys_and_names_fit(boss, queue):
     [area] = boss.ask(_BOXES, "#partitions .vtrr-scroll")
     [button] = boss.ask(_BOXES, "#partitions tbody button")
     assert button["right"] <= area["right"]
+    for url in (FAILED, COMPLETED):
+        boss.open(url)
+        assert (boss.ask(_HIDDEN_WIDTH), is_too_wide(boss)) == (0, ""), url

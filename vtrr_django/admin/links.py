@@ -41,6 +41,9 @@ class Links:
     def tenant(self, queue: str, key: str) -> str:
         return self.url(QueueState, "partition", queue, key=key)
 
+    def tenant_overview(self, key: str) -> str:
+        return self.url(QueueState, "tenant", key=key)
+
     def jobs(self, queue: str, state: str, key: str | None = None, **query: str) -> str:
         return self.url(QueueState, "jobs", queue, state, **_tenant_filter(key) | query)
 

@@ -38,6 +38,16 @@ class TenantNames:
         name = self._names.get(key, "") if key else gettext("No tenant")
         return "" if name == key else name
 
+    def search(self, keys: Iterable[str], query: str) -> list[str]:
+        """Return the keys that match by prefix or by part of the name, an exact key first."""
+        term = query.strip() or query
+        matches = [
+            key
+            for key in keys
+            if key.startswith((query, term)) or term.casefold() in self.name(key).casefold()
+        ]
+        return sorted(matches, key=lambda key: (key != query, key != term))
+
     def label(self, key: str) -> str:
         """Return ``Name (key)`` or the key, neither escaped nor truncated."""
         name = self.name(key)

@@ -87,8 +87,8 @@ def check_quiet_tenant(queue: Queue, key: str, depth: QueueStats) -> UnknownTena
     """Like :func:`check_tenant`, with fewer queries. It is slower if the tenant has jobs."""
     bare = key.strip()
     spellings = dict.fromkeys([key, bare, bare.lower(), bare.title(), bare.upper()])
-    keys = [key, *filter(_is_valid, islice(spellings, 1, None))]
-    if not key or key in (known := _known_keys(queue, keys)):
+    keys = [key, *filter(is_valid_key, islice(spellings, 1, None))]
+    if not key or key in (known := known_keys(queue, keys)):
         return None
     tenants = _tenants(queue, keys, depth)
     known |= {tenant.partition_key for tenant in tenants if _has_jobs(tenant)}
@@ -107,9 +107,9 @@ def check_quiet_tenant(queue: Queue, key: str, depth: QueueStats) -> UnknownTena
 def strip_key(queue: Queue, text: str) -> str:
     """Remove the whitespace around a search term, unless it is part of a known tenant's key."""
     stripped = text.strip()
-    if stripped == text or not _is_valid(text):
+    if stripped == text or not is_valid_key(text):
         return stripped
-    is_known = any(map(_has_jobs, queue.partitions(text))) or _known_keys(queue, [text])
+    is_known = any(map(_has_jobs, queue.partitions(text))) or known_keys(queue, [text])
     return text if is_known else stripped
 
 
@@ -150,7 +150,8 @@ def _fold(key: str) -> str:
     return unicodedata.normalize("NFKC", key).strip().casefold()
 
 
-def _is_valid(key: str) -> bool:
+def is_valid_key(key: str) -> bool:
+    """Return whether a text is a valid tenant key, other than the empty one."""
     try:
         check_partition_key(key, "key", required=True)
     except ValidationError:
@@ -167,7 +168,7 @@ def _mappings(queue: Queue) -> list[Mapping[str, object]]:
     return [setting for setting in settings if isinstance(setting, Mapping)]
 
 
-def _known_keys(queue: Queue, keys: Sequence[str]) -> set[str]:
+def known_keys(queue: Queue, keys: Sequence[str]) -> set[str]:
     """Return those of a few keys that have an entry in a setting, history or recent statistics."""
     select = "SELECT 1 FROM {} WHERE queue = %s AND partition_key = %s"
     exists = " OR ".join(f"EXISTS ({select.format(table)})" for table in (*_HISTORY, TENANTS))

@@ -92,12 +92,13 @@ def job_context(request: HttpRequest, links: Links, job: FinishedJob) -> dict[st
         texts.append((gettext("Arguments"), arguments_for_people(job.task_name, job.payload)))
         texts.append((gettext("Context"), context_for_people(job.task_name, job.payload)))
     failed, configured = isinstance(job, FailedJob), job.queue in get_settings().queues
-    title = gettext("Failed job {id}") if failed else gettext("Completed job {id}")
+    label = gettext("Failed job {id}") if failed else gettext("Completed job {id}")
     lineage = Lineage(job.queue, str(job._state.db), links, links.finished_job)
     key = job.partition_key
     return {
         **lineage.context(job.id, job.parent_id),
-        "title": title.format(id=markup.truncate_middle(job.id)),
+        "title": markup.escape_invisible(job.task_name),
+        "job_label": label.format(id=markup.truncate_middle(job.id)),
         "original": job,
         "configured": configured,
         "see_payloads": see_payloads,

@@ -1,4 +1,4 @@
-"""The base class of the views that are about one queue."""
+"""The base classes of the views that are about one queue or all of them."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from vtrr_django.conf import get_settings
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
 from vtrr_django.queues.queue import Queue, get_queue
+from vtrr_django.queues.registry import all_queues
 from vtrr_django.reports.tenant_lookup import check_quiet_tenant
 
 
@@ -59,3 +60,22 @@ class QueueView(AdminView):
         warning = gettext("Tenant “%(key)s” is unknown. It has no jobs in this queue.")
         warning %= {"key": markup.plain_name(key)}
         return [f"{warning} {markup.did_you_mean(unknown.suggestion)}".rstrip()]
+
+
+class AllQueuesView(AdminView):
+    """A view of every configured queue, which requires the model admin's view permission."""
+
+    def dispatch(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
+        if not self.model_admin.has_view_permission(request):
+            raise PermissionDenied
+        try:
+            self.queues = all_queues()
+        except ConfigurationError as error:
+            raise Http404(str(error)) from error
+        self.links = Links(request, self.model_admin.admin_site)
+        self.names = TenantNames()
+        return super().dispatch(request, *args, **kwargs)
+
+    def render(self, template: str, context: dict[str, Any]) -> HttpResponse:
+        template = f"admin/vtrr_django/queuestate/{template}"
+        return render(self.model_admin, self.request, template, context)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from django.utils.translation import gettext
@@ -13,12 +14,23 @@ from vtrr_django.admin.markup import duration, number, percent
 from vtrr_django.admin.plots import Bar, Plot, Series
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.domain.job import PartitionStats
 from vtrr_django.stats.counts import OTHER_TENANTS, TenantCounts
 from vtrr_django.stats.reader import Minute
 from vtrr_django.stats.writer import TOP_BACKLOGS
 
 MAX_SERIES: Final = 6  # Each needs a colour in admin.css.
 MAX_BARS: Final = 10
+
+
+def with_current_backlog(
+    minutes: Sequence[Minute], ready: int, busiest: Sequence[PartitionStats]
+) -> Sequence[Minute]:
+    """Put the current backlog in the last minute, if its sample is missing or smaller."""
+    if not minutes or ready <= (minutes[-1].ready or 0):
+        return minutes
+    waiting = {tenant.partition_key: tenant.ready for tenant in busiest[:TOP_BACKLOGS]}
+    return [*minutes[:-1], replace(minutes[-1], ready=ready, waiting=waiting)]
 
 
 def tenant_keys(

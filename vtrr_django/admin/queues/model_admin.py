@@ -23,12 +23,14 @@ from vtrr_django.admin.queues.erase import EraseView
 from vtrr_django.admin.queues.job_detail import JobDetailView
 from vtrr_django.admin.queues.job_list import JobListView
 from vtrr_django.admin.queues.job_search import JobSearchView
+from vtrr_django.admin.queues.lookup import LookupView
 from vtrr_django.admin.queues.purge import PurgeView
 from vtrr_django.admin.queues.queue_detail import QueueDetailView
 from vtrr_django.admin.queues.queue_list import queue_list_context
 from vtrr_django.admin.queues.schedules import ScheduleActionView
 from vtrr_django.admin.queues.tasks import TaskListView
 from vtrr_django.admin.queues.tenant_detail import TenantDetailView
+from vtrr_django.admin.queues.tenant_overview import TenantOverviewView
 from vtrr_django.admin.rendering import render
 from vtrr_django.connections import outside_transactions
 from vtrr_django.models import QueueState
@@ -64,6 +66,9 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
 
         return [
             url("", self.changelist_view, "changelist"),
+            # A queue can be named "all", so no page of a queue may be "lookup" or "tenant".
+            url("all/lookup/", LookupView, "lookup"),
+            url("all/tenant/", TenantOverviewView, "tenant"),
             url("<slug:name>/", QueueDetailView, "detail"),
             url("<slug:name>/partition/", TenantDetailView, "partition"),
             url("<slug:name>/jobs/<slug:state>/", JobListView, "jobs"),

@@ -27,14 +27,14 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.job import Due, PartitionStats
 from vtrr_django.domain.statistics.estimates import Forecast
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession, is_active
+from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession
 from vtrr_django.health.schedules import schedule_statuses
 from vtrr_django.health.status import infer_due, stall_notes
 from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.reports.activity import count_history
 from vtrr_django.stats.counts import TenantCounts
-from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader
+from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader, is_active
 
 MAX_WORKERS: Final = 50
 MAX_PAUSED_NAMES: Final = 3
@@ -138,6 +138,9 @@ class QueueDetailView(QueueView):
         self.last_hour, finishes, now = reader.activity()
         if probe.stats is not None:
             self.forecast = Forecast(probe.stats, self.tenants, finishes, now)
+            self.minutes = charts.with_current_backlog(
+                self.minutes, probe.stats.ready, probe.waiting
+            )
         self.workers = reader.workers()
         probe.workers = [worker for worker in self.workers if is_active(worker, activity.now)]
         activity.workers = len(probe.workers)

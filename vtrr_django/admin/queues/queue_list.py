@@ -66,7 +66,7 @@ def summarize(probe: Probe, links: Links) -> dict[str, Any]:
         "queue": probe.queue,
         "stats": stats,
         "state": markup.state_badge(queue_state(probe)),
-        "notes": throttled + queue_notes(probe),
+        "notes": throttled + _rate_notes(probe.limits) + queue_notes(probe),
         "throttled": bool(throttled),
         "error": probe.error,
         "history_error": probe.history_error,
@@ -84,6 +84,16 @@ def throttle_notes(stats: PartitionStats | QueueStats, now: datetime | None) -> 
     text = gettext("Throttled until {time}. To start jobs sooner, click “{button}”.")
     button = gettext("Resume") if stats.paused else gettext("End throttle")
     return [format_html(text, time=markup.absolute_time(end, now), button=button)]
+
+
+def _rate_notes(limits: QueueStats | None) -> list[str]:
+    """Return until when a queue's ``RATE`` holds its ready jobs back, if it does."""
+    if limits is None or limits.now is None or (end := limits.available_at) is None:
+        return []
+    if end <= (limits.throttled_until or limits.now):
+        return []
+    text = gettext("This queue has reached its RATE. The next job can start at {time}.")
+    return [format_html(text, time=markup.absolute_time(end, limits.now))]
 
 
 def job_counts(links: Links, queue: str, stats: object, key: str | None = None) -> list[Stat]:

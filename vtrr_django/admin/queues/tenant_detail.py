@@ -24,15 +24,19 @@ from vtrr_django.reports.tenant_lookup import idle_tenants
 from vtrr_django.stats.counts import TenantCounts
 
 
+def requested_key(request: HttpRequest) -> str:
+    """Return the ``key`` query parameter, or raise Http404 if it is not a valid tenant key."""
+    try:
+        return check_partition_key(request.GET.get("key", ""), "key", required=False)
+    except ValidationError as error:
+        raise Http404(str(error)) from error
+
+
 class TenantDetailView(QueueView):
     """Show the tenant in the ``key`` query parameter."""
 
     def get(self, request: HttpRequest) -> HttpResponse:
-        key = request.GET.get("key", "")
-        try:
-            check_partition_key(key, "key", required=False)
-        except ValidationError as error:
-            raise Http404(str(error)) from error
+        key = requested_key(request)
         self.names.load([key])
         self.notes: list[str] = []
         context: dict[str, Any] = {
@@ -40,6 +44,7 @@ class TenantDetailView(QueueView):
             "key": key,
             "key_name": self.names.html(key),
             "key_is_long": len(key) > markup.MAX_NAME_LENGTH,
+            "overview_url": self.links.tenant_overview(key),
             "facts": [],
         }
         depth = stats = last_hour = estimate = None
@@ -102,7 +107,11 @@ class TenantDetailView(QueueView):
                 Stat(gettext("Concurrency limit"), limit),
                 Stat(gettext("Rate"), stats.rate or gettext("No limit"), hint=next_job),
                 Stat(gettext("Oldest ready job"), duration(oldest)),
-                Stat(gettext("Lead"), number(round(stats.lag, 2))),
+                Stat(
+                    gettext("Lead"),
+                    number(round(stats.lag, 2)),
+                    hint=gettext("over its fair share; the lowest runs first"),
+                ),
             ],
         }
 

@@ -31,6 +31,7 @@ SORT_KEYS: Final[Mapping[str, Callable[[TenantRow], Any]]] = {
     "lag": lambda row: row.stats.lag,
     "seconds": lambda row: row.last_hour.worker_seconds,
 }
+FAIRNESS_SORT_KEYS: Final = ("share", "p95", "lag", "seconds")
 
 
 def sort_rows(rows: Iterable[TenantRow], order: str) -> list[TenantRow]:
@@ -43,7 +44,10 @@ def sort_rows(rows: Iterable[TenantRow], order: str) -> list[TenantRow]:
 
 
 class TenantTable:
-    """The table for the query parameters ``q`` (search), ``o`` (order) and ``p`` (page)."""
+    """The table for the query parameters ``q`` (search), ``o`` (order) and ``p`` (page).
+
+    It has the fairness columns with ``tab=fairness``, or if it is sorted by one of them.
+    """
 
     def __init__(
         self, view: QueueView, rows: Sequence[TenantRow], forecast: Forecast | None
@@ -54,6 +58,10 @@ class TenantTable:
         order = view.request.GET.get("o", "")
         self.order = order if order.removeprefix("-") in SORT_KEYS else DEFAULT_ORDER
         self._rows = sort_rows(rows, self.order)
+        self.shows_fairness = (
+            view.request.GET.get("tab") == "fairness"
+            or self.order.removeprefix("-") in FAIRNESS_SORT_KEYS
+        )
         self.has_rates = any(row.stats.rate for row in rows)
 
     @property
@@ -63,16 +71,10 @@ class TenantTable:
 
     @cached_property
     def page(self) -> Page[TenantRow]:
-        """The tenants that match by key prefix or by part of the name, an exact key first."""
-        rows, query, name = self._rows, self.query, self._view.names.name
-        if query:
-            term = query.strip() or query
-            rows = [
-                row
-                for row in rows
-                if row.key.startswith((query, term)) or term.casefold() in name(row.key).casefold()
-            ]
-            rows.sort(key=lambda row: (row.key != query, row.key != term))
+        rows = self._rows
+        if self.query:
+            by_key = {row.key: row for row in rows}
+            rows = [by_key[key] for key in self._view.names.search(by_key, self.query)]
         return Paginator(rows, PER_PAGE).get_page(self._view.request.GET.get("p"))
 
     def suggestion(self) -> str:
@@ -91,27 +93,34 @@ class TenantTable:
         view = self._view
         for row in self.page:
             stats = row.stats
-            limit = "∞" if stats.limit is None else number(stats.limit)
             yield {
                 "stats": stats,
                 "name": view.names.html(row.key),
                 "label": gettext("Tenant %(tenant)s") % {"tenant": view.names.text(row.key)},
                 "url": view.links.tenant(view.queue.name, row.key),
                 "state": markup.state_badge(tenant_state(stats)),
-                "cells": [
-                    number(stats.ready),
-                    number(stats.scheduled),
-                    _pair(number(stats.leased), limit),
-                    markup.time_left(self._forecast.estimate(row.key) if self._forecast else None),
-                    _pair(number(row.last_hour.retried), number(row.last_hour.failed)),
-                    *([stats.rate or "∞"] if self.has_rates else []),
-                    number(stats.share),
-                    duration(row.oldest_wait),
-                    _pair(duration(row.wait(0.5)), duration(row.wait(0.95))),
-                    number(round(stats.lag, 2)),
-                    _pair(percent(row.used), percent(row.fair_share)),
-                ],
+                "ready": number(stats.ready),
+                "cells": self._fairness_cells(row) if self.shows_fairness else self._job_cells(row),
             }
+
+    def _job_cells(self, row: TenantRow) -> list[str]:
+        stats = row.stats
+        return [
+            number(stats.scheduled),
+            _pair(number(stats.leased), "∞" if stats.limit is None else number(stats.limit)),
+            duration(row.oldest_wait),
+            markup.time_left(self._forecast.estimate(row.key) if self._forecast else None),
+            _pair(number(row.last_hour.retried), number(row.last_hour.failed)),
+        ]
+
+    def _fairness_cells(self, row: TenantRow) -> list[str]:
+        return [
+            *([row.stats.rate or "∞"] if self.has_rates else []),
+            number(row.stats.share),
+            _pair(duration(row.wait(0.5)), duration(row.wait(0.95))),
+            _pair(percent(row.used), percent(row.fair_share)),
+            number(round(row.stats.lag, 2)),
+        ]
 
 
 def _pair(first: str, second: str) -> str:

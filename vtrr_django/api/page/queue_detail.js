@@ -47,7 +47,17 @@ const ago = (head, of) => numeric(head, (row) => `${duration(age(of(row)))} ago`
 
 // A tenant's backlog, or null if it wasn't sampled or was too small to be saved.
 const backlog = ({ ready, waiting }, key) => ready === null ? null
-  : waiting[key] ?? (Object.keys(waiting).length < TOP_BACKLOGS ? 0 : null);
+  : Object.hasOwn(waiting, key) ? waiting[key]
+  : Object.keys(waiting).length < TOP_BACKLOGS ? 0 : null;
+
+// Put the current backlog in the last minute, if its sample is missing or smaller.
+const withCurrentBacklog = (minutes, ready, busiest) => {
+  const last = minutes.at(-1);
+  if (!last || ready <= (last.ready ?? 0)) return minutes;
+  const waiting = Object.fromEntries(busiest.filter((row) => row.ready).slice(0, TOP_BACKLOGS)
+    .map((row) => [row.partition_key, row.ready]));
+  return [...minutes.slice(0, -1), { ...last, ready, waiting }];
+};
 
 const queuePage = {
   name: "",
@@ -111,17 +121,21 @@ const queuePage = {
       const found = await request(`${name}/partitions?limit=${MAX_TENANTS}${only}`);
       return found.partitions.length || term === term.trim() ? found : search(term.trim());
     };
-    const [all, stats, found] = await Promise.all([
+    const [all, stats, busiest, matches] = await Promise.all([
       request("queues?include=counts"),
       request(`${name}/stats`),
-      search(key),
+      search(""),
+      key && search(key),
       isStale(name) && loadMinutes(name, request),
     ]);
     const row = all.queues.find((item) => item.queue === name);
+    const found = matches || busiest;
     return () => {
       const { minutes, names } = minutesOf.get(name);
-      this.names = new Map(Object.entries({ ...names, ...stats.tenant_names, ...found.tenant_names }));
-      this.show({ ...row, ...stats }, found.partitions, minutes);
+      this.names = new Map(Object.entries(
+        { ...names, ...stats.tenant_names, ...busiest.tenant_names, ...found.tenant_names }));
+      this.show({ ...row, ...stats }, found.partitions,
+        withCurrentBacklog(minutes, stats.ready, busiest.partitions));
     };
   },
 
