@@ -50,6 +50,8 @@ def test_tenant_page_has_each_queue_and_the_next_jobs(queue, other, staff):
     ]
     assert page.one(".vtrr-jobs").urls == [job_url(queue, one) for one in ready[:5] + scheduled]
     assert "see the rest" in page.text
+    assert page.texts(".vtrr-jobs .vtrr-state") == ["Blocked"] * 6
+    assert page.text.count("jobs are paused") == 6
     assert page.links["6"] == queue_url(queue, "jobs", "ready", partition="acme")
     assert "Failed jobs" not in page.links
     assert not post_forms(page)

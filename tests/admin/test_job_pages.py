@@ -98,7 +98,7 @@ def test_job_page_follows_a_job_through_its_states(queue, root):
     assert "no such file" in failed.text
     assert history_url(FailedJob.objects.get()) in failed.urls
     states = [page.one(".vtrr-state").text.lower() for page in (ready, leased, failed)]
-    assert states == ["ready", "running", "failed"]
+    assert states == ["blocked", "running", "failed"]  # No worker has been seen.
 
 
 def celery_payload(message):

@@ -55,7 +55,7 @@ def test_a_tenants_jobs_are_found_in_every_state(queue, root):
         *("Completed", "Failed", "Ready", "Running", "Scheduled")
     ]
     for link in page.select("tbody .vtrr-id a"):
-        assert link.text in get_page(root, link["href"]).one("h1").text
+        assert link.text in get_page(root, link["href"]).one(".vtrr-pairs").text
     counts = [len(found(search(root, queue, "42", partition=key))) for key in ("acme ", "")]
     assert counts == [6, 7]
     assert len(found(search(root, queue, ""))) == 7

@@ -30,6 +30,7 @@ from tests.admin.helpers import (
 from tests.batches.helpers import Tasks
 from tests.contract.jobs import job, put
 from vtrr_django import get_queue
+from vtrr_django.admin.queues.batch_members import MAX_LISTED
 from vtrr_django.models import (
     CompletedJob,
     FailedJob,
@@ -41,6 +42,8 @@ pytestmark = [pytest.mark.extended, pytest.mark.stores("sqlite")]
 
 MAX_QUERIES = 15
 MANY = MAX_QUERIES + 1
+EXPLAINING = 6
+"""The further queries of a page that explains why a tenant's jobs are waiting."""
 
 
 @pytest.fixture
@@ -87,7 +90,8 @@ def test_every_page(queue, client, few_queries):
 
     for url in [*all_urls(queue), queue_url(queue, "purge"), lookup_url("tenant"), *unknown]:
         # A tenant's page for all queues lists both ready and scheduled jobs.
-        with few_queries(extra=3 if url == tenant_url("acme") else 0):
+        extra = EXPLAINING + 3 if url == tenant_url("acme") else EXPLAINING * ("/job/" in url)
+        with few_queries(extra):
             response = client.get(url)
         assert response.status_code == 200, url
         assert "vtrr-trouble" not in response.text or url == QUEUES, url
@@ -153,17 +157,17 @@ def test_job_with_relatives_in_other_queues(queue, other_queues, client, few_que
         add_failed("default", "q-1", MANY, parent_id=job_id)
 
     for url in (job_url(queue, live), job_url(queue, row.id), history_url(row)):
-        with few_queries():
+        with few_queries(EXPLAINING * (url == job_url(queue, live))):
             assert parent in get_page(client, url).links
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])
 @pytest.mark.stores("postgres")
 def test_batch_with_pending_and_failed_jobs(queue, client, few_queries):
-    batch, _ = Tasks(queue).batch("fail", "ok")
+    batch, _ = Tasks(queue).batch("fail", *["ok"] * 3 * MAX_LISTED)
     assert queue.fail(queue.lease(1)[0], "no")
 
-    with few_queries():
+    with few_queries(EXPLAINING + MAX_LISTED):
         assert "Estimated" in get_page(client, queue_url(queue, "batch", batch)).text
 
 

@@ -88,7 +88,7 @@ def test_outcomes_are_sent_again_after_an_outage(api, queue, fault, caplog):
 
 def test_an_idle_worker_waits_at_the_server(api, queue):
     api.faults.append(unsent)  # it waits for the server, too
-    run = Running(queue.worker(wait="1.5s", **FAST))
+    run = Running(queue.worker(wait=1.5, **FAST))
     until(lambda: len(api.waits()) >= 3, "claims")
     run.worker.stop()
     run.end()
@@ -144,7 +144,7 @@ def test_a_worker_of_several_queues_does_not_wait(api):
     assert set(api.waits()) == {0.0}
 
 
-@pytest.mark.parametrize("wait", [-1, 20.5, "1m", "soon", None])
+@pytest.mark.parametrize("wait", [-1, 20.5, "2", None])
 def test_an_invalid_wait_is_refused(api, wait):
     with pytest.raises(ConfigurationError, match="wait"):
         api.queue().worker(wait=wait)

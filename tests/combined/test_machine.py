@@ -23,6 +23,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
+from tests.combined import explanations
 from tests.combined.attempts import Attempt, obey
 from tests.combined.clock import Clock
 from tests.combined.locks import LOCKS, LockRules
@@ -237,6 +238,20 @@ class Machine(RuleBasedStateMachine):
         self.batch([call | {"lock": lock, "unique": False}] * 3, atomic=False)
         for _ in range(3):
             self._run(how)
+
+    @precondition(lambda self: not self.prefetched)
+    @rule(times=st.integers(1, 6))
+    def run_as_explained(self, times):
+        for _ in range(times):
+            self.wait(0)  # Otherwise, the lease could reclaim a job that was not explained.
+            before = explanations.explain_all(self.queue)
+            self.prefetch()
+            if not self.prefetched:
+                explanations.check_nothing_leased(self.queue, before)
+                return
+            [lease] = self.prefetched
+            self._run("complete")
+            explanations.check_leased(lease, before[lease.job.id], self.queue.depth().now)
 
     def _run(self, how, saves=False):
         if not (leases := self.prefetched or self._lease()):

@@ -169,6 +169,7 @@ class RedisStore(Store):
         expiry = {text(job_id): datetime.fromtimestamp(end, UTC) for job_id, end in ends}
         inflight, meta = hash_of["inflight_task"], hash_of["meta"]
         details, timeouts, holders = (hash_of[k] for k in ("details", "timeouts", "lease_info"))
+        holders = {job_id: info for job_id, info in holders.items() if job_id in inflight}
         msg_ids = {job_id: msg_id for msg_id, job_id in hash_of["msg_id"].items()}
         rows = {}
         for job_id in sorted([*hash_of["task"], *inflight]):

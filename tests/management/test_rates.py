@@ -87,3 +87,10 @@ def test_the_wait_after_a_large_job_is_shown_until_it_is_ended(transactional_db,
     assert data["rate_limited_until"].startswith(f"{end:%Y-%m-%dT%H:%M:%S}")
     assert "Resumed" in call("vtrr_resume")
     assert "Nothing changed" in call("vtrr_resume")
+
+
+def test_a_capital_m_from_a_function_is_logged_once(db, settings, caplog):
+    settings.VTRR = {"QUEUES": {"q": {"PARTITION_RATE": lambda key: "77/M"}}}
+    for key in ("acme", "globex"):
+        get_queue("q").set_partition(key, share=2)
+    assert caplog.text.count("not months") == 1

@@ -67,6 +67,8 @@ CASES = {
     "jobs": lambda view, work: [job for status in STATUSES for job in view.jobs(status).jobs],
     "find": lambda view, work: list(filter(None, map(view.find, work.all))),
     "afind": lambda view, work: list(filter(None, map(async_to_sync(view.afind), work.all))),
+    "explain": lambda view, work: list(filter(None, map(view.explain, work.all))),
+    "aexplain": lambda view, work: list(filter(None, map(async_to_sync(view.aexplain), work.all))),
     "stop": lambda view, work: list(filter(None, map(view.stop, work.all))),
     "cancel": lambda view, work: view.cancel(work.all),
     "requeue": lambda view, work: view.requeue(work.all, restart=True) + view.requeue(),

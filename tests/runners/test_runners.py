@@ -104,10 +104,11 @@ def test_snoozing_fails_the_job(runner, key):
 
 
 @supported("Discard")
-def test_a_discarded_job_fails_without_a_retry(runner, key):
+def test_a_discarded_job_fails_without_a_retry(runner, key, caplog):
     job = runner.run(key, DISCARD)
     assert (job.error_class, len(runner.attempts(key))) == ("vtrr_django.exceptions.Discard", 1)
     assert "No." in job.reason
+    assert "\nvtrr_django.exceptions.Discard: No." not in runner.log() + caplog.text, "A traceback."
 
 
 def start_order(runner, *options):

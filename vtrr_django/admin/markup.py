@@ -32,6 +32,7 @@ _STATES: Final = {
     "scheduled": gettext_lazy("Scheduled"),
     "leased": gettext_lazy("Running"),
     "running": gettext_lazy("Running"),
+    "unfinished": gettext_lazy("Unfinished"),
     "failed": gettext_lazy("Failed"),
     "completed": gettext_lazy("Completed"),
     "paused": gettext_lazy("Paused"),

@@ -13,7 +13,6 @@ from vtrr_django.client.options import check_base_url, check_http_options, check
 from vtrr_django.client.serialization import chunks, dump, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
-from vtrr_django.conf.numbers import seconds_option
 from vtrr_django.domain.context.current_batch import warn_if_in_batch
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.propagation import Propagator, check_propagators
@@ -235,10 +234,10 @@ class RemoteQueue(RemoteLeases):
         self,
         *,
         concurrency: int = 1,
-        poll_interval: Duration | str = 0.5,
-        backoff_interval: Duration | str = 2.0,
+        poll_interval: Duration = 0.5,
+        backoff_interval: Duration = 2.0,
         max_empty: int = 4,
-        wait: Duration | str = DEFAULT_WAIT,
+        wait: Duration = DEFAULT_WAIT,
         **options: Any,
     ) -> RemoteWorker:
         """Return a :class:`~vtrr_django.worker.Worker` for this queue, with these arguments.
@@ -250,9 +249,7 @@ class RemoteQueue(RemoteLeases):
             ConfigurationError: An argument is invalid.
         """
         try:
-            seconds = check_seconds(seconds_option(wait, "wait"), "wait", 0, MAX_WAIT)
-            poll_interval = seconds_option(poll_interval, "poll_interval")
-            backoff_interval = seconds_option(backoff_interval, "backoff_interval")
+            seconds = check_seconds(wait, "wait", 0, MAX_WAIT)
         except ValidationError as error:
             raise ConfigurationError(str(error)) from error
         return RemoteWorker(

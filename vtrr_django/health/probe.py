@@ -22,7 +22,7 @@ from vtrr_django.health import beat_schedule, yields
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, depths, dues, store_key
 from vtrr_django.reports.activity import QueueActivity, load_activity
-from vtrr_django.stats.reader import ALIVE, SeenWorker, Totals, busy_workers
+from vtrr_django.stats.reader import SeenWorker, Totals, busy_workers, is_active
 from vtrr_django.stats.unblocking import startable_seconds
 
 T = TypeVar("T")
@@ -38,11 +38,6 @@ _logged: dict[str, str] = {}
 """The last unexpected exception class of each operation, until it succeeds again."""
 
 logger = logging.getLogger("vtrr_django.health")
-
-
-def is_active(worker: SeenWorker, now: datetime) -> bool:
-    """Return whether a worker was seen in the last minute."""
-    return now - worker.seen_at <= ALIVE
 
 
 def has_waiting_jobs(stats: QueueStats) -> bool:

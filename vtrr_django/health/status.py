@@ -20,6 +20,7 @@ from vtrr_django.health.workers import (
     within_max_wait,
     workers_finding,
 )
+from vtrr_django.queues.explain.queue_reasons import how_to_start_worker
 from vtrr_django.reports.activity import QueueActivity
 from vtrr_django.stats.reader import StatisticsReader
 
@@ -174,14 +175,7 @@ def _no_worker_notes(
     else:
         ago = duration((activity.now - activity.worker_seen_at).total_seconds())
         seen = gettext("A worker was last seen %(duration)s ago.") % {"duration": ago}
-    if queue.holds_for:
-        fix = gettext("Start a Celery worker with “-Q %(queue)s”. Its app must call make_fair().")
-    elif queue.config.celery_queue is None:
-        fix = gettext("Start one with “manage.py vtrr_worker --queue %(queue)s”.")
-    else:
-        fix = gettext("Start a Celery worker that consumes the “%(queue)s” queue.")
-    fix %= {"queue": queue.holds_for or queue.config.celery_queue or queue.name}
-    notes = [f"{note} {seen} {fix}"]
+    notes = [f"{note} {seen} {how_to_start_worker(queue)}"]
     if stats.leased:
         notes.append(
             gettext(

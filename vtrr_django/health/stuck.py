@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Final
 
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Finding, finding
 from vtrr_django.limits.plans import read_plans
 from vtrr_django.limits.settings import read_each
-
-STARVING_SECONDS: Final = 5.0
-"""Tenants are only checked for locks if their jobs have waited this long."""
+from vtrr_django.stats.unblocking import STARVING_SECONDS
 
 _MAX_CHECKED, _MAX_NAMES = 50, 3
 

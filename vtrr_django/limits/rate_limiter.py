@@ -108,6 +108,13 @@ class Limiter:
         is_later = own and (stats.available_at is None or stats.available_at < own["available_at"])
         return replace(stats, **own) if is_later else stats
 
+    def has_debt(self) -> bool:
+        """Return whether :meth:`end_debt` would shorten a wait."""
+        if not self._rate.rate.by_weight:
+            return False
+        bucket, now = self._row.read()
+        return bucket.empty_at is not None and bucket.empty_at > now
+
     def end_debt(self) -> None:
         """End the wait after a job that was larger than the tokens left, with a rate by weight."""
 

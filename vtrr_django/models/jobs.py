@@ -60,6 +60,7 @@ class Job(JobFields):
         max_length=64, null=True, blank=True, help_text="A lease whose worker was shutting down."
     )
     grace_until = InstantField(null=True, blank=True, help_text="The last grace period's end.")
+    postponement = ExactTextField(null=True, blank=True, help_text="Why the job was last delayed.")
 
     class Meta:
         constraints: ClassVar = [

@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Any
 
+from asgiref.sync import sync_to_async
+
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.core.enqueue import Exempt, enqueue
@@ -14,11 +16,13 @@ from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.job.erasure import Erasure
+from vtrr_django.domain.job.explanation import Explanation
 from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration, Key, check_queue_name
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.queues.controls import ControlledQueue
+from vtrr_django.queues.explain import explain
 from vtrr_django.queues.source import LocalSource
 from vtrr_django.queues.tenant import TenantQueue
 from vtrr_django.schedules.schedule import Schedule
@@ -90,6 +94,14 @@ class Queue(ControlledQueue, FinishMixin):
             ValidationError: The key is None, "" or otherwise invalid.
         """
         return TenantQueue(self, partition_key)
+
+    def explain(self, job_id: Key) -> Explanation | None:
+        """Return why a job is waiting and when it may start, or None if the job is unknown."""
+        return explain(self, job_id)
+
+    async def aexplain(self, job_id: Key) -> Explanation | None:
+        """Asynchronous version of :meth:`explain`."""
+        return await sync_to_async(self.explain)(job_id)
 
     # Enqueuing
 

@@ -10,12 +10,14 @@ from asgiref.sync import sync_to_async
 
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job.batch_status import BatchStatus
+from vtrr_django.domain.job.explanation import Explanation, for_customer
 from vtrr_django.domain.job.status import BatchResult, JobStatus, Status, StatusPage
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.batches import failed_members
 from vtrr_django.queues.controls import ControlledQueue
+from vtrr_django.queues.explain import explain
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.listing import list_jobs
 
@@ -71,6 +73,15 @@ class TenantQueue:
     async def afind(self, job_id: Key) -> JobStatus | None:
         """Asynchronous version of :meth:`find`. It also reads the job's ``progress``."""
         return None if _is_malformed(job_id) else self._own(await self._queue.afind(job_id))
+
+    def explain(self, job_id: Key) -> Explanation | None:
+        """Return why one of the tenant's jobs is waiting, without the details for operators."""
+        found = None if _is_malformed(job_id) else explain(self._queue, job_id, self.partition_key)
+        return found and for_customer(found)
+
+    async def aexplain(self, job_id: Key) -> Explanation | None:
+        """Asynchronous version of :meth:`explain`."""
+        return await sync_to_async(self.explain)(job_id)
 
     def stop(self, job_id: Key) -> Literal["cancelled", "requested"] | None:
         """Cancel a waiting job, or ask a running one to stop. Return None if it is neither."""

@@ -238,6 +238,11 @@ class StatisticsReader:
         return [SeenWorker(**row) for row in found]
 
 
+def is_active(worker: SeenWorker, now: datetime) -> bool:
+    """Return whether a worker was seen in the last minute."""
+    return now - worker.seen_at <= ALIVE
+
+
 def busy_workers(store: Store, queues: Sequence[str], since: datetime) -> set[str]:
     """Return the ids of recently seen workers that hold a lease on any of these queues."""
     rows = WorkerSighting.objects.using(store.alias).filter(

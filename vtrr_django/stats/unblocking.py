@@ -16,6 +16,9 @@ _LONG_WAIT_SECONDS: Final = 60.0
 
 _MAX_PARTITIONS = 10_000
 
+STARVING_SECONDS = 5.0
+"""Tenants are only checked for row locks if their jobs have waited this long."""
+
 
 def startable_seconds(queue: QueueStats, tenant: PartitionStats | None = None) -> float:
     """Return how long the oldest ready job has waited since rates and throttles allowed it."""

@@ -140,14 +140,15 @@ class ActionView(ButtonView):
 
     def resume(self) -> None:
         stats = self._stats()
-        if not (stats.paused or stats.throttled_until):
+        limiter = self.queue.limits.limiter if self.key is None else None
+        if not (stats.paused or stats.throttled_until or (limiter and limiter.has_debt())):
             self.notify(gettext("Not paused, so there is nothing to resume."))
             return
         self.attempt(lambda: self.queue.resume(or_all(self.key)))
         done = [gettext("Resumed.")] if stats.paused else []
         if stats.throttled_until:
             done.append(gettext("Ended the throttle."))
-        self.changed(" ".join(done))
+        self.changed(" ".join(done) or gettext("Ended the wait for the rate."))
 
     def _stats(self) -> PartitionStats | QueueStats:
         if self.key is None:
@@ -187,6 +188,9 @@ class ActionView(ButtonView):
         self.attempt(lambda: self.queue.set_partition(key, rate=text))
         reset = gettext("Reset the rate to the default.")
         self.changed(gettext("Set the rate to {value}.").format(value=rate) if rate else reset)
+        if rate and rate.warning:
+            warning = gettext('"M" means minutes, not months. Write "30d" for a month.')
+            self.notify(warning, messages.WARNING)
 
     def _read_setting(self, name: str) -> tuple[str, str | None]:
         """Return the tenant's key and a field's text, which is None to restore the default."""

@@ -9,14 +9,12 @@ from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
-from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
-from vtrr_django.batches.reading import BatchReader
+from vtrr_django.admin.queues.batch_members import MemberRows, take_shared_reasons
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
-from vtrr_django.models import FailedJob, QueueState
-from vtrr_django.models.batches import FAILED, PENDING
+from vtrr_django.models import QueueState
 from vtrr_django.queues.estimates import estimate_batches
 
 PER_PAGE: Final = 20
@@ -36,7 +34,7 @@ class BatchView(QueueView):
             return {}
 
     def row(self, batch: BatchStatus, estimates: Mapping[str, Estimate | None]) -> dict[str, Any]:
-        state = "cancelling" if batch.cancel_requested_at else "running"
+        state = "cancelling" if batch.cancel_requested_at else "unfinished"
         if batch.finished_at:
             state = "cancelled" if batch.cancel_requested_at else "finished"
         return {
@@ -88,7 +86,7 @@ class BatchDetailView(BatchView):
                 context["title"] = gettext("Batch %(id)s") % {"id": markup.plain_name(batch.name)}
             self.names.load([batch.partition_key])
             context |= self.row(batch, self.estimates([batch], context))
-            context |= {"batch": batch, "sections": self._sections(batch)}
+            context |= {"batch": batch, **self._members(batch, context.get("error", ""))}
         except ValidationError as error:
             raise Http404(str(error)) from error
         except OUTAGE_ERRORS as error:
@@ -102,35 +100,27 @@ class BatchDetailView(BatchView):
         context["callback"] = markup.name(batch.callback)
         return self.render("batch.html", context)
 
-    def _sections(self, batch: BatchStatus) -> list[dict[str, Any]]:
-        reader = BatchReader(self.queue)
-        pending, failed = (
-            reader.read(reader.in_state(batch.id, state)[:PER_PAGE]) for state in (PENDING, FAILED)
-        )
-        shown = "reason" if has_perm(self.request, SEE_PAYLOADS) else "error_class"
-        rows = FailedJob.objects.using(reader.store.alias).filter(
-            queue__in={one.queue for one in failed}, id__in=[one.job_id for one in failed]
-        )
-        errors = {
-            (queue, key): text
-            for queue, key, text in reader.read(rows.values_list("queue", "id", shown))
-        }
-        return [
+    def _members(self, batch: BatchStatus, error: str) -> dict[str, Any]:
+        rows = MemberRows(self, batch.id)
+        rows.error = error
+        pending = rows.pending()
+        sections = [
             {
                 "heading": heading,
-                "more": markup.number(count - len(members)) if count > len(members) else "",
-                "jobs": [
-                    {
-                        "name": markup.name(one.job_id),
-                        "url": self.links.job(one.queue, one.job_id),
-                        "error": markup.truncate(errors.get((one.queue, one.job_id), ""), 300),
-                    }
-                    for one in members
-                ],
+                "jobs": jobs,
+                "more": count > len(jobs) and markup.number(count - len(jobs)),
             }
-            for heading, members, count in (
-                (gettext("Failed jobs"), failed, batch.failed),
+            for heading, jobs, count in (
+                (gettext("Failed jobs"), rows.failed(), batch.failed),
                 (gettext("Pending jobs"), pending, batch.pending),
             )
-            if members
+            if jobs
         ]
+        context = {
+            "sections": sections,
+            "reasons": take_shared_reasons(pending),
+            "error": rows.error,
+        }
+        if not batch.cancel_requested_at and any(row.get("state") == "leased" for row in pending):
+            context["state"] = markup.state_badge("running")
+        return context

@@ -24,6 +24,7 @@ from vtrr_django.admin.history_queries import FinishedJob, HistoryModel
 from vtrr_django.admin.links import job_key, unquote_job_id
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.explanation import badge_state, reason_rows
 from vtrr_django.admin.queues.locks import held_ids, lock_fields
 from vtrr_django.admin.queues.progress import progress_cells, stop_badge
 from vtrr_django.admin.tenant_names import TenantNames
@@ -38,6 +39,8 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import Batch, CompletedJob, FailedJob, JobResult
+from vtrr_django.queues.explain import explain_job
+from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.redact import arguments_for_people, context_for_people
 
 MAX_TEXT_LENGTH: Final = 100_000
@@ -70,7 +73,20 @@ class JobDetailView(QueueView):
             context.setdefault("error", str(error))
         if job is not None:
             context |= self._job_context(job, now)
+        if isinstance(job, JobInfo) and "error" not in context:
+            context |= self._explanation(job)
         return self.render("job.html", context, 200 if job or "error" in context else 404)
+
+    def _explanation(self, job: JobInfo) -> dict[str, Any]:
+        try:
+            snapshot = Snapshot(self.queue)
+            explanation = explain_job(snapshot, job)
+        except OUTAGE_ERRORS as error:
+            return {"error": str(error)}
+        return {
+            "badge": markup.state_badge(badge_state(job, explanation)),
+            "reasons": reason_rows(self, snapshot, job, explanation),
+        }
 
     def _relative_url(self, model: HistoryModel, queue: str, job_id: str) -> str:
         if queue in get_settings().queues:
@@ -99,18 +115,19 @@ class JobDetailView(QueueView):
             if not isinstance(job, JobResult):  # A result can outlive its job's history row.
                 context["history_url"] = self.links.finished_job(type(job), name, job.id)
         enqueued_at = job.enqueued_at if isinstance(job, JobInfo) else markup.aware(job.created_at)
-        options, badge = load_options(job.payload), "locked" if is_held else state
+        options, badge = load_options(job.payload), state
         if getattr(job, "error_class", "") == STOPPED:
             badge = "stopped"
         if progress := progress_cells(self, {job.id: enqueued_at}).get(job.id):
             fields.insert(0, (gettext("Progress"), progress))
         lock = lock_fields(self, job, see_payloads=context["see_payloads"])
         return context | {
+            "title": markup.escape_invisible(job.task_name),
             "state": state,
             "badge": markup.state_badge(badge),
             "stop_requested": badge != "stopped" and stop_badge(options, enqueued_at),
             "batch": self._batch(options.get(BATCH_OPTION)),
-            "task": markup.name(job.task_name),
+            "task": markup.long_name(job.task_name),
             "tenant": TenantNames([key]).html(key),
             "tenant_url": self.links.tenant(name, key),
             "parent": job.parent_id and markup.name(job.parent_id),

@@ -12,12 +12,15 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.arguments import task_cell
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import AllQueuesView
+from vtrr_django.admin.queues.explanation import badge_state
 from vtrr_django.admin.queues.queue_list import job_counts
 from vtrr_django.admin.queues.tenant_detail import requested_key
 from vtrr_django.domain.job import JobInfo, PartitionStats
 from vtrr_django.health.probe import Probe, overviews
 from vtrr_django.health.status import queue_state, tenant_state
 from vtrr_django.models import FailedJob
+from vtrr_django.queues.explain import explain_job
+from vtrr_django.queues.explain.snapshot import Snapshot
 
 JOBS_PER_STATE: Final = 5
 
@@ -51,6 +54,9 @@ class TenantOverviewView(AllQueuesView):
             if count and (page := probe.query_store(query, f"listing {state} jobs")):
                 jobs += page.jobs
         known = None if probe.error else stats
+        rows = [self._job_row(probe, job) for job in jobs]
+        if jobs and not probe.error:
+            probe.query_database(partial(_add_reasons, probe, jobs, rows), "explaining jobs")
         return {
             "queue": probe.queue,
             "url": self.links.tenant(name, key),
@@ -61,7 +67,7 @@ class TenantOverviewView(AllQueuesView):
             "counts": job_counts(self.links, name, known, key),
             "oldest": markup.elapsed_time(stats.oldest_ready_at, now),
             "failed_url": self.links.url(FailedJob, "changelist", queue=name, partition=key),
-            "jobs": [self._job_row(probe, job) for job in jobs],
+            "jobs": rows,
         }
 
     def _job_row(self, probe: Probe, job: JobInfo) -> dict[str, str]:
@@ -75,3 +81,11 @@ class TenantOverviewView(AllQueuesView):
             "state": markup.state_badge(job.state.name.lower()),
             "enqueued": markup.relative_time(job.enqueued_at, now),
         }
+
+
+def _add_reasons(probe: Probe, jobs: list[JobInfo], rows: list[dict[str, str]]) -> None:
+    snapshot = Snapshot(probe.queue)
+    for job, row in zip(jobs, rows, strict=True):
+        explanation = explain_job(snapshot, job)
+        row["state"] = markup.state_badge(badge_state(job, explanation))
+        row["why"] = str(explanation)

@@ -165,7 +165,7 @@ class RowParser:
             raise ValidationError(
                 path,
                 f"The tenant key must be a string or an integer, not {checks.describe(value)}. "
-                "Use another --partition-field, or use --partition.",
+                "Use another --tenant-field, or use --tenant.",
             )
         return checks.check_partition_key(str(value), path, required=False)
 

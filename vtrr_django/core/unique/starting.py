@@ -9,7 +9,7 @@ from typing import Final
 
 from vtrr_django.core.unique.merging import apply, record_merged_ids, settle
 from vtrr_django.domain.context.repeatable import repeatable
-from vtrr_django.domain.job import Cause, LeasedJob, Outcome, OutcomeKind
+from vtrr_django.domain.job import Cause, JobInfo, LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, OWNERS_OPTION
 from vtrr_django.domain.job.merging import EXPIRED_OPTION, Change, StoredJob
 from vtrr_django.domain.job.progress import STOP_OPTION
@@ -59,6 +59,21 @@ def settle_postponed(engine: Engine, outcomes: Sequence[Outcome]) -> None:
         settle(engine, drafts)
 
 
+def jobs_to_wait_for(engine: Engine, job: JobInfo) -> list[StoredJob]:
+    """Return the identical jobs that would keep a waiting job from starting."""
+    if not (engine.merges_jobs and is_unique(job.msg_id)):
+        return []
+    digest = digest_of(str(job.msg_id))
+    jobs = {one.id: one for one in engine.read_jobs([job.id], [RUNNING + digest, LIVE + digest])}
+    own = jobs.pop(job.id, None)
+    return [one for one in jobs.values() if _comes_first(one, own)]
+
+
+def _comes_first(other: StoredJob, own: StoredJob | None) -> bool:
+    """Return whether an identical job is running, or will resume and began before ``own``."""
+    return other.is_leased or (other.has_steps and not (own and own.has_steps))
+
+
 class _Start:
     """Decides whether a leased unique job may start, or must wait for an identical job."""
 
@@ -79,10 +94,9 @@ class _Start:
 
     @property
     def is_busy(self) -> bool:
-        """Whether an identical job is running, or will resume and began before this one."""
+        """Whether the job must wait for an identical one."""
         others = [self.others[key] for key in self.others.keys() & {self.running, self.live}]
-        is_new = self.own is None or not self.own.has_steps
-        return any(job.is_leased or (is_new and job.has_steps) for job in others)
+        return any(_comes_first(job, self.own) for job in others)
 
     def decide(self) -> LeasedJob | Outcome:
         if (own := self.read()) is None or (is_draft(own.msg_id) and not own.is_closed):

@@ -289,6 +289,7 @@ class JobInfo:
     ``payload`` is the JSON text ``{"args": [...], "kwargs": {...}}``, unless it is corrupt in
     Redis. ``ready_at`` is when the job became ready, or when a scheduled job is due. Timestamps can
     be None for jobs stored by vtrr-queue. The worker and lease times are only set for leased jobs.
+    ``Queue.explain()`` decodes ``postponement``.
     """
 
     id: str
@@ -308,6 +309,7 @@ class JobInfo:
     worker_id: str | None = None
     leased_at: datetime | None = None
     lease_expires_at: datetime | None = None
+    postponement: str | None = field(default=None, repr=False, compare=False)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

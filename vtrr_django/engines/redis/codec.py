@@ -20,6 +20,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     check_same_job,
 )
+from vtrr_django.domain.job.postponement import encode_postponement
 from vtrr_django.domain.leasing.request import LeaseRequest, assign_slots
 from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.domain.settings.config import QueueConfig
@@ -213,7 +214,7 @@ def encode_outcome(outcome: Outcome) -> tuple[str, ...]:
         outcome.token,
         str(round(outcome.delay * 1_000_000)),
         "" if outcome.runtime is None else repr(float(outcome.runtime)),
-        outcome.reason,
+        encode_postponement(outcome) or outcome.reason,
         outcome.error_class,
         outcome.traceback,
         outcome.result or error,

@@ -73,6 +73,7 @@ def decode_job(
         worker_id=worker,
         leased_at=leased_at,
         lease_expires_at=score if state is State.LEASED else None,
+        postponement=None if state is State.LEASED else lease.split(" ", 2)[-1] or None,
     )
 
 

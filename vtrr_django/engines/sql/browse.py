@@ -37,6 +37,7 @@ class _JobRow(NamedTuple):
     claimed_by: str | None
     claimed_at: int | None
     lease_expires_at: int | None
+    postponement: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,6 +205,7 @@ class Browser:
             worker_id=job.claimed_by,
             leased_at=None if leased is None else from_microseconds(leased),
             lease_expires_at=None if expires is None else from_microseconds(expires),
+            postponement=job.postponement if leased is None else None,
         )
 
 

@@ -10,6 +10,7 @@ from itertools import starmap
 from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.domain.attempts import append_attempt, encode_error
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.job.postponement import encode_postponement
 from vtrr_django.domain.leasing.fairness import UNCONTESTED
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.cost import Charges, is_contested
@@ -186,13 +187,15 @@ class Finisher:
                 log = append_attempt(log, job.claimed_at, job.claimed_by, error)
             if outcome.delivery_count is not None:
                 job.delivery_count = outcome.delivery_count
-            updates.append((state, due, log, job.delivery_count + retry, job.seq))
+            why = encode_postponement(outcome)
+            updates.append((state, due, log, job.delivery_count + retry, why, job.seq))
             job.runtime = _runtime(job, outcome)
             accepted[index] = jobs.pop(job.id)
             if state == READY:
                 returned.add(job.partition_key)
         assignments = (
-            f"state = %s, scheduled_at = %s, attempts = %s, delivery_count = %s, {CLEAR_LEASE}"
+            "state = %s, scheduled_at = %s, attempts = %s, delivery_count = %s, "
+            f"postponement = %s, {CLEAR_LEASE}"
         )
         update_each(cursor, assignments, updates)
         return accepted

@@ -118,7 +118,8 @@ class Reclaimer:
                 position = now + len(rows) if blamed else job.scheduled_at
                 rows.append((job.timeouts, position, log, job.seq))
         assignments = (
-            f"state = {READY}, timeouts = %s, scheduled_at = %s, attempts = %s, " + CLEAR_LEASE
+            f"state = {READY}, timeouts = %s, scheduled_at = %s, attempts = %s, "
+            f"postponement = NULL, {CLEAR_LEASE}"
         )
         update_each(cursor, assignments, rows)
         if failed := [job for job, _ in leases if job.failure]:

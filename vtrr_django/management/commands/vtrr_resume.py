@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import timedelta
 from typing import Any
 
 from vtrr_django.domain.calls.all_tenants import or_all
@@ -53,16 +52,10 @@ def _needs_resuming(queue: Queue, key: str | None) -> bool:
     try:
         if key is not None:
             return any(tenant.paused or tenant.throttled_until for tenant in queue.partitions(key))
-        stats = queue.depth()
+        stats, limiter = queue.engine.depth(), queue.limits.limiter
+        return bool(stats.paused or stats.throttled_until or (limiter and limiter.has_debt()))
     except StoreUnavailable:
         return True
-    if stats.paused or stats.throttled_until:
-        return True
-    # Resuming also ends the wait after a large job, if the rate is by weight.
-    rate = queue.config.rate
-    if rate and rate.rate.by_weight and stats.available_at and stats.now:
-        return stats.available_at - stats.now > timedelta(microseconds=rate.rate.interval)
-    return False
 
 
 def _tenant_hints(queue: Queue, key: str) -> Iterator[str]:

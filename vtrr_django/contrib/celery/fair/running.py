@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections.abc import Callable
@@ -28,7 +29,7 @@ from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.domain.job.progress import LISTENERS, ProgressReceiver
 from vtrr_django.domain.steps.calls import RESUMABLE
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.execution.logs import job_extra, label, logger
+from vtrr_django.execution.logs import job_extra, label, logger, omit_discard_traceback
 from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.queue import get_queue
 
@@ -94,6 +95,7 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
     """Call Celery's tracer, which also runs the task's hooks and sends the next tasks."""
     if run.job is not None and not _claim(run, run.job):
         return NOT_STARTED
+    logging.getLogger("celery.app.trace").addFilter(omit_discard_traceback)
     unscoped = None
     if run.scoped and run.key and get_settings().tenant_scope is not None:
         task = internals.current_app().tasks[name]

@@ -2,7 +2,7 @@
 --
 -- NEEDS    finish
 -- USES     records
--- KEYS     task meta
+-- KEYS     lease_info task meta
 -- ARGV     2 id, 3 reason, 4 error_class
 -- RETURNS  1, or 0 if the job is not ready
 
@@ -12,6 +12,7 @@ job.task, job.info = call('HGET', key.task, job.id) or '', text(now) .. ' 0 '
 end_job(job, 0, { 'error', ARGV[3], ARGV[4], '' })
 call('HDEL', key.task, job.id)
 call('HDEL', key.meta, job.id)
+call('HDEL', key.lease_info, job.id)
 refresh(partition_of(job.name))
 end_busy_period()
 save()

@@ -10,6 +10,7 @@ from vtrr_django.db.procedures import Procedures
 from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import encode_error
 from vtrr_django.domain.job import NewJob, Outcome, OutcomeKind
+from vtrr_django.domain.job.postponement import encode_postponement
 from vtrr_django.domain.leasing.request import LeaseRequest, assign_slots
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import SECOND, Rate
@@ -100,6 +101,7 @@ def _encode_outcome(index: int, outcome: Outcome) -> dict[str, Any]:
         return data | {name: getattr(outcome, name) for name in names}
     if kind is not OutcomeKind.RELEASE:
         data["delay"] = round(outcome.delay * SECOND)
+        data["postponement"] = encode_postponement(outcome)
     if outcome.log_attempt:
         data["attempt"] = encode_error(outcome.error_class, outcome.traceback)
     return data

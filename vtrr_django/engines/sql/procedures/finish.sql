@@ -99,6 +99,7 @@ BEGIN
             )
             ELSE attempts
         END,
+        postponement = outcome ->> 'postponement',
         :CLEAR_LEASE
     WHERE ctid = address;
     RETURN COALESCE(delay, 0) = 0;

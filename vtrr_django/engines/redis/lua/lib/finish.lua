@@ -10,7 +10,8 @@
 -- inflight_task  hash: id -> the JSON moved from `task`
 -- lease          hash: id -> token
 -- lease_info     hash: id -> "claimed charged worker_id" (microseconds, and seconds or -1 if the
---                job took an idle slot)
+--                job took an idle slot). After a retry or snooze, the last part is the text from
+--                domain/job/postponement.py, which the next lease of any release replaces.
 -- outbox_*       streams of ended jobs. The "job" field has these values, separated by \31:
 --                id, task, meta, lease_info, runtime in seconds, end time, details, timeouts
 --                Jobs with a result or a batch have their own stream, which is never trimmed.
@@ -130,6 +131,7 @@ end
 -- (ack|fail|retry|snooze|release), id, token, delay in microseconds, runtime in seconds ("" to
 -- measure it), reason, error_class, traceback, JSON to keep (the result of an ack, the error of a
 -- retry or snooze, or ""), a new delivery count (or ""), and "1" to refund its rate token.
+-- The reason of a delayed retry or snooze is its encoded postponement.
 local function finish(job, kind, delay, runtime, reason, error_class, traceback, json, count,
                       unstarted)
   local part, at_once = partition_of(job.name), kind == 'release'
@@ -154,7 +156,12 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
       log_attempt(job, json)
     end
     at_once = tonumber(delay) == 0
-    if at_once then put_back(job, false) else schedule(job, now + tonumber(delay)) end
+    if at_once then
+      put_back(job, false)
+    else
+      schedule(job, now + tonumber(delay))
+      call('HSET', key.lease_info, job.id, text(now) .. ' 0 ' .. reason)
+    end
   end
   -- An ineligible partition with ready jobs may just have dropped below its limit.
   if at_once or (part.head == '' and part.ready > 0) then refresh(part) end

@@ -2,7 +2,7 @@
 --
 -- NEEDS    meta positions
 -- USES     backlog
--- KEYS     task meta details msg_id finished timeouts line attempts
+-- KEYS     task meta details msg_id finished timeouts line attempts lease_info
 --
 -- task      hash: id -> JSON {"task_name": ..., "args": ..., "kwargs": ...}, never decoded in Lua
 -- details   hash: id -> "delivery_count given parent_id msg_id", if any is set. `given` is 1 for a
@@ -94,6 +94,7 @@ local function erase(id)
   call('HDEL', key.details, id)
   call('HDEL', key.timeouts, id)
   call('HDEL', key.attempts, id)
+  call('HDEL', key.lease_info, id)
 end
 
 return { write_meta = write_meta, join = join, restore_position = restore_position, leave = leave,

@@ -1,0 +1,43 @@
+"""Why a job's last lease ended with a delay. The engines store this until the next one ends."""
+
+from __future__ import annotations
+
+import json
+from typing import Final, NamedTuple
+
+from vtrr_django.domain.job import Cause, JobInfo, Outcome, OutcomeKind
+
+MAX_TEXT_LENGTH: Final = 200
+
+
+class Postponement(NamedTuple):
+    """A code of ``Queue.explain()``, with the start of the error or of the worker's reason."""
+
+    code: str
+    error_class: str = ""
+    text: str = ""
+
+
+def encode_postponement(outcome: Outcome) -> str | None:
+    """Return the ASCII text to store with a job, or None if the outcome doesn't delay it."""
+    if not outcome.delay or outcome.kind not in (OutcomeKind.RETRY, OutcomeKind.SNOOZE):
+        return None
+    if outcome.kind is OutcomeKind.RETRY:
+        code = "retry"
+    elif outcome.cause is Cause.UNKNOWN_TASK:
+        code = "unknown_task"
+    else:
+        code = "postponed" if outcome.reason else "snoozed"
+    return json.dumps([code, _shortened(outcome.error_class), _shortened(outcome.reason)])
+
+
+def _shortened(text: str) -> str:
+    return text if len(text) <= MAX_TEXT_LENGTH else f"{text[:MAX_TEXT_LENGTH]}…"
+
+
+def postponement_of(job: JobInfo) -> Postponement:
+    """Return why a job was scheduled. Older workers and custom engines don't record that."""
+    try:
+        return Postponement(*json.loads(job.postponement or ""))
+    except (ValueError, TypeError):
+        return Postponement("retry" if job.delivery_count else "delayed")

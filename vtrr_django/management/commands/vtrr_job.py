@@ -1,0 +1,135 @@
+"""The ``vtrr_job`` command."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator
+from dataclasses import asdict
+from datetime import datetime
+from typing import Any
+
+from django.core.management.base import CommandError, CommandParser
+from django.core.serializers.json import DjangoJSONEncoder
+
+from vtrr_django.domain.job.explanation import Explanation, Reason
+from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.values import check_lookup_id
+from vtrr_django.management.commands._base import (
+    MultiQueueRunner,
+    QueueCommand,
+    display_key,
+    select_queues,
+)
+from vtrr_django.queues.queue import Queue
+from vtrr_django.redact import visible_arguments
+
+_FIELDS = {
+    "id": "Job",
+    "queue": "Queue",
+    "task_name": "Task",
+    "partition_key": "Tenant",
+    "status": "Status",
+    "batch_id": "Batch",
+    "enqueued_at": "Enqueued",
+    "started_at": "Started",
+    "finished_at": "Finished",
+    "worker_id": "Worker",
+    "delivery_count": "Retries",
+    "error_class": "Error class",
+    "reason": "Error",
+}
+"""The attributes of a job that are printed, and their labels."""
+
+_MAX_VALUE_LENGTH = 500
+
+
+class Command(QueueCommand):
+    """Print a job, and why it is waiting."""
+
+    help = (
+        "Shows a job in any state, and why it has not started. Exits with status 1 if the job was "
+        "not found or a queue is unavailable."
+    )
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        parser.add_argument("id", type=str.strip, metavar="ID", help="The job's id.")
+        parser.add_argument(
+            "--queue", metavar="NAME", help="The job's queue. Default: search all queues."
+        )
+        parser.add_argument("--json", action="store_true", help="Print JSON. Default: text.")
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        job_id, queues = check_lookup_id(options["id"], "ID"), select_queues(options["queue"])
+        found: list[tuple[JobStatus, Explanation]] = []
+
+        def search(queue: Queue) -> None:
+            if (job := queue.find(job_id)) and (explanation := queue.explain(job.id)):
+                found.append((job, explanation))
+
+        runner = MultiQueueRunner(queues)
+        runner.run(search)
+        if len(found) > 1:
+            names = ", ".join(job.queue for job, _ in found)
+            raise CommandError(f"Several queues have job {job_id!r}: {names}. Use --queue.")
+        for job, explanation in found:
+            self.stdout.write((_json if options["json"] else _text)(job, explanation))
+        runner.raise_errors()
+        if not found:
+            raise CommandError(
+                f"Job {job_id!r} was not found in these queues: "
+                f"{', '.join(queue.name for queue in queues)}. It may have been cancelled or "
+                "pruned, or the transaction that enqueued it has not been committed."
+            )
+
+
+def _values(job: JobStatus, explanation: Explanation) -> dict[str, Any]:
+    args, kwargs = visible_arguments(job.task_name, job.payload) or (None, None)
+    values = {name: getattr(job, name) for name in _FIELDS}
+    return values | {"status": explanation.status, "args": args, "kwargs": kwargs}
+
+
+def _json(job: JobStatus, explanation: Explanation) -> str:
+    data = _values(job, explanation) | {
+        "blocked": explanation.blocked,
+        "earliest_start": explanation.earliest_start,
+        "reasons": [
+            asdict(reason) | {"jobs": [one._asdict() for one in reason.jobs]}
+            for reason in explanation.reasons
+        ],
+    }
+    return json.dumps(data, cls=DjangoJSONEncoder, indent=2)
+
+
+def _text(job: JobStatus, explanation: Explanation) -> str:
+    values = _values(job, explanation) | {"partition_key": display_key(job.partition_key)}
+    labels = _FIELDS | {"args": "Args", "kwargs": "Kwargs"}
+    lines = [f"{labels[name] + ':':<13}{_shown(value)}" for name, value in values.items() if value]
+    for reason in explanation.reasons:
+        lines += ["", f"{reason.message} [{reason.code}]"]
+        lines += [f"  {line}" for line in _details(job, reason)]
+    return "\n".join(lines)
+
+
+def _details(job: JobStatus, reason: Reason) -> Iterator[str]:
+    if reason.until:
+        yield f"Not before: {_shown(reason.until)}"
+    for other in reason.jobs:
+        yield f"Waiting for: job {other.id} in queue {other.queue}"
+    if error := reason.error or reason.error_class:
+        yield _shown(error)
+    if reason.hint:
+        yield reason.hint
+    queue, tenant = f"--queue={job.queue}", f"--tenant={shlex.quote(job.partition_key)}"
+    if reason.code in ("queue_paused", "queue_throttled"):
+        yield f"To end this: manage.py vtrr_resume {queue}"
+    elif reason.code in ("tenant_paused", "tenant_throttled"):
+        yield f"To end this: manage.py vtrr_resume {queue} {tenant}"
+
+
+def _shown(value: object) -> str:
+    """Return a value on one line, without characters that would control the terminal."""
+    if isinstance(value, datetime):
+        return f"{value:%Y-%m-%d %H:%M:%S %Z}"
+    text = "".join(one if one.isprintable() else repr(one)[1:-1] for one in str(value))
+    return text if len(text) <= _MAX_VALUE_LENGTH else f"{text[:_MAX_VALUE_LENGTH]}..."

@@ -1,0 +1,140 @@
+"""The reasons that apply to one job."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from django.utils.translation import gettext, ngettext
+
+from vtrr_django.core.unique.starting import jobs_to_wait_for
+from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.job.explanation import Reason, RelatedJob
+from vtrr_django.domain.job.locks import Stage, stored_lock
+from vtrr_django.domain.job.merging import has_yielded
+from vtrr_django.domain.job.postponement import postponement_of
+from vtrr_django.queues.explain.snapshot import MAX_AHEAD, Snapshot
+
+MAX_HOLDERS: Final = 10
+
+
+def obstacles(snapshot: Snapshot, job: JobInfo) -> list[Reason]:
+    """Return the other jobs or the time that a job is waiting for."""
+    code = postponement_of(job).code
+    if reason := _lock(snapshot, job):
+        return [reason]  # A held job's due time means nothing.
+    if code == "unknown_task":
+        return [_unknown_task(snapshot, job)]
+    is_due = snapshot.is_due(job)
+    if (is_due or code == "postponed") and (reason := _identical_job(snapshot, job)):
+        return [reason]
+    return [] if is_due else [_delay(job)]
+
+
+def _lock(snapshot: Snapshot, job: JobInfo) -> Reason | None:
+    if (lock := stored_lock(job.payload)) is None:
+        return None
+    locks, digest = snapshot.queue.locks, lock.digest(job.partition_key)
+    own = next((one for one in locks.requests([job.id]) if one.digest == digest), None)
+    holders = [one for one in locks.of_locks([digest]).get(digest, []) if one.is_holder]
+    is_full = len(holders) >= min([lock.limit, *(one.lock_limit for one in holders)])
+    is_taken = is_full and not (own and own.is_holder)
+    is_held = own is not None and own.stage in (Stage.WAITING, Stage.GRANTED)
+    if not (is_taken if snapshot.is_due(job) else is_held):
+        return None
+    others = [RelatedJob(one.queue, one.id) for one in holders if one != own]
+    if not others:
+        return Reason(code="lock", message=gettext("The job's lock is being passed on."))
+    message = ngettext(
+        "Another job holds the lock that this job needs.",
+        "Other jobs hold the lock that this job needs.",
+        len(others),
+    )
+    return Reason(code="lock", message=message, jobs=tuple(others[:MAX_HOLDERS]))
+
+
+def _identical_job(snapshot: Snapshot, job: JobInfo) -> Reason | None:
+    if not (others := jobs_to_wait_for(snapshot.queue.engine, job)):
+        return None
+    return Reason(
+        code="unique",
+        message=gettext("An identical job has started, and must finish first."),
+        jobs=tuple(RelatedJob(job.queue, one.id) for one in others),
+    )
+
+
+def _unknown_task(snapshot: Snapshot, job: JobInfo) -> Reason:
+    return Reason(
+        code="unknown_task",
+        message=gettext("The last worker that received this job doesn't know its task."),
+        blocking=not snapshot.is_due(job),  # The next worker may have newer code.
+        hint=gettext(
+            "Define or import the task in the tasks.py of an installed app, and restart the "
+            "workers. Their log shows any import error."
+        ),
+    )
+
+
+def _delay(job: JobInfo) -> Reason:
+    code, error_class, text = postponement_of(job)
+    messages = {
+        "retry": gettext("The last attempt failed, and the job will be retried."),
+        "snoozed": gettext("The job has snoozed itself, and will run again later."),
+        "postponed": gettext("A worker could not run the job yet, and has postponed it."),
+    }
+    message = messages.get(code) or gettext("The job is scheduled for later.")
+    return Reason(
+        code=code, message=message, until=job.ready_at, error_class=error_class, error=text
+    )
+
+
+def turn(snapshot: Snapshot, job: JobInfo) -> Iterator[Reason]:
+    """Yield a due job's place among its tenant's jobs."""
+    if has_yielded(job):
+        message = gettext("The job has saved its progress, and will continue at its next turn.")
+        yield Reason(code="yielded", message=message, blocking=False)
+    ready = snapshot.first_ready(job.partition_key)
+    ids = [one.id for one in ready]
+    if job.id in ids:
+        count = ids.index(job.id)
+    else:
+        count = sum(_rank(snapshot, one) <= _rank(snapshot, job) for one in ready)
+    if count == MAX_AHEAD:
+        message = gettext("At least %(count)s of this tenant's %(total)s ready jobs come first.")
+    else:
+        message = ngettext(
+            "%(count)s other job of this tenant comes first.",
+            "%(count)s other jobs of this tenant come first.",
+            count,
+        )
+    if count:
+        values = {"count": count, "total": f"{snapshot.tenant(job.partition_key).ready:,}"}
+        yield Reason(code="jobs_ahead", message=message % values, blocking=False)
+
+
+def _rank(snapshot: Snapshot, job: JobInfo) -> tuple[int, float]:
+    return -job.priority, (job.ready_at or snapshot.now).timestamp()
+
+
+def lease(snapshot: Snapshot, job: JobInfo) -> Iterator[Reason]:
+    """Yield why a job that has a lease is not running."""
+    if job.lease_expires_at is None or job.leased_at is None:
+        return
+    config, seconds = snapshot.queue.config, (job.lease_expires_at - snapshot.now).total_seconds()
+    if seconds < 0:
+        yield Reason(
+            code="lease_expired",
+            message=gettext("The job's worker has stopped responding."),
+            hint=gettext("Another worker, or “manage.py vtrr_reclaim”, will reclaim the job."),
+        )
+    elif config.celery_queue and seconds > 2 * config.lease_seconds:
+        # Celery's self.retry() extends the lease, and resumes it with a delayed message.
+        for attempt in snapshot.queue.figures.attempts(job.id)[:1]:
+            if attempt.at >= job.leased_at:
+                message = gettext("The last attempt failed, and the job will be retried.")
+                yield Reason(
+                    code="retry",
+                    message=message,
+                    error_class=attempt.error_class,
+                    error=attempt.reason,
+                )

@@ -1,0 +1,60 @@
+"""Load the state of a queue that explanations need."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from functools import cache, cached_property
+from typing import Final
+
+from vtrr_django.domain.job import JobInfo, PartitionStats
+from vtrr_django.domain.job.states import State
+from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectableQueue
+
+MAX_AHEAD: Final = 100
+"""How many of a tenant's ready jobs are read to find a job's position."""
+
+
+class Snapshot:
+    """One queue's state. Each part is read once, when it is first needed."""
+
+    def __init__(self, queue: InspectableQueue) -> None:
+        self.queue, self.depth = queue, queue.depth()
+        self.now = self.depth.now or datetime.now(UTC)
+        self.tenant = cache(self._tenant)
+        self.first_ready = cache(self._first_ready)
+        self.is_stuck = cache(self._is_stuck)
+
+    def is_due(self, job: JobInfo) -> bool:
+        """Return whether a waiting job is ready, or the next lease will make it ready."""
+        return job.state is State.READY or job.ready_at is None or job.ready_at <= self.now
+
+    def _tenant(self, key: str) -> PartitionStats:
+        [stats] = self.queue.partitions(key) or [PartitionStats(partition_key=key)]
+        return stats
+
+    def _first_ready(self, key: str) -> list[JobInfo]:
+        return self.queue.jobs(partition_key=key, limit=MAX_AHEAD).jobs
+
+    def _is_stuck(self, key: str) -> bool:
+        return bool(self.queue.engine.stuck_partitions([key]))
+
+    @cached_property
+    def has_workers(self) -> bool:
+        from vtrr_django.stats.reader import is_active  # noqa: PLC0415 - it imports models
+
+        return any(is_active(worker, self.now) for worker in self.queue.figures.workers())
+
+    @cached_property
+    def leases(self) -> list[JobInfo]:
+        """The unexpired leases. The next lease reclaims the others."""
+        jobs = self.queue.jobs("leased", limit=MAX_PER_PAGE).jobs if self.depth.leased else []
+        return [job for job in jobs if job.lease_expires_at and job.lease_expires_at > self.now]
+
+    @cached_property
+    def free_slots(self) -> int:
+        """The workers' idle slots. The jobs of one prefetch have the same lease time."""
+        from vtrr_django.stats.capacity import read_slots  # noqa: PLC0415 - it imports models
+
+        queue = self.queue
+        slots = max(read_slots(queue.figures.store, queue.name), queue.config.max_concurrency)
+        return slots - len({job.leased_at for job in self.leases})
