@@ -1,12 +1,17 @@
 """The pages of a job and a batch say why jobs are waiting."""
 
+import json
+
 import pytest
 
-from tests.admin.helpers import get_page, job_url, post_forms, queue_url, submit
+from tests.admin.helpers import get_page, job_url, lookup_url, post_forms, queue_url, submit
 from tests.admin.test_batches import badges
+from tests.admin.test_job_pages import celery_payload
 from tests.batches.helpers import Tasks
 from tests.contract.jobs import put
 from tests.locks import helpers as locks
+from tests.management.manage import call
+from vtrr_django.domain.job import Outcome, OutcomeKind
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.extended]
 
@@ -65,3 +70,18 @@ def test_the_wait_after_a_large_job_can_be_ended(make_queue, root):
     assert queue.limits.limiter.has_debt()
     submit(root, get_page(root, job_url(queue, job_id)), "resume")
     assert not queue.limits.limiter.has_debt()
+
+
+def test_a_celery_task_id_finds_its_waiting_retry(queue, root, monkeypatch):
+    monkeypatch.setattr(queue, "_holds_for", lambda: "celery")
+    payload = celery_payload(json.dumps({"headers": {"id": "task-7"}}))
+    [first] = put(queue.engine, "a", payload=payload)
+    [job] = queue.lease()
+    [retry] = put(queue.engine, "a", payload=payload, parent_id=first, delivery_count=1, delay=600)
+    queue.finish(
+        [Outcome(kind=OutcomeKind.ACK, job_id=first, token=job.token, retried=True, reason="Oops")]
+    )
+    queue.measure()
+    assert root.get(lookup_url("task-7")).url == job_url(queue, retry)
+    data = json.loads(call("vtrr_job", "task-7", "--json"))
+    assert (data["id"], data["reasons"][0]["error"]) == (retry, "Oops")

@@ -100,6 +100,16 @@ def test_no_worker(clock, queue):
 
 
 @sqlite
+def test_a_new_lease_shows_that_there_is_a_worker(clock, make_queue):
+    queue = make_queue()
+    _, job_id = put(queue.engine, *"aa")
+    assert queue.lease(lease_seconds=3600)
+    assert queue.explain(job_id).codes == ["next"]
+    clock.advance(100)
+    assert queue.explain(job_id).codes == ["no_worker"]
+
+
+@sqlite
 def test_celery_workers_are_only_expected_for_a_job_that_can_start(make_queue):
     queue = make_queue(CELERY_QUEUE="jobs")
     paused, free = put(queue.engine, *"ab")
@@ -240,7 +250,7 @@ def test_an_unknown_task(clock, queue, monkeypatch, end):
         queue.release(job)
     else:
         clock.advance(101)
-        assert queue.explain(job_id).codes == ["lease_expired"]
+        assert queue.explain(job_id).codes == ["lease_expired", "no_worker"]
         assert queue.engine.reclaim()
     queue.measure("worker")
     assert queue.explain(job_id).codes == ["next"]

@@ -9,6 +9,7 @@ from tests.management.manage import call
 from tests.management.output import error_of, line_with
 from tests.management.test_queue_commands import bury, put
 from vtrr_django import StoreUnavailable
+from vtrr_django.management.commands import vtrr_pause
 
 
 def test_mistyped_tenant_gets_a_warning_every_time(only_mails, capsys):
@@ -143,3 +144,13 @@ def test_durations(command, option):
     for text in ("", "m", "5x", "1h30m"):
         assert "such as 30s" in error_of(command, flag, text)
     assert "ambiguous" in error_of(command, **{option: "1,500s"})
+
+
+def test_a_subclass_keeps_its_own_tenant_option():
+    class Command(vtrr_pause.Command):
+        def add_arguments(self, parser):
+            super().add_arguments(parser)
+            parser.add_argument("--tenant")
+
+    options = Command().create_parser("manage.py", "own").parse_args(["--tenant=a"])
+    assert (options.tenant, options.partition) == ("a", None)

@@ -92,3 +92,15 @@ class JobSearch:
             return self.queue.jobs(state, partition_key=self.key, after=after, limit=PAGE_SIZE)
         history = HistoryPages(Store(self.queue.config.database), self.queue.name, self.key)
         return history.page(state, after, PAGE_SIZE, details=False)
+
+
+def find_celery_task(queue: Queue, task_id: str) -> JobStatus | None:
+    """Return the newest job with this Celery task ID, if the queue is used by ``make_fair()``."""
+    if not queue.holds_for:
+        return None
+    search = JobSearch(queue, None, SearchTerms("", task_id, see_payloads=False))
+    for state in STATES:
+        search.scan({state: None})
+        if search.jobs:
+            return queue.find(search.jobs[0].id)
+    return None

@@ -11,6 +11,7 @@ from vtrr_django.admin.permissions import SEE_PAYLOADS, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.explanation import Explanation, Reason
+from vtrr_django.models import QueueState
 from vtrr_django.queues.explain.snapshot import Snapshot
 
 
@@ -72,8 +73,9 @@ def _links(
         links.append((urls.jobs(queue, "leased", key), gettext("View its running jobs")))
     elif reason.code == "next":
         links.append((urls.jobs(queue, "leased"), gettext("View running jobs")))
+        links.append((urls.url(QueueState, "changelist"), gettext("View all queues")))
     elif reason.code == "jobs_ahead":
         links.append((urls.jobs(queue, "ready", key), gettext("View its ready jobs")))
     if may_steer and reason.code in ("concurrency_limit", "tenant_rate"):
-        links.append((urls.tenant(queue, key), gettext("Change the limit")))
+        links.append((urls.tenant(queue, key), gettext("Change its limits")))
     return links

@@ -14,6 +14,7 @@ from vtrr_django.domain.values import check_lookup_id
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession
 from vtrr_django.models import QueueState
+from vtrr_django.reports.job_search import find_celery_task
 from vtrr_django.reports.tenant_lookup import closest_key, is_valid_key, known_keys
 from vtrr_django.stats.counts import OTHER_TENANTS
 
@@ -37,7 +38,7 @@ class LookupView(AllQueuesView):
         jobs = {
             self.links.job(probe.queue.name, job_id): (markup.name(job_id), probe.queue.name)
             for probe in probes
-            if (job_id := _find_job_id(probe, query.strip()))
+            if (job_id := _find_job_id(probe, query.strip(), may_scan=not matches))
         }
         urls = [*jobs, *tenants]
         # An unavailable store may have the match that the user wants.
@@ -68,7 +69,7 @@ def _tenant_keys(probe: Probe, query: str) -> list[str]:
     return [key for key in keys if key != OTHER_TENANTS]
 
 
-def _find_job_id(probe: Probe, text: str) -> str | None:
+def _find_job_id(probe: Probe, text: str, *, may_scan: bool) -> str | None:
     """Return this ID if the queue has the job, or that of the job it was merged into."""
     try:
         check_lookup_id(text, "q")
@@ -79,4 +80,6 @@ def _find_job_id(probe: Probe, text: str) -> str | None:
         return text
     query = partial(probe.queue.find, text)
     job = None if probe.error else probe.query_database(query, "finding a finished job")
+    if may_scan and not (job or probe.error or probe.history_error):
+        job = probe.query_store(partial(find_celery_task, probe.queue, text), "finding a task")
     return job.id if job else None

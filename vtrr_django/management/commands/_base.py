@@ -48,6 +48,7 @@ class QueueCommand(BaseCommand):
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         """Return a parser whose ``int`` and ``float`` options accept any locale's format."""
+        kwargs.setdefault("conflict_handler", "resolve")  # A subclass may have its own --tenant.
         parser = super().create_parser(prog_name, subcommand, **kwargs)
         parser.register("type", int, partial(_number, int))
         parser.register("type", float, partial(_number, float))

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import asdict
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
@@ -23,6 +24,7 @@ from vtrr_django.management.commands._base import (
 )
 from vtrr_django.queues.queue import Queue
 from vtrr_django.redact import visible_arguments
+from vtrr_django.reports.job_search import find_celery_task
 
 _FIELDS = {
     "id": "Job",
@@ -30,6 +32,7 @@ _FIELDS = {
     "task_name": "Task",
     "partition_key": "Tenant",
     "status": "Status",
+    "stop_requested": "Stop requested",
     "batch_id": "Batch",
     "enqueued_at": "Enqueued",
     "started_at": "Started",
@@ -53,7 +56,9 @@ class Command(QueueCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        parser.add_argument("id", type=str.strip, metavar="ID", help="The job's id.")
+        parser.add_argument(
+            "id", type=str.strip, metavar="ID", help="A job's id, or a make_fair() task's id."
+        )
         parser.add_argument(
             "--queue", metavar="NAME", help="The job's queue. Default: search all queues."
         )
@@ -63,12 +68,14 @@ class Command(QueueCommand):
         job_id, queues = check_lookup_id(options["id"], "ID"), select_queues(options["queue"])
         found: list[tuple[JobStatus, Explanation]] = []
 
-        def search(queue: Queue) -> None:
-            if (job := queue.find(job_id)) and (explanation := queue.explain(job.id)):
+        def search(find: Callable[[Queue, str], JobStatus | None], queue: Queue) -> None:
+            if (job := find(queue, job_id)) and (explanation := queue.explain(job.id)):
                 found.append((job, explanation))
 
         runner = MultiQueueRunner(queues)
-        runner.run(search)
+        runner.run(partial(search, Queue.find))
+        if not found:
+            runner.run(partial(search, find_celery_task))
         if len(found) > 1:
             names = ", ".join(job.queue for job, _ in found)
             raise CommandError(f"Several queues have job {job_id!r}: {names}. Use --queue.")
@@ -104,7 +111,7 @@ def _json(job: JobStatus, explanation: Explanation) -> str:
 def _text(job: JobStatus, explanation: Explanation) -> str:
     values = _values(job, explanation) | {"partition_key": display_key(job.partition_key)}
     labels = _FIELDS | {"args": "Args", "kwargs": "Kwargs"}
-    lines = [f"{labels[name] + ':':<13}{_shown(value)}" for name, value in values.items() if value]
+    lines = [f"{labels[name] + ':':<16}{_shown(value)}" for name, value in values.items() if value]
     for reason in explanation.reasons:
         lines += ["", f"{reason.message} [{reason.code}]"]
         lines += [f"  {line}" for line in _details(job, reason)]
@@ -122,9 +129,13 @@ def _details(job: JobStatus, reason: Reason) -> Iterator[str]:
         yield reason.hint
     queue, tenant = f"--queue={job.queue}", f"--tenant={shlex.quote(job.partition_key)}"
     if reason.code in ("queue_paused", "queue_throttled"):
-        yield f"To end this: manage.py vtrr_resume {queue}"
+        yield f"To resume: manage.py vtrr_resume {queue}"
     elif reason.code in ("tenant_paused", "tenant_throttled"):
-        yield f"To end this: manage.py vtrr_resume {queue} {tenant}"
+        yield f"To resume: manage.py vtrr_resume {queue} {tenant}"
+    elif option := {"concurrency_limit": "--limit N", "tenant_rate": "--rate RATE"}.get(
+        reason.code
+    ):
+        yield f"To change it: manage.py vtrr_share {queue} {tenant} {option}"
 
 
 def _shown(value: object) -> str:

@@ -72,7 +72,8 @@ def _tenant_hints(queue: Queue, key: str) -> Iterator[str]:
 
 def _queue_hints(queue: Queue) -> Iterator[str]:
     """Yield what still holds back the jobs of a queue, and of those that share its rate."""
-    held = [t for t in queue.partitions() if t.ready and (t.paused or describe_throttle(t))]
+    waiting = [tenant for tenant in queue.partitions() if tenant.ready or tenant.scheduled]
+    held = [tenant for tenant in waiting if tenant.paused or tenant.throttled_until]
     if held:
         states = sorted({"paused" if tenant.paused else "throttled" for tenant in held})
         yield (

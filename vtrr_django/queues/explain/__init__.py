@@ -26,7 +26,9 @@ def explain(queue: InspectableQueue, job_id: Key, owner: str | None = None) -> E
 def explain_job(snapshot: Snapshot, job: JobInfo) -> Explanation:
     """Explain an unfinished job. Jobs that share a snapshot also share most of their queries."""
     if job.state is State.LEASED:
-        return Explanation(status="running", reasons=tuple(job_reasons.lease(snapshot, job)))
+        if reasons := list(job_reasons.lease(snapshot, job)):
+            reasons += queue_reasons.missing_worker(snapshot)
+        return Explanation(status="running", reasons=tuple(reasons))
     tenant = snapshot.tenant(job.partition_key)
     own = job_reasons.obstacles(snapshot, job)
     # A limit doesn't matter if it may end before the job is due.

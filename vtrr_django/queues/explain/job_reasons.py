@@ -28,7 +28,7 @@ def obstacles(snapshot: Snapshot, job: JobInfo) -> list[Reason]:
     is_due = snapshot.is_due(job)
     if (is_due or code == "postponed") and (reason := _identical_job(snapshot, job)):
         return [reason]
-    return [] if is_due else [_delay(job)]
+    return [] if is_due else [_delay(snapshot, job)]
 
 
 def _lock(snapshot: Snapshot, job: JobInfo) -> Reason | None:
@@ -66,7 +66,7 @@ def _identical_job(snapshot: Snapshot, job: JobInfo) -> Reason | None:
 def _unknown_task(snapshot: Snapshot, job: JobInfo) -> Reason:
     return Reason(
         code="unknown_task",
-        message=gettext("The last worker that received this job doesn't know its task."),
+        message=gettext("The job's task is not registered in the last worker that got it."),
         blocking=not snapshot.is_due(job),  # The next worker may have newer code.
         hint=gettext(
             "Define or import the task in the tasks.py of an installed app, and restart the "
@@ -75,11 +75,15 @@ def _unknown_task(snapshot: Snapshot, job: JobInfo) -> Reason:
     )
 
 
-def _delay(job: JobInfo) -> Reason:
+def _delay(snapshot: Snapshot, job: JobInfo) -> Reason:
     code, error_class, text = postponement_of(job)
+    if code == "retry" and not text and job.parent_id and snapshot.queue.holds_for:
+        # Under make_fair(), a retry is a new job, and its parent is the attempt that failed.
+        for attempt in snapshot.queue.figures.attempts(job.parent_id)[:1]:
+            error_class, text = attempt.error_class, attempt.reason
     messages = {
         "retry": gettext("The last attempt failed, and the job will be retried."),
-        "snoozed": gettext("The job has snoozed itself, and will run again later."),
+        "snoozed": gettext("The job was snoozed, and will run again later."),
         "postponed": gettext("A worker could not run the job yet, and has postponed it."),
     }
     message = messages.get(code) or gettext("The job is scheduled for later.")

@@ -95,13 +95,9 @@ def slot_limits(snapshot: Snapshot, tenant: PartitionStats) -> Iterator[Reason]:
 
 def workers(snapshot: Snapshot, tenant: PartitionStats, *, is_blocked: bool) -> Iterator[Reason]:
     """Yield why no worker takes a tenant's jobs."""
-    queue = snapshot.queue
     # A Celery process is only seen after it has received a trigger.
-    if not (
-        snapshot.has_workers or (queue.config.celery_queue and (is_blocked or snapshot.leases))
-    ):
-        message = gettext("No worker has been seen for this queue in the last minute.")
-        yield Reason(code="no_worker", message=message, hint=how_to_start_worker(queue))
+    if not (is_blocked and snapshot.queue.config.celery_queue):
+        yield from missing_worker(snapshot)
     is_late = not is_blocked and startable_seconds(snapshot.depth, tenant) >= STARVING_SECONDS
     if is_late and snapshot.is_stuck(tenant.partition_key):
         yield Reason(
@@ -109,6 +105,20 @@ def workers(snapshot: Snapshot, tenant: PartitionStats, *, is_blocked: bool) -> 
             message=gettext("An open database transaction has locked this tenant."),
             hint=gettext("If this continues, end that transaction."),
         )
+
+
+def missing_worker(snapshot: Snapshot) -> Iterator[Reason]:
+    """Yield a reason if the queue has no worker."""
+    if snapshot.has_workers:
+        return
+    hint = how_to_start_worker(snapshot.queue)
+    if snapshot.queue.config.celery_queue:
+        hint += " " + gettext(
+            "If one is running, check whether other tasks occupy it, or whether it logs “Received "
+            "unregistered task” and needs a restart with the latest code."
+        )
+    message = gettext("No worker has been seen for this queue in the last minute.")
+    yield Reason(code="no_worker", message=message, hint=hint)
 
 
 def how_to_start_worker(queue: BaseQueue) -> str:
@@ -125,8 +135,8 @@ def how_to_start_worker(queue: BaseQueue) -> str:
 def busy(snapshot: Snapshot) -> Reason:
     """Return the reason for a job that has no other."""
     hint = gettext(
-        "Running jobs in this queue: %(count)s. If the wait continues, check for long jobs in all "
-        "of the workers' queues, and run “manage.py vtrr_health”."
+        "Running jobs in this queue: %(count)s. If the wait continues, look for long jobs here "
+        "and in the workers' other queues. “manage.py vtrr_stats” counts the running jobs of each."
     )
     return Reason(
         code="next",

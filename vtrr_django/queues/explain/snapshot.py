@@ -40,9 +40,12 @@ class Snapshot:
 
     @cached_property
     def has_workers(self) -> bool:
-        from vtrr_django.stats.reader import is_active  # noqa: PLC0415 - it imports models
+        """Whether a worker was seen in the last minute. A new one leases before it reports."""
+        from vtrr_django.stats.reader import ALIVE, is_active  # noqa: PLC0415 - it imports models
 
-        return any(is_active(worker, self.now) for worker in self.queue.figures.workers())
+        if any(is_active(worker, self.now) for worker in self.queue.figures.workers()):
+            return True
+        return any(job.leased_at and self.now - job.leased_at <= ALIVE for job in self.leases)
 
     @cached_property
     def leases(self) -> list[JobInfo]:
