@@ -62,8 +62,9 @@ def test_after_sigkill_only_tasks_that_may_repeat_or_never_started_run(
 @pytest.mark.slow
 def test_max_timeouts_counts_starts_instead_of_expired_leases(open_site):
     with open_site("redis", "redis", MAX_TIMEOUTS=1) as site:
-        tasks.late.delay("late", ["wait", site.flag()])
         work.delay("not started")
+        # This one comes last, because it runs alone after its expired lease.
+        tasks.late.delay("late", ["wait", site.flag()])
         assert len(site.queue.lease(2)) == 2
         site.expire_leases()
         worker = site.start_worker("prefork")
@@ -72,7 +73,7 @@ def test_max_timeouts_counts_starts_instead_of_expired_leases(open_site):
         worker.kill()
         site.expire_leases()
         site.start_worker("prefork")
-        assert site.outcomes(2) == ["WorkerLostError", COMPLETED]
+        assert site.outcomes(2) == [COMPLETED, "WorkerLostError"]
         assert sorted(site.labels()) == ["late", "not started"]
 
 
