@@ -52,7 +52,7 @@ class JobDetailView(QueueView):
     def get(self, request: HttpRequest, quoted_id: str) -> HttpResponse:
         name, job_id = self.queue.name, unquote_job_id(quoted_id)
         title = gettext("Job %(id)s") % {"id": markup.truncate_middle(job_id)}
-        context: dict[str, Any] = {"title": title, "job_id": job_id}
+        context: dict[str, Any] = {"title": title, "job_label": title, "job_id": job_id}
         job: Any = None
         now = None
         try:
