@@ -90,12 +90,13 @@ def test_a_suspect_waits_for_running_jobs_and_a_retry_waits_for_it(open_site):
         )
         site.heard("start", count=2)
         consume(site, worker, "plain-2")
-        later = site.enqueue("plain", "later")
         [message_id] = site.message_ids("retried")
         site.heard("state", message_id, count=2)  # Celery reports the retry and each postponement.
         assert not site.starts("suspect")
         running.touch()
         site.heard("start", "suspect")
+        # Until now, a trigger that had already passed the gate could still have leased this job.
+        later = site.enqueue("plain", "later")
         received = worker.err.count(f"[{message_id}] received")
         until(lambda: worker.err.count(f"[{message_id}] received") > received, "a retry")
         assert (len(site.starts("retried")), site.queue("plain").stats()["ready"]) == (1, 1)
