@@ -372,7 +372,10 @@ class Machine(RuleBasedStateMachine):
         for job_id, old in zip(ids, list(map(self.queue.find, ids)), strict=True):
             if restart:
                 del self.steps[job_id]
-            self._accept_again(old, old.id, {None}, resumes=bool(self.steps[job_id]))
+            # A member of an unfinished batch is pending again, so cancelling that deletes it.
+            rejoins = not old.kwargs["kind"] and old.batch_id not in self.finished | self.cancelled
+            owners = {old.batch_id if rejoins else None}
+            self._accept_again(old, old.id, owners, resumes=bool(self.steps[job_id]))
 
     @precondition(_failed)
     @rule()
