@@ -10,6 +10,7 @@ from importlib import import_module
 from typing import Any
 
 from django.apps import AppConfig, apps
+from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate
 from django.utils.translation import gettext_lazy
 
@@ -51,6 +52,7 @@ class VTRRConfig(AppConfig):
         from vtrr_django.conf.task_backends import fair_backends
         from vtrr_django.connections import schemas
         from vtrr_django.core.base import attach_all
+        from vtrr_django.db import sqlite_greenlets
         from vtrr_django.db.steps_orm import DjangoOrm
         from vtrr_django.domain.context.current_tenant import follow
         from vtrr_django.domain.steps.orm import Orm
@@ -58,6 +60,7 @@ class VTRRConfig(AppConfig):
 
         checks.register()
         Orm.installed = DjangoOrm()
+        connection_created.connect(sqlite_greenlets.install)
         post_migrate.connect(_install_procedures, sender=self)
         if fair_backends():
             with suppress(ImportError):  # Declaring a task reports a missing or old backport.

@@ -7,6 +7,8 @@ to 0.1 seconds, and so can keep missing the few milliseconds in which a worker r
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 TAKE_LOCK = "DELETE FROM vtrr_django_queuestate WHERE 0"
@@ -20,18 +22,25 @@ def wait_until_unlocked(connection: Any) -> None:
     """Poll the write lock each millisecond until it is free."""
     # The driver's connection keeps this out of assertNumQueries().
     driver = connection.connection
-    with connection.wrap_database_errors:
-        [(timeout,)] = driver.execute("PRAGMA busy_timeout").fetchall()
+    with connection.wrap_database_errors, polling(driver) as timeout:
         attempts = min(timeout, MAX_MILLISECONDS)
-        try:
-            driver.execute("PRAGMA busy_timeout = 1")
-            while attempts and not _is_unlocked(driver):
-                attempts -= 1
-        finally:
-            driver.execute(f"PRAGMA busy_timeout = {timeout:d}")
+        while attempts and not is_unlocked(driver):
+            attempts -= 1
 
 
-def _is_unlocked(driver: sqlite3.Connection) -> bool:
+@contextmanager
+def polling(driver: sqlite3.Connection) -> Iterator[int]:
+    """Make statements wait for only one millisecond, and yield the usual number."""
+    [(timeout,)] = driver.execute("PRAGMA busy_timeout").fetchall()
+    try:
+        driver.execute("PRAGMA busy_timeout = 1")
+        yield timeout
+    finally:
+        driver.execute(f"PRAGMA busy_timeout = {timeout:d}")
+
+
+def is_unlocked(driver: sqlite3.Connection) -> bool:
+    """Return whether the connection gets the write lock. A transaction then keeps it."""
     try:
         driver.execute(TAKE_LOCK)
     except sqlite3.OperationalError as error:

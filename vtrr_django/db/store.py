@@ -28,7 +28,7 @@ from django.utils import timezone
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.functional import cached_property
 
-from vtrr_django.db import sequences
+from vtrr_django.db import sequences, sqlite_greenlets
 from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.db.deadlines import NoReply, own_calls
 from vtrr_django.db.dialect import Dialect, dialect_of
@@ -118,6 +118,8 @@ class Store:
         connection = self.connection
         if connection.vendor != "sqlite" or not in_transaction(connection):
             return
+        if sqlite_greenlets.is_green():
+            sqlite_greenlets.yield_while_locked(connection)
         try:
             # The driver's connection keeps this out of assertNumQueries().
             with connection.wrap_database_errors:

@@ -20,6 +20,7 @@ from vtrr_django.db.cursor import Cursor, insert_chunks, placeholders
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.procedures import Declined
+from vtrr_django.db.sqlite_greenlets import is_green
 from vtrr_django.db.sqlite_lock import wait_until_unlocked
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
@@ -99,7 +100,7 @@ class Enqueuer:
         return ids
 
     def _wait_for_sqlite(self) -> None:
-        if not self.store.in_transaction:
+        if not self.store.in_transaction and not is_green():  # Its writes poll by themselves.
             self.store.call(lambda cursor: wait_until_unlocked(self.store.connection))
 
     def _activate(
