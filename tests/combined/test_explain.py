@@ -321,3 +321,13 @@ def test_a_removed_job_leaves_no_error_in_redis(clock, queue, is_due):
     queue.erase("b")
     queue.purge()
     assert commands.read(("HLEN", commands.keys["lease_info"])) == [0]
+
+
+@pytest.mark.stores("redis")
+def test_erasing_removes_the_errors_that_an_old_process_left_in_redis(queue):
+    ids, commands = put(queue.engine, *"bc"), queue.engine.commands
+    queue.retry(queue.lease(2)[0], 600, reason="kept")
+    left = [value for number in range(2500) for value in (number, "0 0 private")]
+    commands.call("HSET", commands.keys["lease_info"], *left)
+    assert queue.erase("a").done
+    assert {one.decode() for one in commands.call("HKEYS", commands.keys["lease_info"])} == set(ids)

@@ -22,4 +22,7 @@ def erase_tenant(
     for _ in outbox.drain():
         yield {}
     yield from erase_history(store, commands.queue, key, release_ids)
+    cursor = 0  # This doesn't yield, because a scan that restarts after a timeout might never end.
+    while cursor := int(commands.run("erase_reasons", cursor)):
+        pass
     commands.run("erase_partition", key)
