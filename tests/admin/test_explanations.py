@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from django.core.management import CommandError
 
 from tests.admin.helpers import get_page, job_url, lookup_url, post_forms, queue_url, submit
 from tests.admin.test_batches import badges
@@ -85,3 +86,5 @@ def test_a_celery_task_id_finds_its_waiting_retry(queue, root, monkeypatch):
     assert root.get(lookup_url("task-7")).url == job_url(queue, retry)
     data = json.loads(call("vtrr_job", "task-7", "--json"))
     assert (data["id"], data["reasons"][0]["error"]) == (retry, "Oops")
+    with pytest.raises(CommandError, match="only some jobs are searched for a Celery task id"):
+        call("vtrr_job", "task-8")

@@ -46,6 +46,11 @@ _FIELDS = {
 
 _MAX_VALUE_LENGTH = 500
 
+_CELERY_ADVICE = (
+    " In a long queue, only some jobs are searched for a Celery task id. The admin's search of "
+    "that queue can continue further."
+)
+
 
 class Command(QueueCommand):
     """Print a job, and why it is waiting."""
@@ -87,6 +92,7 @@ class Command(QueueCommand):
                 f"Job {job_id!r} was not found in these queues: "
                 f"{', '.join(queue.name for queue in queues)}. It may have been cancelled or "
                 "pruned, or the transaction that enqueued it has not been committed."
+                + (_CELERY_ADVICE if any(queue.holds_for for queue in queues) else "")
             )
 
 
