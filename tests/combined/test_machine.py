@@ -28,6 +28,8 @@ from tests.combined.attempts import Attempt, obey
 from tests.combined.clock import Clock
 from tests.combined.locks import LOCKS, LockRules
 from vtrr_django import Discard, JobStopped, JobYielded, QuotaExceeded, Snooze, current_job
+from vtrr_django.domain.job import batch_status
+from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -373,8 +375,9 @@ class Machine(RuleBasedStateMachine):
             if restart:
                 del self.steps[job_id]
             # A member of an unfinished batch is pending again, so cancelling that deletes it.
-            rejoins = not old.kwargs["kind"] and old.batch_id not in self.finished | self.cancelled
-            owners = {old.batch_id if rejoins else None}
+            ended = {"", *self.finished, *self.cancelled}
+            names = batch_status.owners(load_options(old.payload))
+            owners = {None if name in ended else name for name in names}
             self._accept_again(old, old.id, owners, resumes=bool(self.steps[job_id]))
 
     @precondition(_failed)
