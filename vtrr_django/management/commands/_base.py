@@ -1,4 +1,4 @@
-"""The base class, options and messages that the commands share."""
+"""The commands' base classes, and how they report errors."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import contextlib
 import io
 import os
 import sys
-from argparse import SUPPRESS, ArgumentTypeError
+from argparse import ArgumentTypeError
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
@@ -15,22 +15,28 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.db import Error as DatabaseFailure
 from django.db import connections
 
-from vtrr_django.conf import get_config
 from vtrr_django.conf.numbers import (
     AmbiguousNumberError,
     Number,
     parse_number,
-    parse_seconds,
     seconds_option,
 )
 from vtrr_django.connections import schemas
 from vtrr_django.db.deadlines import own_calls
 from vtrr_django.domain.context.repeatable import repeatable
-from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
+from vtrr_django.management.commands._messages import (
+    quoted,
+)
+from vtrr_django.management.commands._options import (
+    add_queue_argument,
+    add_tenant_argument,
+    require_tenant,
+    select_queue,
+)
 from vtrr_django.models import Job, JobResult
-from vtrr_django.queues.queue import Queue, get_queue
+from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
 from vtrr_django.reports.tenant_lookup import check_tenant
 
@@ -171,14 +177,6 @@ class PauseCommand(TenantCommand):
         return MultiQueueRunner(all_queues()), key
 
 
-def seconds_argument(text: str) -> float:
-    """Parse an option in seconds, which can have a unit."""
-    try:
-        return parse_seconds(text)
-    except ValueError as error:
-        raise ArgumentTypeError(str(error)) from error
-
-
 def _number(kind: type[Number], text: str) -> Number:
     try:
         return parse_number(text, kind)
@@ -230,90 +228,6 @@ def _describe_error(error: Exception, noun: str, verb: str) -> str:
     return (before if done else "") + str(error).strip()
 
 
-def add_queues_argument(parser: CommandParser, default: str = "all configured queues") -> None:
-    """Add ``--queue``, for any number of queues."""
-    parser.add_argument(
-        "--queue",
-        action="extend",
-        nargs="+",
-        metavar="NAME",
-        help=f"Queue names, separated by commas or spaces. Can be repeated. Default: {default}.",
-    )
-
-
-def add_queue_argument(parser: CommandParser) -> None:
-    """Add ``--queue``, for one queue."""
-    parser.add_argument(
-        "--queue",
-        metavar="NAME",
-        help="The queue's name. Required if more than one queue is configured.",
-    )
-
-
-def add_tenant_argument(parser: CommandParser, help_text: str, *, alias: bool = True) -> None:
-    """Add ``--tenant`` and its alias ``--partition``. Both set ``options["partition"]``."""
-    # They are separate arguments, because call_command() only accepts one name for each.
-    parser.add_argument("--tenant", dest="partition", metavar="KEY", help=help_text)
-    if alias:
-        parser.add_argument("--partition", metavar="KEY", help="An alias of --tenant.")
-    # --tenant would make this abbreviation of --traceback ambiguous.
-    parser.add_argument("--t", dest="traceback", action="store_true", help=SUPPRESS)
-
-
-def require_tenant(options: dict[str, Any]) -> None:
-    """Raise CommandError, with the exit status of a usage error, if no tenant was specified."""
-    if options["partition"] is None:
-        raise CommandError("--tenant is required.", returncode=2)
-
-
-def add_noinput_argument(parser: CommandParser) -> None:
-    """Add ``--noinput``."""
-    parser.add_argument(
-        "--noinput",
-        "--no-input",
-        action="store_false",
-        dest="interactive",
-        help="Do not prompt for confirmation.",
-    )
-
-
-def select_queues(names: str | Sequence[str] | None) -> list[Queue]:
-    """Return the named queues, or all configured queues for None."""
-    if names is None:
-        return all_queues()
-    selected = _split_names(names)
-    for name in selected:
-        get_config(name)  # Raises UnknownQueueError.
-    return [get_queue(name) for name in selected]
-
-
-def _split_names(names: str | Sequence[str]) -> list[str]:
-    """Split at commas and whitespace, which a queue's name cannot contain."""
-    values = [names] if isinstance(names, str) else names
-    split = " ".join(values).replace(",", " ").split()
-    # A blank value is kept, so that it is reported as an unknown queue.
-    return list(dict.fromkeys(split or values))
-
-
-def select_queue(name: str | None) -> Queue:
-    """Return the named queue, or the only configured queue for None."""
-    if name is not None:
-        names = _split_names(name)
-        if len(names) > 1:
-            raise CommandError(
-                f"--queue: Must be one queue, not {len(names)} ({', '.join(names)}). Run this "
-                "command once for each queue."
-            )
-        return select_queues(names)[0]
-    queues = all_queues()
-    if len(queues) > 1:
-        raise CommandError(
-            f"--queue is required because {len(queues)} queues are configured: "
-            f"{', '.join(queue.name for queue in queues)}."
-        )
-    return queues[0]
-
-
 def require_tables(queues: Iterable[Queue]) -> None:
     """Raise CommandError if a database hasn't been migrated. Skip unavailable databases."""
     for alias in dict.fromkeys(queue.engine.transaction_alias for queue in queues):
@@ -326,54 +240,3 @@ def require_tables(queues: Iterable[Queue]) -> None:
                     f'Database {alias!r} is missing vtrr_django tables. Run "manage.py migrate '
                     f'--database={alias}" first.'
                 )
-
-
-def describe_scope(key: str | None, queue: Queue) -> str:
-    """Return ``tenant KEY in queue NAME``, or ``queue NAME``."""
-    return f"queue {queue.name}" if key is None else f"tenant {quoted(key)} in queue {queue.name}"
-
-
-def describe_throttle(stats: PartitionStats | QueueStats) -> str:
-    """Return ``throttled until TIME``, or "" if the tenant or queue isn't throttled."""
-    end = stats.throttled_until
-    return "" if end is None else f"throttled until {end:%Y-%m-%d %H:%M:%S} UTC"
-
-
-def quoted(key: str) -> str:
-    """Return a tenant key in quotes, with invisible characters escaped."""
-    return '""' if key == "" else repr(str(key))
-
-
-def display_key(key: str) -> str:
-    """Return a tenant key for a table. It is quoted only if it is empty or has outer spaces."""
-    return key if key and key == key.strip() else quoted(key)
-
-
-def count_waiting(queue: Queue, key: str | None) -> tuple[int, int]:
-    """Return the numbers of ready and scheduled jobs of a queue or tenant."""
-    if key is None:
-        stats = queue.depth()
-        return stats.ready, stats.scheduled
-    tenants = queue.partitions(key)
-    return sum(tenant.ready for tenant in tenants), sum(tenant.scheduled for tenant in tenants)
-
-
-def describe_backlog(queue: Queue, key: str | None) -> str:
-    """Describe the waiting jobs after an action. A failure to count them isn't an error."""
-    try:
-        ready, scheduled = count_waiting(queue, key)
-    except StoreUnavailable as error:
-        return f"Could not count the waiting jobs: {error}"
-    return f"Waiting jobs: {ready:,} ready, {scheduled:,} scheduled."
-
-
-PRUNE_PROGRESS = ("finished job", "removed")
-
-
-def prune_history(queue: Queue) -> str:
-    """Prune a queue's history and describe the result."""
-    removed = queue.prune()
-    return (
-        f"Removed {pluralize(removed['completed'], 'completed job')} and "
-        f"{pluralize(removed['failed'], 'failed job')} from queue {queue.name}."
-    )

@@ -10,7 +10,7 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.conf.numbers import parse_number
-from vtrr_django.management.commands._base import add_queues_argument, seconds_argument
+from vtrr_django.management.commands._options import add_queues_argument, seconds_argument
 
 _UNITS = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
 

@@ -7,7 +7,8 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.domain.values import pluralize
-from vtrr_django.management.commands._base import QueueCommand, add_queue_argument, select_queue
+from vtrr_django.management.commands._base import QueueCommand
+from vtrr_django.management.commands._options import add_queue_argument, select_queue
 
 
 class Command(QueueCommand):

@@ -9,14 +9,12 @@ from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job.erasure import Erasure
-from vtrr_django.management.commands._base import (
-    MultiQueueRunner,
-    QueueCommand,
+from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
+from vtrr_django.management.commands._messages import describe_scope, quoted
+from vtrr_django.management.commands._options import (
     add_noinput_argument,
     add_queues_argument,
     add_tenant_argument,
-    describe_scope,
-    quoted,
     require_tenant,
     seconds_argument,
     select_queues,

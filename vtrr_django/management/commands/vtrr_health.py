@@ -9,7 +9,8 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.health import STATUSES, Finding, HealthReport, check_health
-from vtrr_django.management.commands._base import QueueCommand, add_queues_argument, select_queues
+from vtrr_django.management.commands._base import QueueCommand
+from vtrr_django.management.commands._options import add_queues_argument, select_queues
 
 
 class Command(QueueCommand):

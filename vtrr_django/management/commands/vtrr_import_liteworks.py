@@ -14,7 +14,8 @@ from vtrr_django.contrib.liteworks.report import ImportReport, Status, import_wa
 from vtrr_django.contrib.liteworks.rows import ImportOptions
 from vtrr_django.contrib.liteworks.source import open_file
 from vtrr_django.domain.values import check_partition_key, pluralize
-from vtrr_django.management.commands._base import QueueCommand, add_queue_argument, select_queue
+from vtrr_django.management.commands._base import QueueCommand
+from vtrr_django.management.commands._options import add_queue_argument, select_queue
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues.queue import Queue
 

@@ -16,12 +16,9 @@ from django.core.serializers.json import DjangoJSONEncoder
 from vtrr_django.domain.job.explanation import Explanation, Reason
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.values import check_lookup_id
-from vtrr_django.management.commands._base import (
-    MultiQueueRunner,
-    QueueCommand,
-    display_key,
-    select_queues,
-)
+from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
+from vtrr_django.management.commands._messages import display_key
+from vtrr_django.management.commands._options import select_queues
 from vtrr_django.queues.queue import Queue
 from vtrr_django.redact import visible_arguments
 from vtrr_django.reports.job_search import find_celery_task

@@ -6,14 +6,9 @@ from typing import Any
 
 from django.core.management.base import CommandParser
 
-from vtrr_django.management.commands._base import (
-    PRUNE_PROGRESS,
-    MultiQueueRunner,
-    QueueCommand,
-    add_queues_argument,
-    prune_history,
-    select_queues,
-)
+from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
+from vtrr_django.management.commands._messages import PRUNE_PROGRESS, prune_history
+from vtrr_django.management.commands._options import add_queues_argument, select_queues
 
 
 class Command(QueueCommand):

@@ -8,12 +8,9 @@ from django.core.management.base import CommandParser
 
 from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.values import pluralize
-from vtrr_django.management.commands._base import (
-    TenantCommand,
-    add_noinput_argument,
-    count_waiting,
-    describe_scope,
-)
+from vtrr_django.management.commands._base import TenantCommand
+from vtrr_django.management.commands._messages import count_waiting, describe_scope
+from vtrr_django.management.commands._options import add_noinput_argument
 
 
 class Command(TenantCommand):

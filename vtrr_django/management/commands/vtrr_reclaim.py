@@ -10,14 +10,9 @@ from django.core.management.base import CommandParser
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import count_progress
 from vtrr_django.execution.maintenance import MAX_FIRING_SECONDS, OPTIONAL_STEPS, STEPS
-from vtrr_django.management.commands._base import (
-    PRUNE_PROGRESS,
-    MultiQueueRunner,
-    QueueCommand,
-    add_queues_argument,
-    prune_history,
-    select_queues,
-)
+from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
+from vtrr_django.management.commands._messages import PRUNE_PROGRESS, prune_history
+from vtrr_django.management.commands._options import add_queues_argument, select_queues
 from vtrr_django.queues.queue import Queue
 from vtrr_django.schedules.discovery import load_schedules
 

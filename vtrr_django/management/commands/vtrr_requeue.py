@@ -11,11 +11,11 @@ from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import count_progress
-from vtrr_django.management.commands._base import (
-    QueueCommand,
+from vtrr_django.management.commands._base import QueueCommand
+from vtrr_django.management.commands._messages import quoted
+from vtrr_django.management.commands._options import (
     add_queue_argument,
     add_tenant_argument,
-    quoted,
     select_queue,
 )
 from vtrr_django.queues.controls import MAX_PER_REQUEUE

@@ -8,8 +8,8 @@ from typing import Any
 
 from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.management.commands._base import (
-    PauseCommand,
+from vtrr_django.management.commands._base import PauseCommand
+from vtrr_django.management.commands._messages import (
     describe_backlog,
     describe_scope,
     describe_throttle,

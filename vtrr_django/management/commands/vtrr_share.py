@@ -9,7 +9,8 @@ from django.core.management.base import CommandParser
 from vtrr_django.conf.rates import rate_warning
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.exceptions import count_progress
-from vtrr_django.management.commands._base import TenantCommand, describe_throttle, quoted
+from vtrr_django.management.commands._base import TenantCommand
+from vtrr_django.management.commands._messages import describe_throttle, quoted
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.tenant_lookup import idle_tenants
 

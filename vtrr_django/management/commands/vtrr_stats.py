@@ -21,14 +21,11 @@ from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import queue_state, tenant_state
-from vtrr_django.management.commands._base import (
-    MultiQueueRunner,
-    QueueCommand,
+from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
+from vtrr_django.management.commands._messages import describe_throttle, display_key, quoted
+from vtrr_django.management.commands._options import (
     add_queues_argument,
     add_tenant_argument,
-    describe_throttle,
-    display_key,
-    quoted,
     seconds_argument,
     select_queues,
 )

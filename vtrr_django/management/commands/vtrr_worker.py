@@ -25,8 +25,9 @@ from vtrr_django.connections import DjangoHooks, close_before_fork
 from vtrr_django.domain.context.environment import original_environment
 from vtrr_django.exceptions import UnknownQueueError
 from vtrr_django.execution.summary import format_summary
-from vtrr_django.management.commands._base import QueueCommand, require_tables, select_queues
+from vtrr_django.management.commands._base import QueueCommand, require_tables
 from vtrr_django.management.commands._logging import log_to_stderr
+from vtrr_django.management.commands._options import select_queues
 from vtrr_django.management.commands._worker_options import (
     add_worker_arguments,
     check_options,
