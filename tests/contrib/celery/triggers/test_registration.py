@@ -245,7 +245,9 @@ def test_eager(app, queue):
 
 
 @pytest.mark.stores("sqlite", "redis")
-def test_an_eager_batch_calls_back(app, make_queue):
+@pytest.mark.parametrize("seconds", [0, 60], ids=["slow", "quick"])
+def test_an_eager_batch_calls_back(app, make_queue, monkeypatch, seconds):
+    monkeypatch.setattr("vtrr_django.execution.maintenance.FINISH_BATCHES_SECONDS", seconds)
     app.conf.task_always_eager = True
     queue, seen = make_queue(CELERY_QUEUE="eager"), []
     job = queue.task(seen.append, bind=False, name=queue.name)

@@ -8,6 +8,7 @@ import signal
 import threading
 import time
 from collections.abc import Hashable
+from dataclasses import replace
 from functools import partial
 from typing import Any, cast
 
@@ -66,6 +67,12 @@ class CeleryMaintenanceThread(MaintenanceThread):
         """Send a trigger as soon as the broker is available."""
         self._unsent += 1
         self.wake()
+
+    def finish_remaining_batches(self) -> None:
+        """Finish the batches that the step "archive" had no time for."""
+        finish = partial(self._queue.finish_batches, changed_only=True)
+        for step in self.steps(["finish"]):
+            replace(step, action=finish).try_run()
 
     def tick(self) -> float:
         prepare_thread()
@@ -126,10 +133,12 @@ class Consumer:
         self.call_back()
         self.maintenance.run_now("measure")
 
-    def call_back(self) -> None:
+    def call_back(self, *, eager: bool = False) -> None:
         """Finish the batches whose last members have run in this process."""
         if self.tracker.monitor.has_run_members:
             self.maintenance.run_now("archive")
+            if eager:  # No maintenance thread will continue.
+                self.maintenance.finish_remaining_batches()
 
 
 def _on_overdue(lease: Lease) -> None:

@@ -48,7 +48,7 @@ def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
         with ExitStack() as stack:
             if eager:
                 stack.enter_context(borrowed_connections())
-                stack.callback(consumer.call_back)  # There is no maintenance thread.
+                stack.callback(consumer.call_back, eager=True)
             _Trigger(consumer, task, eager, pool_gate, slot).run(retried)
     finally:
         if pool_gate is not None:
