@@ -121,20 +121,26 @@ def disposable_redis(_private_redis):
 
 
 @pytest.fixture
-def make_queue(store, settings):
-    """A function that configures a new queue in the store and returns it."""
+def make_queues(store, settings):
+    """A function that configures a new queue in the store for each dict, and returns them."""
     queues = []
 
-    def make(**config):
-        name = store.new_name()
-        settings.VTRR = {"QUEUES": {name: store.settings(**config)}}
-        queues.append(get_queue(name))
-        return queues[-1]
+    def make(*configs):
+        declared = {store.new_name(): store.settings(**config) for config in configs}
+        settings.VTRR = {"QUEUES": declared}
+        queues.extend(map(get_queue, declared))
+        return queues[-len(configs) :]
 
     yield make
     for queue in queues:  # The system checks would report them.
         queue.schedules.clear()
         queue.runnables.clear()
+
+
+@pytest.fixture
+def make_queue(make_queues):
+    """A function that configures a new queue in the store and returns it."""
+    return lambda **config: make_queues(config)[0]
 
 
 @pytest.fixture

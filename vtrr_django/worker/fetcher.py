@@ -312,7 +312,8 @@ class Fetcher:
             version=queue.version,
             epoch=self._epoch,
         )
-        if queue is not executor.queue or now - executor.since >= TURN_SECONDS:
+        # A call that only saves outcomes precedes a switch, so it must not begin another turn.
+        if count and (queue is not executor.queue or now - executor.since >= TURN_SECONDS):
             executor.since = now
         if count:
             queue.closed_until = 0.0  # The lease reports it again, unless the queue was resumed.
