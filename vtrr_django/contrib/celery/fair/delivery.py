@@ -33,7 +33,7 @@ class Observer(Protocol):
     """Hears from deliveries, in any thread. Each ends once, with an outcome."""
 
     def on_ready(self, delivery: Delivery) -> None: ...
-    def on_start(self) -> None: ...
+    def on_start(self, delivery: Delivery) -> None: ...
     def on_end(self, delivery: Delivery) -> None: ...
 
 
@@ -155,7 +155,7 @@ class Delivery:
     def _on_accepted(self, celery_callback: Callable[..., Any], *args: Any) -> None:
         self.lease.started_at = time.monotonic()
         celery_callback(*args)
-        self._observer.on_start()
+        self._observer.on_start(self)
 
     def _on_result(self, celery_callback: Callable[..., Any], result: Any) -> None:
         if result == NOT_STARTED:

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import math
 import time
+from collections import defaultdict
 from collections.abc import Callable
+from fractions import Fraction
+from functools import partial
 from typing import Any, Final
 
 from vtrr_django.connections import DjangoHooks
@@ -20,6 +23,7 @@ from vtrr_django.contrib.celery.fair.way_back import forward
 from vtrr_django.contrib.celery.gate import gate
 from vtrr_django.contrib.celery.pool import has_processes
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, OutcomeKind
+from vtrr_django.domain.leasing.queue_shares import level
 from vtrr_django.domain.leasing.suspects import DRAIN_SECONDS
 from vtrr_django.execution.leases import Lease, drain
 from vtrr_django.execution.logs import label, logger
@@ -43,7 +47,9 @@ class Feeder(BackgroundThread):
         self.slots = Slots(wake_loop, self.wake)
         self.order: QueueOrder | None = None
         self._fair = fair
-        self._wanted = 0
+        self._room = Fraction()  # The pool's free slots. A short job fills a part of one.
+        self._held: defaultdict[str, Fraction] = defaultdict(Fraction)
+        self._prefetch_count = 0
         self._has_processes = False
         self._suspect: Delivery | None = None
         self._feeds: dict[str, Feed] = {}
@@ -54,7 +60,8 @@ class Feeder(BackgroundThread):
         consumer, order, was_closed = self.slots.consumer, self.order, gate.is_closed
         self.slots.withdraw_stuck()
         self._collect()
-        self._wanted, consumed = 0, self._consumed(consumer)
+        self._room = Fraction()
+        consumed = self._consumed(consumer)
         if consumed and not (was_closed or self.slots.is_stopped):
             self._has_processes = has_processes(consumer.pool)
             self.slots.size = internals.pool_size(consumer)
@@ -62,18 +69,25 @@ class Feeder(BackgroundThread):
                 feed.tracker.slots = self.slots.size if feed in consumed.values() else 0
             if order is not None and len(consumed_queues(consumer)) > 1:
                 # An earlier queue's new task waits for no more than Celery would have prefetched.
-                most = (consumer.prefetch_multiplier or self.slots.ahead + 1) - 1
-                self.slots.ahead = min(self.slots.ahead, most)
-            self._wanted = self.slots.wanted(consumer.initial_prefetch_count)
+                most = (consumer.prefetch_multiplier or math.inf) - 1
+                for name, ahead in self.slots.ahead.items():
+                    self.slots.ahead[name] = int(min(ahead, most))
+            self._prefetch_count = consumer.initial_prefetch_count
+            self._held = self.slots.held(self._prefetch_count)
+            self._room = max(Fraction(), self.slots.size - sum(self._held.values(), Fraction()))
         now = time.monotonic()
         turns = consumed.values() if order is None else order.serve(consumed, self)
+        level(
+            (feed.share for feed in self._feeds.values()),
+            busy=(feed.share for feed in turns if feed.is_busy),
+        )
         self._take_turns([feed for feed in turns if max(feed.poll_at, feed.paused_until) <= now])
         self._start_suspect()
         self.slots.notify()
         if was_closed and not gate.is_closed:
             return now
         due = [feed.paused_until for feed in self._feeds.values() if feed.tracker.has_pending]
-        for feed in consumed.values() if self._wanted > 0 else ():
+        for feed in consumed.values() if self._room else ():
             if feed in turns or feed.poll_at > now:  # The others wait for an earlier queue.
                 due.append(max(feed.poll_at, feed.paused_until))
         if not self.slots.is_stopped:
@@ -82,43 +96,64 @@ class Feeder(BackgroundThread):
 
     def _take_turns(self, due: list[Feed]) -> None:
         """Divide the pool's room between these feeds, and save the outcomes of all."""
-        for feed in sorted(self._feeds.values(), key=lambda feed: feed.served_at):
-            count = 0
+        for feed in sorted(self._feeds.values(), key=partial(_rank, self._held)):
+            part = Fraction()
             if feed in due:
-                count = max(0, math.ceil(self._wanted / len(due)))
+                part = self._part_of(feed, due)
                 due.remove(feed)
-            if count or (feed.tracker.has_pending and feed.paused_until <= time.monotonic()):
-                self._lease(feed, count)
+            if part or (feed.tracker.has_pending and feed.paused_until <= time.monotonic()):
+                self._lease(feed, part)
             while feed.unsaved and not feed.tracker.has_pending:  # A crash would lose the outcome.
                 gate.leave(feed.unsaved.pop())
 
-    def _lease(self, feed: Feed, count: int) -> None:
-        before = self.slots.load()
-        for lease in feed.call(count, 1 + self.slots.ahead):
+    def _part_of(self, feed: Feed, due: list[Feed]) -> Fraction:
+        """Deal the free slots to these feeds one at a time, and return how many ``feed`` gets."""
+        if len(due) == 1:
+            return self._room
+        held, room = self._held.copy(), self._room
+        while room:
+            name = min(due, key=partial(_rank, held)).queue.name
+            part = min(room, 1 - held[name] % 1)
+            held[name] += part
+            room -= part
+        return held[feed.queue.name] - self._held[feed.queue.name]
+
+    def _lease(self, feed: Feed, slots: Fraction) -> None:
+        size = 1 + self.slots.ahead[feed.queue.name]
+        self._fill(feed.call(math.ceil(slots * size), size))
+
+    def _fill(self, leases: list[Lease]) -> None:
+        """Accept jobs, and subtract the slots that they fill from the pool's room."""
+        if not leases:
+            return
+        name = leases[0].job.queue
+        before = self.slots.held(self._prefetch_count)[name]
+        for lease in leases:
             self._accept(lease)
-        self._wanted -= self.slots.load() - before
+        self._held = self.slots.held(self._prefetch_count)
+        self._room = max(Fraction(), self._room - (self._held[name] - before))
 
     def empty(self, feed: Feed) -> bool:
         """Give a feed all of the pool's room. Return whether it has no more jobs to offer."""
         if feed.paused_until > time.monotonic():
             return True
-        if self._wanted <= 0:
+        if not self._room:
             return False
-        self._lease(feed, self._wanted)
-        if not feed.poll_at and self._wanted > 0:
+        self._lease(feed, self._room)
+        if not feed.poll_at and self._room:
             self.wake()
         return bool(feed.poll_at)
 
     def empty_of(self, feed: Feed, is_urgent: Callable[[Feed], bool]) -> bool:
         """Do the same while a feed's next job is urgent, which only leasing it can show."""
-        while self._wanted > 0:
+        while self._room:
             if feed.paused_until > time.monotonic() or not (leases := feed.call(1)):
                 return True
             if not is_urgent(feed):
                 leases[0].outcome = leases[0].release_outcome()
                 feed.tracker.defer(leases)
                 return True
-            self._wanted -= self._accept(leases[0])
+            self._fill(leases)
         return False
 
     def finalize(self) -> None:
@@ -151,8 +186,8 @@ class Feeder(BackgroundThread):
             self._feeds |= {feed.queue.name: feed for feed in feeds}
         return {name: self._feeds[queue.name] for name, queue in queues.items()}
 
-    def _accept(self, lease: Lease) -> bool:
-        """Make a job wait for the pool, or else give it an outcome and return False."""
+    def _accept(self, lease: Lease) -> None:
+        """Make a job wait for the pool, or else give it an outcome."""
         job = lease.job
         if job.options is None or CELERY_MESSAGE not in job.options:
             problem = "Job %s was postponed. Queue %s uses make_fair() and cannot run other jobs."
@@ -169,11 +204,10 @@ class Feeder(BackgroundThread):
                 elif self._fair.needs_broker(job.task_name):  # Its sender didn't know the task.
                     lease.outcome = forward(lease, message, self._fair.app)
                 elif self._add(lease, message):
-                    return True
+                    return
             except (AttributeError, KeyError, TypeError, ValueError) as error:
                 lease.outcome = fail(lease, error)
         lease.tracker.defer([lease])
-        return False
 
     def _add(self, lease: Lease, message: HeldMessage) -> bool:
         """Hold a prefork pool's suspect back, because a container's processes are killed together.
@@ -196,7 +230,7 @@ class Feeder(BackgroundThread):
         if (suspect := self._suspect) is None:
             return
         has_waited = time.monotonic() > suspect.lease.received_at + DRAIN_SECONDS
-        if has_waited or not (self.slots.load() or self.slots.ended):
+        if has_waited or self.slots.is_empty:
             self._suspect = None
             self.slots.add(suspect)
 
@@ -205,10 +239,15 @@ class Feeder(BackgroundThread):
         for delivery in drain(self.slots.ended):
             lease, feed = delivery.lease, self._feeds[delivery.lease.job.queue]
             feed.poll_at = 0.0  # The task may have sent another, or kept its tenant at its limit.
+            feed.share.lead += lease.runtime or 0.0
             runtime = lease.runtime or math.inf
             most = feed.tracker.config.prefetch - 1 if runtime < SHORT_SECONDS else 0
-            self.slots.ahead = min(most, math.ceil(PREFETCH_SECONDS / runtime))
+            self.slots.ahead[feed.queue.name] = min(most, math.ceil(PREFETCH_SECONDS / runtime))
             if lease.outcome and lease.outcome.kind is OutcomeKind.RELEASE:
                 feed.poll_at = time.monotonic() + POLL_SECONDS  # Let other workers go first.
             feed.tracker.defer([lease])
             feed.unsaved.append(delivery.slot)
+
+
+def _rank(held: defaultdict[str, Fraction], feed: Feed) -> tuple[int, float, float]:
+    return feed.share.rank(math.floor(held[feed.queue.name]))

@@ -14,6 +14,7 @@ from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.gate import Slot
 from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.domain.job import Renewal
+from vtrr_django.domain.leasing.queue_shares import QueueShare
 from vtrr_django.domain.leasing.request import Wait, assign_slots
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.store_threads import StoreThreads
@@ -38,12 +39,18 @@ class Feed:
     def __init__(self, queue: Queue, feeder: BackgroundThread, fair: FairOptions) -> None:
         self.queue = queue
         self.tracker = LeaseTracker(queue.source, feeder.worker_id, feeder.hooks)
-        self.poll_at = self.paused_until = self.called_at = self.served_at = 0.0
+        self.poll_at = self.paused_until = self.called_at = 0.0
+        self.share = QueueShare()
         self.priority: int | None = None
         self.unsaved: list[Slot] = []
         self._fair = fair
         self.tracker.on_wait = self._on_wait
         self.tracker.before_mark = self._refund_starts
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether its last lease found jobs, and its store is working."""
+        return self.priority is not None and not self.tracker.outage.failures
 
     def _refund_starts(self, leases: Collection[Lease]) -> None:
         """Keep a shutdown from using up the starts of tasks that may run again."""
@@ -81,7 +88,7 @@ class Feed:
         if count:
             self.priority = max((lease.job.priority for lease in leases), default=None)
         if leases:
-            self.served_at = now
+            self.share.last_turn = now
         if count and len(leases) == count:
             self.poll_at = 0.0
         return leases

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
-from collections import deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable
+from fractions import Fraction
 from itertools import islice
 from typing import Any, Final, Protocol
 
@@ -36,14 +38,14 @@ class Slots:
     Attributes:
         consumer: Celery's consumer while it is connected.
         size: How many tasks the pool can run at once.
-        ahead: How many more jobs to lease for each of those.
+        ahead: How many more jobs to lease for each of those, by the queue's name.
         ended: Deliveries whose outcomes the feeder has not collected.
     """
 
     def __init__(self, wake_loop: Callable[[], object], wake_feeder: Callable[[], object]) -> None:
         self.consumer: Any = None
         self.size = 1
-        self.ahead = 0
+        self.ahead: Counter[str] = Counter()
         self.ended: deque[Delivery] = deque()
         self.wake_loop, self.wake_feeder = wake_loop, wake_feeder
         self._all: dict[Delivery, None] = {}  # In the order of their leases.
@@ -59,23 +61,36 @@ class Slots:
 
     # The feeder calls these methods.
 
-    def wanted(self, prefetch_count: int) -> int:
-        """Return how many jobs to lease. Parked jobs use no slot, up to Celery's prefetch count."""
-        parked = sum(delivery.is_parked for delivery in self._all.copy())
-        parked = min(parked, prefetch_count or parked)
-        return self.size * (1 + self.ahead) + parked - self.load()
+    def held(self, prefetch_count: int) -> defaultdict[str, Fraction]:
+        """Return how many slots each queue's leased jobs fill, including the jobs leased ahead.
 
-    def load(self) -> int:
-        """Count the leased jobs. A prefetch is full until it ends, and a large job counts more."""
-        count, prefetches = 0, set()
+        A prefetch is full until it ends, and a large job counts more. Parked jobs use no slot, up
+        to Celery's prefetch count.
+        """
+        jobs, prefetches = Counter[str](), {}
+        parking = prefetch_count or math.inf
         for delivery in self._all.copy():
-            if delivery.lease.prefetch is None or delivery.is_parked:
-                count += 1 + int(self.ahead * delivery.fullness)
+            name, is_parked = delivery.lease.job.queue, delivery.is_parked
+            if delivery.lease.prefetch is None or is_parked:
+                jobs[name] += 1 + int(self.ahead[name] * delivery.fullness)
             else:
-                prefetches.add(delivery.lease.prefetch)
+                prefetches[delivery.lease.prefetch] = name
+            if is_parked and parking:
+                jobs[name] -= 1
+                parking -= 1
         # Until its outcomes are collected, the store would count a prefetch against its tenant.
-        prefetches.update(filter(None, (delivery.lease.prefetch for delivery in self.ended.copy())))
-        return count + len(prefetches) * (1 + self.ahead)
+        for delivery in self.ended.copy():
+            if delivery.lease.prefetch is not None:
+                prefetches[delivery.lease.prefetch] = delivery.lease.job.queue
+        for name in prefetches.values():
+            jobs[name] += 1 + self.ahead[name]
+        slots = {name: Fraction(count, 1 + self.ahead[name]) for name, count in jobs.items()}
+        return defaultdict(Fraction, slots)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether every leased job has ended, and its outcome has been collected."""
+        return not (self._all or self.ended)
 
     def add(self, delivery: Delivery) -> None:
         """Accept a leased job. Call :meth:`notify` afterwards."""
@@ -129,9 +144,9 @@ class Slots:
         self._ready.append(delivery)
         self._fill_pool()
 
-    def on_start(self) -> None:
+    def on_start(self, delivery: Delivery) -> None:
         """Lease the next prefetch while the pool is busy, so that no task waits for the feeder."""
-        if self.ahead and len(self._all) <= 2 * self.size:
+        if self.ahead[delivery.lease.job.queue] and len(self._all) <= 2 * self.size:
             self.wake_feeder()
 
     def on_end(self, delivery: Delivery) -> None:
@@ -143,7 +158,7 @@ class Slots:
         if self._ready:
             self._fill_pool()
         ends_prefetch = slot is not delivery and slot not in self._in_pool
-        if len(self._all) < self.size or ends_prefetch or not self.ahead:
+        if len(self._all) < self.size or ends_prefetch or not self.ahead[delivery.lease.job.queue]:
             self.wake_feeder()
 
     def _fill_pool(self) -> None:
