@@ -34,3 +34,21 @@ def test_a_job_gets_the_next_free_slot_during_a_flood_in_another_queue(make_queu
         until(lambda: default in starts, "the upload")
     # The slots may be refilled while the notification is on its way.
     assert starts.index(default) - before <= 3 * slots
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("slots", "lengths"), [(4, [0.6, 0.1]), (1, [0.4, 0.1]), (2, [0.4, 0.1, 0.2])]
+)
+def test_busy_queues_get_equal_parts_of_the_time(make_queues, slots, lengths):
+    queues = make_queues(*[{"COST": "runtime"}] * len(lengths))
+    seconds = dict(zip(queues, lengths, strict=True))
+    starts = []
+    with working(*queues, slots=slots):
+        for queue in queues:
+            sleeper(queue, starts).queue("large", [{"args": [seconds[queue]]}] * 150)
+            until(lambda queue=queue: starts.count(queue) >= slots, "a busy worker")
+        since = len(starts)
+        until(lambda: sum(map(seconds.get, starts[since:])) >= 4 * slots, "some rounds")
+    used = [starts[since:].count(queue) * seconds[queue] for queue in queues]
+    assert min(used) / max(used) > 0.5

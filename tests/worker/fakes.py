@@ -34,7 +34,6 @@ INTERNALS = {
     "limit_clock": "execution.time_limits.time",
     "first_pause": "execution.logs.FIRST_PAUSE",
     "longest_pause": "execution.logs.LONGEST_PAUSE",
-    "turn_seconds": "worker.fetcher.TURN_SECONDS",
     "poll_clock": "worker.fetcher.time",
     "prefetch_seconds": "worker.executor.PREFETCH_SECONDS",
     "batch_clock": "worker.executor.time",

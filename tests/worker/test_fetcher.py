@@ -235,14 +235,15 @@ def idle_slots(run: Running) -> int:
 # -- several sources -------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("seconds", "expected"), [(0.0, "abc" * 3), (1000.0, "aaabbbccc")])
+@pytest.mark.parametrize(("seconds", "expected"), [(1.0, "abc" * 3), (1 / 32, "aabbccabc")])
 def test_sources_take_turns_and_outcomes_are_saved_first(monkeypatch, seconds, expected):
-    tune(monkeypatch, turn_seconds=seconds)
+    tune(monkeypatch, poll_clock=(clock := Clock()))
     order: list[str] = []
     sources = [MemorySource(name, prefetch=1) for name in ("a", "b", "c")]
 
     def job(context: TaskContext) -> None:
         order.extend(source.name for source in sources if source.leased)
+        clock.now += seconds
 
     for source in sources:
         source.task(job)
@@ -286,9 +287,8 @@ def test_a_source_that_hangs_leaves_the_others_alone():
         ill.go.set()
 
 
-def test_slots_are_spread_over_the_sources(monkeypatch):
+def test_slots_are_spread_over_the_sources():
     """Long jobs of one queue do not end up on every executor while another has work."""
-    tune(monkeypatch, turn_seconds=0.0)
     slow, quick = MemorySource("slow"), MemorySource("quick")
     go = threading.Event()
     slow.task(lambda context: go.wait(60))

@@ -281,7 +281,7 @@ def test_a_report_during_an_empty_poll_causes_another():
 
 
 def test_wakeups_that_find_nothing_are_spaced_out(monkeypatch):
-    monkeypatch.setattr(fetcher, "MAX_WAKE_GAP", 0.015)
+    monkeypatch.setattr("vtrr_django.worker.poll_state.MAX_WAKE_GAP", 0.015)
     made, executor = make_fetcher(HOUR, HOUR), fetcher.ExecutorState()
     gaps = []
     for found in (0, 0, 0, 1):

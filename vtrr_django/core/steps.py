@@ -104,18 +104,35 @@ class StepRows:
         ``runtime`` is in seconds. Return True to yield to another tenant, False to run for another
         ``TIME_SLICE``, or None to check again later.
         """
-        engine, limiter = self.queue.engine, self.queue.limits.limiter
-        if limiter is not None and limiter.add_status(QueueStats()).rate_limited:
+        engine = self.queue.engine
+        if self._is_rate_limited():
             return None  # The other tenant is not waiting for a slot.
         standings = engine.standings([job.partition_key], job)
         turn = next_turn(standings, engine.config, job.weight, runtime)
-        if turn is None or (turn.rival is not None and not self._claim(turn.rival)):
+        if turn is None or (turn.rival is not None and not self.claim(turn.rival)):
             return None
         if turn.advance:
             engine.advance(job.partition_key, turn.advance)
         return turn.rival is not None
 
-    def _claim(self, rival: Standing) -> bool:
+    def refund_weight(self, job: LeasedJob) -> None:
+        """Make a slice that yields to another queue cost one turn, like any other but the last."""
+        engine = self.queue.engine
+        if engine.config.cost != "weight" or job.weight == 1:
+            return
+        if (own := engine.standings([job.partition_key], job).own) is not None:
+            engine.advance(job.partition_key, (1 - job.weight) / own.share)
+
+    def next_tenant(self) -> Standing | None:
+        """Return the first tenant that could start a job now, if there is one."""
+        waiting = self.standings(()).waiting
+        return waiting[0] if waiting and not self._is_rate_limited() else None
+
+    def _is_rate_limited(self) -> bool:
+        limiter = self.queue.limits.limiter
+        return limiter is not None and limiter.add_status(QueueStats()).rate_limited
+
+    def claim(self, rival: Standing) -> bool:
         """Record that a job yields its slot to tenant ``rival``. Return False if another does."""
 
         def write(cursor: Cursor) -> bool:

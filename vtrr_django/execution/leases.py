@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
@@ -108,6 +108,13 @@ class Lease:
         return Outcome(kind=OutcomeKind.RELEASE, job_id=job.id, token=job.token, runtime=runtime)
 
 
+class OtherQueues(Protocol):
+    """Decides whether a resumable job of ``tracker`` yields to another queue of its worker."""
+
+    def want_slot(self, tracker: LeaseTracker) -> bool: ...
+    def claim_slot(self, tracker: LeaseTracker) -> bool: ...
+
+
 class LeaseTracker:
     """One worker's leases on one queue.
 
@@ -126,6 +133,7 @@ class LeaseTracker:
         grants_grace: Whether other workers get time to reconnect after a possible outage.
         slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
         is_stopping: Returns whether resumable jobs should yield, so that the worker can exit.
+        other_queues: The queues that resumable jobs can yield to, if the worker has any.
         interrupts: Whether resumable jobs yield at every opportunity, for tests.
         is_costly: Whether the store's last reply asked for fewer and larger leases.
     """
@@ -147,6 +155,7 @@ class LeaseTracker:
         self.grants_grace = False
         self.slots = 0
         self.is_stopping: Callable[[], bool] = lambda: False
+        self.other_queues: OtherQueues | None = None
         self.interrupts = False
         self.is_costly = False
         self.log_extra = {"queue": self.name, "worker_id": worker_id}

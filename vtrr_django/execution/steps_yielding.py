@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 _LOST: Final = "It has lost its lease."
 _TEST: Final = "A test interrupted it."
-_TURN: Final = "It is another tenant's turn."
+_TURN: Final = "It is another tenant's or queue's turn."
 _LIMIT: Final = "It has used half of its time limit."
 _PAUSED: Final = "Its tenant or queue is paused."
 _REFUSED: Final = "It has caught an error that fails it."
@@ -73,7 +73,7 @@ class Slice(Keeper):
         self._length = self._tracker.config.time_slice
         limit = runnable.soft_time_limit or runnable.time_limit
         self._limit = limit if self._length is not None else None
-        self._turn_began = self._started_at
+        self._turn_began = self._first_turn_began = self._started_at
         self._not_before = 0.0
         self._reason = self._obstacle = ""
         self._reported: Values | None = None
@@ -128,6 +128,7 @@ class Slice(Keeper):
 
     def extend_turn(self, seconds: float) -> None:
         self._turn_began += seconds
+        self._first_turn_began += seconds
         self._limit = self._limit and self._limit + seconds
 
     def after_commit(self, callback: Callable[[], None]) -> None:
@@ -203,7 +204,14 @@ class Slice(Keeper):
             return _PAUSED
         if self._limit and now > self._started_at + self._limit / 2:
             return _LIMIT
-        return _TURN if self._has_rivals(now) else ""
+        return _TURN if self._has_rival_queues(now) or self._has_rivals(now) else ""
+
+    def _has_rival_queues(self, now: float) -> bool:
+        """Return whether the job has run for ``TIME_SLICE``, and another queue is owed its slot."""
+        if self._length is None or now < self._first_turn_began + self._length:
+            return False
+        others = self._tracker.other_queues
+        return others is not None and others.want_slot(self._tracker)
 
     def _has_rivals(self, now: float) -> bool:
         """Return whether the job has run for ``TIME_SLICE``, and other tenants are waiting."""
@@ -216,10 +224,21 @@ class Slice(Keeper):
     def _loses_turn(self, now: float) -> bool:
         slices = self._slices
         self._not_before = now + slices.interval
+        if self._has_rival_queues(now) and self._call(self._give_slot_to_other_queue):
+            return True
+        if not self._has_rivals(now):
+            return False
         ends = self._call(partial(slices.store.take_turn, self._job, now - self._started_at))
         if ends is False:
             self._turn_began = now
         return bool(ends)
+
+    def _give_slot_to_other_queue(self) -> bool:
+        others = self._tracker.other_queues
+        if others is None or not others.claim_slot(self._tracker):
+            return False
+        self._slices.store.refund_weight(self._job)
+        return True
 
     def _yield(self, reason: str) -> NoReturn:
         self._reason = self._reason or reason

@@ -3,7 +3,8 @@
 A queue is active while leasing finds jobs, and any executor may then lease from it. After an empty
 result it is idle, and only one executor polls it. An executor that saves outcomes always leases in
 the same call. When all queues are idle, one executor waits on a timer for the next poll and the
-others sleep, so adding executors doesn't add polls.
+others sleep, so adding executors doesn't add polls. If several queues are active or due for a poll,
+``domain/leasing/queue_shares.py`` decides between them.
 
 If the store reports new jobs, or a rate limit lets the next job start, a *wake-up* makes the next
 poll due immediately. Every idle worker wakes up, so a worker that keeps finding nothing responds to
@@ -23,9 +24,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
+from vtrr_django.domain.leasing.queue_shares import level
 from vtrr_django.domain.leasing.request import Wait
 from vtrr_django.execution.leases import LeaseTracker
-from vtrr_django.execution.logs import Outage
+from vtrr_django.worker.poll_state import PollState
 
 TURN_SECONDS = 0.05
 """How long an executor stays on one queue while other queues also have work.
@@ -35,44 +37,6 @@ Switching costs an extra call to save the last outcomes. Longer turns delay the 
 
 ALONE_SECONDS = 60.0
 """How long a job that should run alone waits for other jobs. They may never end."""
-
-MIN_WAKE_GAP, MAX_WAKE_GAP = 0.005, 0.2
-"""The time between wake-ups starts at 0, and doubles within this range while they find no jobs."""
-
-
-@dataclass(slots=True, eq=False)
-class PollState:
-    """When a worker next polls one queue. The fetcher's lock guards it, and times are monotonic.
-
-    A queue is ``active`` while leasing finds jobs, and is otherwise polled at ``poll_at``. A
-    notification sets ``wake_at`` instead, so that a call under way cannot postpone it. Until
-    ``closed_until``, a rate or throttle lets no job start. ``version`` counts changes, and
-    ``executors`` the threads that are serving the queue.
-    """
-
-    tracker: LeaseTracker
-    outage: Outage
-    active: bool = False
-    polling: bool = False
-    poll_at: float = 0.0
-    empty_polls: int = 0
-    empty_at: float = -math.inf
-    version: int = 0
-    executors: int = 0
-    last_turn: int = 0
-    empty_epoch: int = -1
-    wake_at: float = math.inf
-    woken_at: float = 0.0
-    wake_gap: float = 0.0
-    closed_until: float = 0.0
-
-    @property
-    def due_at(self) -> float:
-        return min(self.poll_at, self.wake_at)
-
-    def wake_after(self, at: float) -> None:
-        """Schedule an early poll for ``at``, or later if recent ones found no jobs."""
-        self.wake_at = min(self.wake_at, max(at, self.woken_at + self.wake_gap))
 
 
 @dataclass(slots=True, eq=False)
@@ -133,6 +97,7 @@ class Fetcher:
         self._timer: object = None
         self._busy = 0
         self._turns = 0
+        self._charged_at = time.monotonic()
         self._epoch = 0
         self._final_epoch = -1
         self._background_calls = 0
@@ -153,8 +118,7 @@ class Fetcher:
             while True:
                 finished = self._is_finished()
                 now = time.monotonic()
-                paused = finished or self._budget <= 0 or self._alone or self.is_paused()
-                queue = None if paused else self._choose(executor, now)
+                queue = None if finished or self._is_on_hold() else self._choose(executor, now)
                 if (
                     executor.has_outcomes
                     and executor.queue is not None
@@ -165,7 +129,8 @@ class Fetcher:
                     self._changed.notify_all()
                     return None
                 if queue is not None:
-                    if waited and queue.tracker.config.counts_slots:
+                    was_idle = waited or not (queue.active or queue is executor.queue)
+                    if was_idle and queue.tracker.config.counts_slots:
                         # The new jobs may be long, and each tenant in a prefetch counts as running.
                         executor.prefetch_sizes.pop(queue.tracker, None)
                     wanted = executor.prefetch_sizes.get(queue.tracker, 1)
@@ -189,9 +154,11 @@ class Fetcher:
                 queue.empty_epoch = max(queue.empty_epoch, turn.epoch)
                 queue.empty_at = time.monotonic()
                 if turn.conclusive and queue.version == turn.version:
-                    queue.empty_polls += 1
-                    quiet = queue.empty_polls >= self._max_empty
-                    self._mark_idle(queue, self._backoff_interval if quiet else self._poll_interval)
+                    self._back_off(queue)
+            else:
+                # The outcomes may have made a job ready, and this call didn't try to lease it.
+                queue.wake_after(queue.closed_until)
+                self._update_timer(queue)
 
     def failed(self, turn: Turn, exc: BaseException) -> None:
         queue = turn.queue
@@ -204,6 +171,40 @@ class Fetcher:
             is_new = turn.conclusive or not queue.outage.failures
             if is_new and queue.version == turn.version:
                 self._mark_idle(queue, queue.outage.failed(exc))
+
+    def rivals(self, tracker: LeaseTracker) -> list[PollState]:
+        """Return the queues that would get a slot if this one gave it up, provided they have a job.
+
+        There are none while a thread is free.
+        """
+        with self._changed:
+            if self._busy < tracker.slots or self.stopping or self._is_on_hold():
+                return []
+            self._charge()
+            own = next(queue for queue in self._queues if queue.tracker is tracker)
+            afterwards = own.executors - 1, own.share.lead
+            return [one for one in self._queues if (one.executors, one.share.lead) <= afterwards]
+
+    def check(self, queue: PollState, has_job: Callable[[LeaseTracker], bool]) -> bool:
+        """Poll a queue with ``has_job`` instead of a lease. If no poll is due, return False."""
+        with self._changed:
+            now, version = time.monotonic(), queue.version
+            if not (queue.active or self._is_due(queue, now)):
+                return False
+            queue.begin_poll(now)
+        try:
+            found = has_job(queue.tracker)
+        except Exception as error:  # noqa: BLE001 - a later poll tries again
+            with self._changed:
+                self._mark_idle(queue, queue.outage.failed(error))
+            return False
+        with self._changed:
+            queue.outage.recovered()
+            if found:
+                self._on_jobs_found(queue, drained=False)
+            elif queue.version == version:
+                self._back_off(queue)
+        return found
 
     def wake(self, tracker: LeaseTracker | None = None, *, released: int = 0) -> None:
         """Poll one queue, or all if None, now. ``released`` jobs stop counting for --max-jobs."""
@@ -228,8 +229,7 @@ class Fetcher:
         with self._changed:
             queue.closed_until = at if wait.whole_queue else 0.0
             queue.wake_after(at)
-            if self._timer_at > queue.due_at:
-                self._changed.notify()  # An idle executor must set the timer.
+            self._update_timer(queue)
 
     @contextmanager
     def background_call(self) -> Iterator[None]:
@@ -273,7 +273,24 @@ class Fetcher:
 
     # The following methods require the lock.
 
+    def _is_on_hold(self) -> bool:
+        return self._budget <= 0 or self._alone or self.is_paused()
+
+    def _charge(self) -> None:
+        """Add the threads' time to their queues. Call it before a queue gains or loses a thread."""
+        if len(self._queues) == 1:
+            return
+        now = time.monotonic()
+        for queue in self._queues:
+            queue.share.lead += queue.executors * (now - self._charged_at)
+        self._charged_at = now
+        level(
+            (queue.share for queue in self._queues),
+            busy=(queue.share for queue in self._queues if queue.active),
+        )
+
     def _on_jobs_found(self, queue: PollState, *, drained: bool) -> None:
+        self._charge()  # The queue gets no credit for the time in which it was idle.
         queue.empty_polls, queue.wake_gap = 0, 0.0
         queue.version += 1
         quiet_until = queue.empty_at + self._poll_interval
@@ -286,11 +303,15 @@ class Fetcher:
             self._changed.notify(2 if was_active else 1)
         else:
             queue.poll_at = quiet_until
-            if self._timer_at > queue.due_at:
-                self._changed.notify()  # An idle executor must set the timer.
+            self._update_timer(queue)
+
+    def _update_timer(self, queue: PollState) -> None:
+        if self._timer_at > queue.due_at:
+            self._changed.notify()  # An idle executor must set the timer.
 
     def _end_turn(self, executor: ExecutorState) -> None:
         if executor.busy and executor.queue is not None:
+            self._charge()
             executor.busy = False
             executor.queue.executors -= 1
             self._busy -= 1
@@ -316,24 +337,22 @@ class Fetcher:
         if count and (queue is not executor.queue or now - executor.since >= TURN_SECONDS):
             executor.since = now
         if count:
-            queue.closed_until = 0.0  # The lease reports it again, unless the queue was resumed.
-        if count and queue.wake_at <= now:
-            queue.wake_at, queue.woken_at = math.inf, now
-            queue.wake_gap = min(MAX_WAKE_GAP, max(MIN_WAKE_GAP, 2 * queue.wake_gap))
+            queue.begin_poll(now)
+        self._charge()
         executor.queue = queue
         executor.busy = True
         queue.executors += 1
         queue.polling |= is_poll
         self._busy += 1
         self._turns += 1
-        queue.last_turn = self._turns
+        queue.share.last_turn = self._turns
         self._budget -= count
         if len(self._queues) > 1 and self._timer is None:
             self._changed.notify()  # An idle executor must set the timer for the other queues.
         return turn
 
     def _choose(self, executor: ExecutorState, now: float) -> PollState | None:
-        """Pick a job thread's queue: its own for ``TURN_SECONDS``, then one with fewest threads."""
+        """Pick a job thread's queue: its own for ``TURN_SECONDS``, then the least served one."""
         best: PollState | None = None
         for queue in self._queues:
             own = queue is executor.queue and executor.has_outcomes
@@ -341,10 +360,7 @@ class Fetcher:
                 continue
             if queue is executor.queue and now - executor.since < TURN_SECONDS:
                 return queue
-            if best is None or (queue.executors, queue.last_turn) < (
-                best.executors,
-                best.last_turn,
-            ):
+            if best is None or queue.rank < best.rank:
                 best = queue
         return best
 
@@ -360,6 +376,11 @@ class Fetcher:
             and queue.empty_epoch != self._epoch
             and not queue.outage.failures
         )
+
+    def _back_off(self, queue: PollState) -> None:
+        queue.empty_polls += 1
+        quiet = queue.empty_polls >= self._max_empty
+        self._mark_idle(queue, self._backoff_interval if quiet else self._poll_interval)
 
     def _mark_idle(self, queue: PollState, pause: float) -> None:
         queue.active = False
@@ -385,7 +406,7 @@ class Fetcher:
 
     def _wait(self, now: float) -> None:
         due = min((queue.due_at for queue in self._queues if not queue.polling), default=math.inf)
-        if self._budget <= 0 or self._alone or self.is_paused() or due >= self._timer_at:
+        if self._is_on_hold() or due >= self._timer_at:
             self._changed.wait()
             return
         self._timer_at, timer = due, object()

@@ -23,6 +23,7 @@ from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.executor import Executor, WatchingParent
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
+from vtrr_django.worker.lookout import Lookout
 from vtrr_django.worker.shared_store import share_stores
 from vtrr_django.worker.shutdown import Flusher, join_all, release_leases
 from vtrr_django.worker.slow_prefetches import SlowPrefetches
@@ -93,7 +94,9 @@ class Supervisor:
             )
             for number in range(concurrency)
         ]
-        self._watchdog = watchdog
+        self._watchers: list[Watchdog | Lookout] = [watchdog]
+        if len(trackers) > 1:
+            self._watchers.append(Lookout(trackers, fetcher))
         self._threads = [self._store_threads(store) for store in self._stores]
         self._slow_prefetches = [
             SlowPrefetches(one, fetcher, self._executors) for one in self._threads
@@ -115,7 +118,7 @@ class Supervisor:
                 try:
                     for threads in self._threads:
                         threads.start(self._start)
-                    self._start(self._watchdog)
+                    self._start(*self._watchers)
                     self._wait_for_first_reclaim()
                     self._wait_for_schedules(FIRST_RECLAIM_SECONDS)
                     self._start(*self._executors)
@@ -242,7 +245,7 @@ class Supervisor:
             if executor not in self._exited or self._failure
         ]
         background = [thread for threads in self._threads for thread in threads.background]
-        return [*background, self._watchdog, *executors]
+        return [*background, *self._watchers, *executors]
 
     def _handle(self, message: Notice | None) -> None:
         if message is Notice.STOP and not self._stop_requested:
@@ -344,10 +347,11 @@ class Supervisor:
         """Stop all threads. Abandon those that are blocked in a store or a job."""
         self.fetcher.stop()
         background = [thread for threads in self._threads for thread in threads.stop()]
-        self._watchdog.stop()
+        for watcher in self._watchers:
+            watcher.stop()
         timeout = JOIN_ABORTED_SECONDS if self.aborted else JOIN_SECONDS
         flushed = [flusher for flusher in self._flushers if flusher.done]
-        join_all([*self._exited, *background, self._watchdog, *flushed], timeout)
+        join_all([*self._exited, *background, *self._watchers, *flushed], timeout)
         listeners = [thread for threads in self._threads for thread in threads.listeners]
         join_all(listeners, JOIN_ABORTED_SECONDS)  # One may be waiting to connect.
         for shared in self._shared_stores.values():

@@ -39,7 +39,7 @@ class Worker:
     """Leases jobs and runs them in threads. It can run repeatedly until ``stop()`` is called.
 
     Args:
-        sources: The queues, which are served in turn.
+        sources: The queues, which get equal parts of the worker's time while they are busy.
         worker_id: 1 to 255 characters. By default, each run gets a new ``host:pid:random`` id.
         concurrency: The number of jobs that run at once.
         poll_interval: Seconds between polls while a queue is empty.

@@ -1,0 +1,59 @@
+"""What a worker knows about one of its queues: whether it has jobs, and when to poll it."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field
+
+from vtrr_django.domain.leasing.queue_shares import QueueShare
+from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.execution.logs import Outage
+
+MIN_WAKE_GAP, MAX_WAKE_GAP = 0.005, 0.2
+"""The time between wake-ups starts at 0, and doubles within this range while they find no jobs."""
+
+
+@dataclass(slots=True, eq=False)
+class PollState:
+    """When a worker next polls one queue. The fetcher's lock guards it, and times are monotonic.
+
+    A queue is ``active`` while leasing finds jobs, and is otherwise polled at ``poll_at``. A
+    notification sets ``wake_at`` instead, so that a call under way cannot postpone it. Until
+    ``closed_until``, a rate or throttle lets no job start. ``version`` counts changes, and
+    ``executors`` the threads that are serving the queue.
+    """
+
+    tracker: LeaseTracker
+    outage: Outage
+    active: bool = False
+    polling: bool = False
+    poll_at: float = 0.0
+    empty_polls: int = 0
+    empty_at: float = -math.inf
+    version: int = 0
+    executors: int = 0
+    share: QueueShare = field(default_factory=QueueShare)
+    empty_epoch: int = -1
+    wake_at: float = math.inf
+    woken_at: float = 0.0
+    wake_gap: float = 0.0
+    closed_until: float = 0.0
+
+    @property
+    def due_at(self) -> float:
+        return min(self.poll_at, self.wake_at)
+
+    @property
+    def rank(self) -> tuple[int, float, float]:
+        return self.share.rank(self.executors)
+
+    def wake_after(self, at: float) -> None:
+        """Schedule an early poll for ``at``, or later if recent ones found no jobs."""
+        self.wake_at = min(self.wake_at, max(at, self.woken_at + self.wake_gap))
+
+    def begin_poll(self, now: float) -> None:
+        """Use up a wake-up that is due, because the store is about to be queried."""
+        self.closed_until = 0.0  # A lease reports it again, unless the queue was resumed.
+        if self.wake_at <= now:
+            self.wake_at, self.woken_at = math.inf, now
+            self.wake_gap = min(MAX_WAKE_GAP, max(MIN_WAKE_GAP, 2 * self.wake_gap))
