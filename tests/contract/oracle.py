@@ -14,8 +14,10 @@ from vtrr_django.domain.leasing.fairness import (
     after_charge,
     after_lease,
     after_release,
+    after_run,
     overhead,
 )
+from vtrr_django.domain.leasing.rounds import after_joining, round_start
 
 TRANSITIONS: dict[State, frozenset[State]] = {
     State.SCHEDULED: frozenset({State.READY, State.CANCELLED}),
@@ -49,6 +51,7 @@ class _Partition:
     ready: list[tuple[tuple[int, int], str]] = field(default_factory=list)
     leased: set[str] = field(default_factory=set)
     virtual_time: float = 0.0
+    leased_tag: float = 0.0
     share: float = 1.0
     limit: int | None = None
     paused: bool = False
@@ -305,15 +308,29 @@ class FairQueue:
             part.starts.append(self.now)
         tag = part.virtual_time
         if self.measured:
-            self.virtual_time = max(self.virtual_time, waiting[0].virtual_time)
+            self._advance(part, waiting[0].virtual_time)
             part.virtual_time = after_charge(tag, overhead(0), 0.0, part.share, self.virtual_time)
         else:
-            self.virtual_time = max(self.virtual_time, tag)
+            self._advance(part, tag)
             for passed_over in waiting[: waiting.index(part)]:
                 passed_over.virtual_time = tag
-            part.virtual_time = after_lease(tag, job.weight, part.share)
+            part.virtual_time = after_lease(tag, job.weight, part.share, self.virtual_time)
         self._update(job.partition)
+        if tag == self.virtual_time and part.leased_tag < round_start(tag):
+            self._join_round(part)
         return job
+
+    def _advance(self, part: _Partition, to: float) -> None:
+        if to > self.virtual_time:
+            self.virtual_time = part.leased_tag = to
+
+    def _join_round(self, part: _Partition) -> None:
+        part.leased_tag = current = self.virtual_time
+        parts = self._partitions.values()
+        members = sum(one.leased_tag >= round_start(current) for one in parts)
+        tags = [one.virtual_time for one in parts if one.candidate and self.measured]
+        end = max([part.virtual_time, *tags])
+        self._advance(part, after_joining(current, members, lambda: end))
 
     def _choose(self, waiting: list[_Partition], slot: object, reserved: bool) -> _Partition | None:
         """Return the first partition that may have a slot."""
@@ -333,9 +350,10 @@ class FairQueue:
 
     def _charge(self, job: _Job, runtime: float) -> None:
         part = self._partitions[job.partition]
-        part.virtual_time = after_charge(
+        part.virtual_time, current = after_run(
             part.virtual_time, runtime - job.charged, runtime, part.share, self.virtual_time
         )
+        self._advance(part, current)
         job.charged = runtime
         if runtime:
             part.quick = runtime < QUICK_SECONDS
@@ -346,7 +364,7 @@ class FairQueue:
         part.leased.remove(job_id)
         if self.measured and not self._others_wait(job):
             self._charge(job, runtime)
-            self.virtual_time = part.virtual_time  # Nothing is owed for capacity that was idle.
+            self._advance(part, part.virtual_time)  # Nothing is owed for capacity that was idle.
         elif self.measured and job.contested:
             self._charge(job, runtime)
         return job
@@ -357,4 +375,4 @@ class FairQueue:
         if not any(part.ready or part.leased for part in self._partitions.values()):
             self.virtual_time = FIRST_TAG
             for part in self._partitions.values():
-                part.virtual_time = 0.0
+                part.virtual_time = part.leased_tag = 0.0

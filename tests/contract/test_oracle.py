@@ -24,6 +24,7 @@ from tests.contract.oracle import TRANSITIONS, FairQueue
 from tests.contract.stores import Store, one_sql_store
 from vtrr_django.domain.job import LeasedJob, NewJob, OutcomeKind, Renewal
 from vtrr_django.domain.job.states import State
+from vtrr_django.domain.leasing.fairness import MAX_LEAD_SECONDS
 from vtrr_django.domain.settings.rates import check_rate
 
 pytestmark = pytest.mark.extended
@@ -112,6 +113,12 @@ class Machine(RuleBasedStateMachine):
         for job_id in dead:
             self.oracle.bury(job_id)
             self.dead.append(self.jobs.pop(job_id).new)
+
+    def _before_charge(self, live: Live) -> None:
+        """Give new SQL jobs their tags now, if the charge may advance the queue's virtual time."""
+        [tenant] = self.engine.partitions(partition_key=live.new.partition_key)
+        if self.measured and self.store.joins and tenant.lag * tenant.share > MAX_LEAD_SECONDS:
+            self.engine._reclaimer.sweep()
 
     def _leased(self) -> list[Live]:
         return [self.jobs[x] for x in sorted(self.oracle.leased())]
@@ -204,6 +211,7 @@ class Machine(RuleBasedStateMachine):
         assert live.leased is not None
         if self.oracle.default_rate:
             runtime = runtime or 0.25  # 0 refunds the job's token, which test_rates.py covers.
+        self._before_charge(live)
         done = self.engine.finish([outcome(kind, live.leased, delay=delay, runtime=runtime)])
         self.turn += 1
         job_id = live.new.id
@@ -228,6 +236,7 @@ class Machine(RuleBasedStateMachine):
     def ack_and_lease_next(self, data: Any, runtime: float) -> None:
         live = data.draw(st.sampled_from(self._leased()))
         assert live.leased is not None
+        self._before_charge(live)
         done, leased = self.engine.finish_and_lease(
             [outcome(OutcomeKind.ACK, live.leased, runtime=runtime)],
             1,
@@ -263,6 +272,7 @@ class Machine(RuleBasedStateMachine):
             runtime=runtime,
             new_token=f"token-{self.turn}" if taken_over else None,
         )
+        self._before_charge(live)
         assert self.engine.renew([renewal], lease_seconds=LEASE_SECONDS) == [True]
         if renewal.new_token is not None:
             live.leased = replace(live.leased, token=renewal.new_token)

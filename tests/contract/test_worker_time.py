@@ -152,7 +152,8 @@ def test_a_debt_is_limited_to_a_few_jobs(engine):
     put(engine, *"ba" * 20)
     assert keys(take(engine)) == "b"  # It keeps running, so "a" always holds less.
     assert run(engine, 15, {"a": 10.0}) == "a" * 15
-    assert engine.partitions(partition_key="a")[0].lag == pytest.approx(4 * 10 + 60)
+    # The excess of its last job has advanced the queue's virtual time instead.
+    assert 3 * 10 + 60 <= engine.partitions(partition_key="a")[0].lag <= 4 * 10 + 60
 
 
 def test_a_prefetched_batch_holds_one_slot_until_its_last_job_ends(engine):

@@ -8,7 +8,7 @@ the "Virtual-Time Round-Robin" of Nieh, Vaill and Zhong (2001).
 Each partition (tenant) has a virtual time, which is the *tag* of its next job. The smallest tag is
 leased first. The queue's virtual time is the largest such minimum so far, and a partition that
 becomes eligible is raised to it. Only the next job has a tag, so changing a share or limit also
-affects waiting jobs.
+affects waiting jobs. ``rounds.py`` moves the queue's time on if new tenants keep it standing still.
 
 ``COST="runtime"`` charges seconds instead of weights. Run times are only known afterwards, so
 :func:`choose` first compares how many worker slots the partitions hold.
@@ -34,6 +34,9 @@ OVERHEAD, OVERHEAD_BYTES = 0.001, 16 * 1024
 
 MAX_LEAD_RUNS, MAX_LEAD_SECONDS = 4, 60.0
 """The most that a tenant can be ahead. The seconds cover others' jobs that aren't charged yet."""
+
+MAX_OWED_JOBS = 10
+"""How many jobs a tenant can stay behind the queue's virtual time, with ``COST="weight"``."""
 
 
 class Contender(NamedTuple):
@@ -81,9 +84,13 @@ def prefetch_kind(key: str, *, quick: bool, crowded: bool) -> object:
     return quick if quick or crowded else key
 
 
-def after_lease(tag: float, cost: float, share: float) -> float:
-    """Return a tenant's virtual time, which was ``tag``, after leasing a job of ``cost``."""
-    return tag + cost / share
+def after_lease(tag: float, cost: float, share: float, current: float) -> float:
+    """Return a tenant's virtual time, which was ``tag``, after leasing a job of ``cost``.
+
+    It is at most a few jobs, or one turn, behind the queue's ``current`` time. If a huge job ends a
+    round, this tenant's whole backlog would otherwise go before the next new tenant.
+    """
+    return max(tag + cost / share, current - max(1.0, MAX_OWED_JOBS * cost / share))
 
 
 def after_release(virtual_time: float, weight: float, share: float) -> float:
@@ -111,3 +118,16 @@ def after_charge(
     start = max(virtual_time, current)
     most = current + (MAX_LEAD_RUNS * runtime + MAX_LEAD_SECONDS) / share
     return max(start, min(start + seconds / share, most))
+
+
+def after_run(
+    virtual_time: float, seconds: float, runtime: float, share: float, current: float
+) -> tuple[float, float]:
+    """Return the result of :func:`after_charge`, and the queue's new virtual time.
+
+    What exceeds the tenant's largest lead advances the queue instead. Otherwise neither time would
+    move, and a tenant that is further ahead would never be reached.
+    """
+    charged = after_charge(virtual_time, seconds, runtime, share, current)
+    excess = max(virtual_time, current) + seconds / share - charged
+    return charged, current + max(0.0, excess)

@@ -23,6 +23,7 @@ KEYS: Final = {
     "due": "zset",
     "due_groups": "zset",
     "partition": "hash",
+    "round": "zset",
     "settings": "hash",
     "limits": "hash",
     "blocked": "zset",

@@ -16,15 +16,13 @@ from vtrr_django.engines.sql.partition_rows import (
     PartitionRow,
     current_virtual_time,
 )
+from vtrr_django.engines.sql.queue_time import QueueTime, time_columns
 from vtrr_django.engines.sql.stuck import StuckPartitions
-from vtrr_django.models.tables import PARTITION, QUEUE
+from vtrr_django.models.tables import PARTITION
 
 # Most candidates have the same flags, and each column costs time in the MySQL driver.
 _COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
-_KEY = 1 + _COLUMNS.split(", ").index("partition_key")  # Its index in a row of _eligible().
-
-# The queue's row exists, because creating a partition creates it.
-_PERIOD = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
+_KEY = 3 + _COLUMNS.split(", ").index("partition_key")  # Its index in a row of _eligible().
 
 _MAX_LOCK_WAITS = 5
 _LOCKED_BY_OTHERS = 200
@@ -78,17 +76,18 @@ def lock_candidates(
     stuck: StuckPartitions,
     *,
     busy: Collection[str] = (),
-) -> tuple[list[Candidate], int]:
+) -> tuple[list[Candidate], int, QueueTime]:
     """Lock the next ``n`` partitions that can run a job, and ``outdated`` ones, to update them.
 
-    Also return the counter of virtual time resets. This waits for a lock only if all are locked.
-    ``busy`` partitions have running jobs and may be passed over, so they don't count in ``n``.
+    Also return the counter of virtual time resets, and the queue's virtual time. This waits for a
+    lock only if all are locked. ``busy`` partitions have running jobs and may be passed over, so
+    they don't count in ``n``.
     """
     by_id: dict[int, Candidate] = {}
-    period, current, has_eligible = 0, 0.0, True
+    period, tag, members = 0, None, 0
+    has_eligible = True
     for row in _lock_outdated(cursor, queue, outdated) if outdated else ():
-        period, tag, has_eligible, eligible, *values = row
-        current = max(FIRST_TAG, tag or 0.0)
+        period, tag, members, has_eligible, eligible, *values = row
         candidate = Candidate(*values)
         candidate.eligible, candidate.outdated = eligible, True
         by_id[candidate.id] = candidate
@@ -97,14 +96,15 @@ def lock_candidates(
     rows = _front(cursor, queue, count, busy) if has_eligible else []
     if not rows and not by_id:
         rows = _wait_for_eligible(cursor, queue, n, stuck)
-    # A new period may have begun while this transaction waited for a lock.
-    latest = max([period, *(one.period for one in by_id.values())])
-    for queue_period, *values in rows:
+    for row in rows:
+        period, tag, members, *values = row
         candidate = Candidate(*values)
         by_id.setdefault(candidate.id, candidate)
-        latest = max(latest, queue_period, candidate.period)
-    if latest != period:
-        period, current = latest, 0.0
+    time = QueueTime(max(FIRST_TAG, tag or 0.0), members)
+    # A new period may have begun while this transaction waited for a lock.
+    if (latest := max([period, *(one.period for one in by_id.values())])) != period:
+        period = latest
+        time = QueueTime(current_virtual_time(cursor, queue, period))
     for candidate in by_id.values():
         stuck.keys.discard(candidate.partition_key)
         if candidate.period != period:
@@ -112,9 +112,8 @@ def lock_candidates(
             candidate.outdated = True
         elif candidate.eligible:
             continue
-        current = current or current_virtual_time(cursor, queue, period)
-        candidate.virtual_time = max(candidate.virtual_time, current)
-    return list(by_id.values()), period
+        candidate.virtual_time = max(candidate.virtual_time, time.current)
+    return list(by_id.values()), period, time
 
 
 def _front(cursor: Cursor, queue: str, n: int, busy: Collection[str]) -> list[Row]:
@@ -130,14 +129,12 @@ def _front(cursor: Cursor, queue: str, n: int, busy: Collection[str]) -> list[Ro
 def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
     """Lock and return the rows of these partitions, except paused or already locked ones.
 
-    To save queries, each row starts with the queue's counter of virtual time resets, its virtual
-    time, and whether any partition can run a job.
+    To save queries, each row starts with ``time_columns()``, and whether any partition can run a
+    job.
     """
     using = cursor.dialect.using
     columns = (
-        f"{_PERIOD}, "
-        f"(SELECT leased_tag FROM {PARTITION}{using('vtrr_partition_tag')} "
-        f"WHERE queue = %s AND period = {_PERIOD} ORDER BY leased_tag DESC LIMIT 1), "
+        f"{time_columns(cursor.dialect)}, "
         f"(SELECT 1 FROM {PARTITION}{using('vtrr_partition_next')} "
         "WHERE queue = %s AND eligible = %s ORDER BY virtual_time LIMIT 1), "
         f"eligible, {_COLUMNS}"
@@ -145,7 +142,7 @@ def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
     lookup = Lookup(
         PARTITION, "partition_key", columns, " AND NOT paused", lock=cursor.dialect.lock_skip
     )
-    return lookup.rows(cursor, queue, keys, [*[queue] * 4, True])
+    return lookup.rows(cursor, queue, keys, [*[queue] * (columns.count("%s") - 1), True])
 
 
 def _wait_for_eligible(cursor: Cursor, queue: str, n: int, stuck: StuckPartitions) -> list[Row]:
@@ -170,12 +167,12 @@ def _eligible(
     cursor: Cursor, queue: str, n: int, lock: str, excluded: Sequence[str] = ()
 ) -> list[Row]:
     where = f" AND partition_key NOT IN {placeholders(excluded)}" if excluded else ""
-    select = f"SELECT {_PERIOD}, {_COLUMNS} FROM"
+    select = f"SELECT {time_columns(cursor.dialect)}, {_COLUMNS} FROM"
     front = (
         f"{PARTITION}{cursor.dialect.using('vtrr_partition_next')} WHERE queue = %s "
         f"AND eligible = %s{where} ORDER BY virtual_time, head_id LIMIT %s"
     )
-    params = [queue, queue, True, *excluded]
+    params = [*[queue] * select.count("%s"), queue, True, *excluded]
     if not (lock and cursor.dialect.hints):
         return cursor.rows(f"{select} {front}{lock}", [*params, n])
     # InnoDB would also lock the index entry, and deadlock with a transaction that has the row.

@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.domain.leasing.fairness import QUICK_SECONDS, UNCONTESTED, after_charge
+from vtrr_django.domain.leasing.fairness import QUICK_SECONDS, UNCONTESTED, after_run
 from vtrr_django.engines.sql.history import EndedJob
 from vtrr_django.engines.sql.partition_rows import PartitionRow, save_partitions
+from vtrr_django.engines.sql.queue_time import QueueTime
 from vtrr_django.engines.sql.slots import Front
 from vtrr_django.engines.sql.stuck import StuckPartitions
 
@@ -40,25 +41,32 @@ class Charges:
         self.keys = {job.partition_key for job in self._jobs}
 
     def apply(
-        self, cursor: Cursor, stuck: StuckPartitions, locked: Sequence[PartitionRow] = ()
+        self,
+        cursor: Cursor,
+        stuck: StuckPartitions,
+        locked: Sequence[PartitionRow] = (),
+        time: QueueTime | None = None,
     ) -> None:
-        """Add jobs' run times to their tenants' virtual times. The caller saves ``locked`` rows."""
+        """Add jobs' run times to their tenants' virtual times.
+
+        A lease passes its ``time``, and the ``locked`` rows that it will save itself.
+        """
         if not self._jobs:
             return
         rows = {row.partition_key: row for row in locked}
         others, _ = stuck.lock(cursor, sorted(self.keys - rows.keys()))
         rows |= {row.partition_key: row for row in others}
-        current = self._front.virtual_time
+        if time is None or not locked:  # A lease reads the time along with those rows.
+            time = QueueTime(self._front.virtual_time)
         for job in self._jobs:
             if row := rows.get(job.partition_key):
                 seconds = job.runtime - max(0.0, job.charged)
-                row.virtual_time = after_charge(
-                    row.virtual_time, seconds, job.runtime, row.effective_share, current
+                row.virtual_time, current = after_run(
+                    row.virtual_time, seconds, job.runtime, row.effective_share, time.current
                 )
                 if job.runtime:
                     row.quick = job.runtime < QUICK_SECONDS
-                if not is_contested(job, self._front):
-                    current = row.leased_tag = row.virtual_time
+                time.advance(row, current if is_contested(job, self._front) else row.virtual_time)
         save_partitions(
             cursor, [_Times(row.virtual_time, row.leased_tag, row.quick, row.id) for row in others]
         )

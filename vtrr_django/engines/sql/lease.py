@@ -34,6 +34,7 @@ from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import select_jobs, update_all
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
 from vtrr_django.engines.sql.picking import Pick, Picker
+from vtrr_django.engines.sql.queue_time import last_tag
 from vtrr_django.engines.sql.slots import read_held
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import JOB, JOB_ORDER, LEASED, READY
@@ -95,7 +96,7 @@ class Leaser:
         n, measured = request.count, self.config.cost == "runtime"
         reserves = request.unreserved(self.config) is not None
         held = read_held(cursor, self.name) if measured or reserves else None
-        candidates, period = lock_candidates(
+        candidates, period, time = lock_candidates(
             cursor,
             self.name,
             n + measured,  # One more shows whether a partition is left waiting.
@@ -103,7 +104,7 @@ class Leaser:
             self.stuck,
             busy=held.by_key.keys() | charges.keys if held else (),
         )
-        charges.apply(cursor, self.stuck, candidates)
+        charges.apply(cursor, self.stuck, candidates, time)
         for candidate in candidates:
             candidate.outdated |= candidate.partition_key in charges.keys
         result = LeaseResult(period=period)
@@ -116,8 +117,15 @@ class Leaser:
                 if candidate.is_timed(self.config):
                     tokens = candidate.tokens(self.config, now)
                     candidate.capacity = min(candidate.capacity, tokens)
-            readers = partial(self._fetch_more, cursor), partial(self._fetch_payload, cursor)
-            picker = Picker(self.config, request, held, *readers)
+            picker = Picker(
+                self.config,
+                request,
+                time,
+                held,
+                fetch_more=partial(self._fetch_more, cursor),
+                fetch_payload=partial(self._fetch_payload, cursor),
+                fetch_last_tag=partial(last_tag, cursor, self.name),
+            )
             picker.pick(candidates, n)
             picks, result.kept_reserve = picker.picks, picker.kept_reserve
             if held and reserves and (picks or picker.kept_reserve):

@@ -22,7 +22,7 @@ class PartitionUpdate(NamedTuple):
     """The new values of the partition columns that leasing changes, for the row ``id``.
 
     ``eligible`` means that it can run a job, and ``head_`` describes its next one. ``period``
-    counts resets of virtual time, ``leased_tag`` is the virtual time at its last lease,
+    counts resets of virtual time, ``leased_tag`` is the virtual time of its last round,
     ``empty_at`` tracks its rate's token bucket, and ``quick`` means that its last job was short.
     """
 
@@ -44,7 +44,7 @@ class PartitionRow(TenantLimits):
     """A tenant's row in the partition table. The defaults are those of a new one.
 
     An operator's ``share`` overrides the ``declared_share`` from ``SHARES``. ``leased_tag`` is the
-    virtual time at its last lease. Virtual times only count while ``period`` equals the queue's
+    virtual time of its last round. Virtual times only count while ``period`` equals the queue's
     reset counter. ``quick`` means that its last job was short, and ``eligible`` that it can run.
     """
 
@@ -119,7 +119,7 @@ def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
 
 
 def current_virtual_time(cursor: Cursor, queue: str, period: int) -> float:
-    """Return the highest virtual time of any tenant at a lease. ``period`` counts its resets."""
+    """Return the queue's virtual time, the highest ``leased_tag``. ``period`` counts its resets."""
     rows = cursor.rows(
         f"SELECT leased_tag FROM {PARTITION}{cursor.dialect.using('vtrr_partition_tag')} "
         "WHERE queue = %s AND period = %s ORDER BY leased_tag DESC LIMIT 1",

@@ -19,6 +19,7 @@ from vtrr_django.domain.leasing.fairness import (
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES, LeaseRequest, assign_slots
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.candidates import Candidate, ReadyJob
+from vtrr_django.engines.sql.queue_time import QueueTime
 from vtrr_django.engines.sql.slots import Held
 
 
@@ -50,9 +51,11 @@ class Picker:
     """Chooses the jobs of one lease.
 
     Attributes:
+        time: The queue's virtual time.
         held: The slots that were busy before this lease, if the queue counts them.
         fetch_more: Reads up to this many further jobs of a partition.
         fetch_payload: Reads a payload that was too large to read with its job.
+        fetch_last_tag: Reads the highest virtual time of all waiting partitions.
         picks: The chosen jobs.
         waiting: The candidates that could still start a job, lowest virtual time first.
         kept_reserve: Whether ``RESERVE`` keeps a slot free although jobs are waiting.
@@ -60,9 +63,11 @@ class Picker:
 
     config: QueueConfig
     request: LeaseRequest
+    time: QueueTime
     held: Held | None
     fetch_more: Callable[[Candidate, int], None]
     fetch_payload: Callable[[ReadyJob], str]
+    fetch_last_tag: Callable[[], float]
     picks: list[Pick] = field(default_factory=list)
     waiting: list[Candidate] = field(default_factory=list)
     kept_reserve: bool = False
@@ -121,13 +126,19 @@ class Picker:
         candidate.taken += 1
         tag, share = candidate.virtual_time, candidate.effective_share
         if self.config.cost == "runtime":
-            candidate.leased_tag = max(candidate.leased_tag, first)
+            self.time.advance(candidate, first)
             cost = overhead(len(job.payload))
-            candidate.virtual_time = after_charge(tag, cost, 0.0, share, first)
+            candidate.virtual_time = after_charge(tag, cost, 0.0, share, self.time.current)
+            self.time.serve(candidate, tag, lambda: self._last_tag(candidate))
             return
-        candidate.leased_tag = max(candidate.leased_tag, tag)
-        candidate.virtual_time = after_lease(tag, job.weight, share)
+        self.time.advance(candidate, tag)
+        candidate.virtual_time = after_lease(tag, job.weight, share, self.time.current)
+        self.time.serve(candidate, tag, lambda: candidate.virtual_time)
         if index:  # Skipped partitions don't save up turns, just like those at their limit.
             for other in self.waiting[:index]:
                 other.virtual_time, other.outdated = tag, True
             self.waiting.sort(key=_order)
+
+    def _last_tag(self, served: Candidate) -> float:
+        unsaved = (one.virtual_time for one in (served, *self.waiting))
+        return max(self.fetch_last_tag(), *unsaved)

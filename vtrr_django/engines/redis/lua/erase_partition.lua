@@ -2,7 +2,7 @@
 --
 -- NEEDS    partitions
 -- KEYS     partition settings partition_virtual_time average limits blocked due due_groups
---          prefetched outbox_spared
+--          prefetched outbox_spared round
 -- ARGV     2 partition key
 
 local name = ARGV[2]
@@ -12,6 +12,7 @@ if part.leased + part.ready + part.scheduled > 0 then return end
 call('HDEL', key.partition, name)
 call('HDEL', key.settings, name)
 call('HDEL', key.partition_virtual_time, name)
+call('ZREM', key.round, name)
 call('HDEL', key.average, name)
 call('HDEL', key.limits, name)
 call('HDEL', key.prefetched, name)

@@ -12,6 +12,10 @@ DECLARE
     known text[] := '{}';  -- Their keys.
     own int;
     is_alone boolean;
+    seconds float8;
+    own_share float8;
+    unlimited float8;  -- The virtual time if a lead had no limit.
+    next_tag float8;
 BEGIN
     waiting := ARRAY(
         SELECT partition_key FROM vtrr_django_partition WHERE queue = name AND eligible
@@ -34,15 +38,21 @@ BEGIN
             known := known || keys[i];
             own := cardinality(known);
         END IF;
+        seconds := runtimes[i] - GREATEST(0, charged[i]);
+        own_share := COALESCE(tenant.share, tenant.declared_share);
+        unlimited := GREATEST(tenant.virtual_time, current_tag) + seconds / own_share;
         tenant.virtual_time := vtrr_v_after_charge(
-            tenant.virtual_time, runtimes[i] - GREATEST(0, charged[i]), runtimes[i],
-            COALESCE(tenant.share, tenant.declared_share), current_tag
+            tenant.virtual_time, seconds, runtimes[i], own_share, current_tag
         );
         IF runtimes[i] > 0 THEN
             tenant.quick := runtimes[i] < :QUICK_SECONDS;
         END IF;
-        IF is_alone THEN
-            current_tag := tenant.virtual_time;
+        next_tag := CASE
+            WHEN is_alone THEN tenant.virtual_time
+            ELSE current_tag + (unlimited - tenant.virtual_time)  -- See fairness.after_run().
+        END;
+        IF next_tag > current_tag THEN
+            current_tag := next_tag;
             tenant.leased_tag := current_tag;
         END IF;
         tenants[own] := tenant;

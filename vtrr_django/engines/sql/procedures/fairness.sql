@@ -1,5 +1,10 @@
 -- The formulas of domain/leasing/fairness.py.
 
+CREATE FUNCTION vtrr_v_after_lease(tag float8, cost float8, share float8, current_tag float8)
+RETURNS float8 LANGUAGE sql AS $$
+    SELECT GREATEST(tag + cost / share, current_tag - GREATEST(1, :MAX_OWED_JOBS * cost / share))
+$$;
+
 CREATE FUNCTION vtrr_v_after_charge(
     virtual_time float8, seconds float8, runtime float8, share float8, current_tag float8
 ) RETURNS float8 LANGUAGE sql AS $$

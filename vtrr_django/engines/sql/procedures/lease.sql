@@ -145,6 +145,8 @@ DECLARE
     place int;
     own int;
     first_tag float8;
+    own_tag float8;
+    members int;  -- The size of the round, once it has been counted.
     reserved boolean;
     front_held int[];
     front_shares float8[];
@@ -196,6 +198,7 @@ BEGIN
         END IF;
     END LOOP;
     IF keys <> '{}' THEN
+        current_tag := vtrr_v_virtual_time(name);
         most := (n - 1) / cardinality(keys) + 2;  -- An equal part, rounded up, and the next head.
         more := vtrr_v_next_jobs(name, keys, most, after_precedences, after_times, after_seqs);
         job_owners := more.owners;
@@ -219,7 +222,6 @@ BEGIN
                 tags[i] := 0;
                 leased_tags[i] := 0;
             END IF;
-            current_tag := COALESCE(current_tag, vtrr_v_virtual_time(name));
             tags[i] := GREATEST(tags[i], current_tag);
             is_changed[i] := true;
         END IF;
@@ -284,13 +286,18 @@ BEGIN
             held[own] := held[own] + 1;
         END IF;
 
-        first_tag := tags[waiting[1]];
+        own_tag := tags[own];
+        first_tag := CASE WHEN measured THEN tags[waiting[1]] ELSE own_tag END;
+        IF first_tag > current_tag THEN
+            members := CASE WHEN current_tag < vtrr_v_round_start(first_tag) THEN 1 END;
+            current_tag := first_tag;
+            leased_tags[own] := current_tag;
+        END IF;
         waiting := waiting[:place - 1] || waiting[place + 1:];
         IF measured THEN
-            leased_tags[own] := GREATEST(leased_tags[own], first_tag);
             tags[own] := vtrr_v_after_charge(
                 tags[own], :OVERHEAD * (1 + job_sizes[job] / :OVERHEAD_BYTES), 0, shares[own],
-                first_tag
+                current_tag
             );
         ELSE
             IF place > 1 THEN  -- Skipped partitions don't save up turns.
@@ -302,8 +309,21 @@ BEGIN
                     SELECT one FROM unnest(waiting) one ORDER BY tags[one], heads[one] COLLATE "C"
                 );
             END IF;
-            leased_tags[own] := GREATEST(leased_tags[own], tags[own]);
-            tags[own] := tags[own] + job_weights[job] / shares[own];
+            tags[own] := vtrr_v_after_lease(own_tag, job_weights[job], shares[own], current_tag);
+        END IF;
+        IF own_tag = current_tag AND leased_tags[own] < vtrr_v_round_start(own_tag) THEN
+            members := 1 + COALESCE(members, vtrr_v_count_round(
+                name, current_period, vtrr_v_round_start(own_tag), keys, leased_tags
+            ));
+            IF members >= 2 * :ROUND_SIZE THEN
+                current_tag := (1 + :NUDGE::float8) * GREATEST(
+                    tags[own], CASE WHEN measured THEN vtrr_v_last_tag(name, waiting, tags) END
+                );
+                members := NULL;
+            ELSIF members = :ROUND_SIZE THEN
+                current_tag := (1 + :NUDGE::float8) * current_tag;
+            END IF;
+            leased_tags[own] := current_tag;
         END IF;
 
         next_jobs[own] := CASE WHEN job_owners[job + 1] = own THEN job + 1 END;

@@ -20,7 +20,7 @@ from vtrr_django.db import planner, timeouts
 from vtrr_django.db.failover import is_forbidden
 from vtrr_django.domain.attempts import MAX_LOG_LENGTH
 from vtrr_django.domain.job.batch_status import BATCH_MARK
-from vtrr_django.domain.leasing import fairness, rate_bucket
+from vtrr_django.domain.leasing import fairness, rate_bucket, rounds
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings import rates
 from vtrr_django.engines.sql import arrivals, history
@@ -33,7 +33,7 @@ logger = logging.getLogger("vtrr_django.queue")
 
 _FILES = (
     *("limits", "fairness", "positions", "partitions", "cost", "finish", "candidates", "lease"),
-    *("exchange", "enqueue", "buckets"),
+    *("rounds", "exchange", "enqueue", "buckets"),
 )
 _CONSTANT = re.compile(r"(?<!:):([A-Z][A-Z_]+)\b")
 _CREATE = re.compile(r"CREATE (FUNCTION|PROCEDURE) ")
@@ -60,7 +60,8 @@ def _constants() -> dict[str, object]:
     modules = {
         tables: "SCHEDULED READY LEASED NOT_ACTIVATED CLEAR_LEASE",
         fairness: "FIRST_TAG UNCONTESTED QUICK_SECONDS OVERHEAD OVERHEAD_BYTES MAX_LEAD_RUNS "
-        "MAX_LEAD_SECONDS",
+        "MAX_LEAD_SECONDS MAX_OWED_JOBS",
+        rounds: "ROUND_SIZE NUDGE ROUND_WIDTH",
         rate_bucket: "RESERVATION RETRY RETRY_BY_WEIGHT MIN_HOLD MAX_HOLD CREDIT WAKEUP_PRECISION",
         rates: "MAX_WAIT MAX_REFILL",
         positions: "MANY_ENTRIES MARGIN",

@@ -1,7 +1,8 @@
 -- Module: charge partitions for run time (COST="runtime"), as in domain/leasing/fairness.py.
 --
 -- NEEDS    partitions
--- KEYS     queue current_virtual_time average
+-- USES     rounds
+-- KEYS     queue average
 --
 -- average  hash: partition key, NUL -> the run time of a job that was charged in the last call.
 --          Earlier releases keep each task's average under the partition key alone.
@@ -22,8 +23,13 @@ local function after_lease(part, bytes)
   return after_charge(part, OVERHEAD * (1 + math.floor(bytes / OVERHEAD_BYTES)), 0)
 end
 
-local function charge(part, runtime, charged)
-  move(part, after_charge(part, runtime - math.max(0, charged), runtime))
+-- See fairness.after_run(). If the partition is `alone`, the queue's virtual time follows its own.
+local function charge(part, runtime, charged, alone)
+  local seconds = runtime - math.max(0, charged)
+  local current = current_virtual_time()
+  local unlimited = math.max(virtual_time_of(part), current) + seconds / share_of(part)
+  move(part, after_charge(part, seconds, runtime))
+  rounds().advance(part, alone and part.virtual_time or current + (unlimited - part.virtual_time))
   local quick = runtime < QUICK_SECONDS
   if runtime == 0 or quick == part.quick then return end
   part.quick = quick
@@ -51,11 +57,7 @@ end
 local function finish(part, runtime, charged)
   local alone = not others_wait(part)
   if charged == UNCONTESTED and not alone then return end
-  charge(part, runtime, charged)
-  if alone then
-    virtual_time = part.virtual_time
-    call('SET', key.current_virtual_time, text(virtual_time))
-  end
+  charge(part, runtime, charged, alone)
 end
 
 local function is_quick(part)

@@ -3,7 +3,7 @@
 -- NEEDS    ready
 -- USES     rates
 -- KEYS     queue current_virtual_time partition_virtual_time partition settings waiting inflight
---          line backlog state limits prefetched
+--          line backlog state limits prefetched round
 --
 -- partition  hash: key -> "leased ready scheduled packed first_packed head". `packed` counts the
 --            ready jobs in blocks, and `first_packed` is the first one's position or "-". `head` is
@@ -24,6 +24,9 @@ local was_empty
 
 -- Whether a partition has started to wait for its rate. Idle workers must learn for how long.
 local newly_blocked
+
+-- The function that saves the queue's virtual time and its round, if rounds.lua has changed them.
+local save_round
 
 local function partition_of(name)
   local part = touched[name]
@@ -115,8 +118,9 @@ end
 local function end_busy_period()
   if call('EXISTS', key.line, key.backlog, key.inflight, key.queue) == 0 then
     -- UNLINK frees a large hash without blocking Redis.
-    call('UNLINK', key.partition_virtual_time, key.current_virtual_time, key.prefetched)
+    call('UNLINK', key.partition_virtual_time, key.current_virtual_time, key.prefetched, key.round)
     virtual_time = 1
+    save_round = nil
     for _, part in pairs(touched) do part.virtual_time, part.time_changed = 0, false end
   end
 end
@@ -149,6 +153,7 @@ local function save()
   call_with_pairs('HSET', key.partition, records)
   call_with_pairs('HSET', key.partition_virtual_time, times)
   call_with_pairs('ZADD', key.waiting, waiting)
+  if save_round then save_round() end
   if sequence then call('HSET', key.state, 'sequence', text(sequence)) end
   -- An ACL may forbid PUBLISH. Workers then find the jobs by polling.
   if newly_blocked or (was_empty and call('EXISTS', key.queue) == 1) then

@@ -1,11 +1,17 @@
 -- Shared: choose and lease jobs in fair order.
 --
 -- NEEDS    finish
--- USES     legacy cost rates slots
--- KEYS     current_virtual_time queue line task inflight inflight_task lease lease_info details
+-- USES     legacy cost rates rounds slots
+-- KEYS     queue line task inflight inflight_task lease lease_info details
 --          timeouts attempts blocked
 
 local ADOPTIONS, UNBLOCKED, PREFETCH_BYTES = 500, 100, 65536 -- See domain/leasing/request.py.
+local MAX_OWED_JOBS = 10
+
+-- See fairness.after_lease().
+local function after_lease(tag, weight, share)
+  return math.max(tag + weight / share, virtual_time - math.max(1, MAX_OWED_JOBS * weight / share))
+end
 
 -- Remove a partition's next job from the ready jobs, and advance the virtual times. `current` is
 -- the smallest tag of the partitions that are waiting.
@@ -16,14 +22,16 @@ local function take(job, part, tag, current)
   local first = first_ready(part, 2)
   if first[1] then call('ZREM', key.line, first[1]) end -- It may have been deleted manually.
   part.head, part.leased, part.ready = '', part.leased + 1, part.ready - 1
-  virtual_time, part.virtual_time = math.max(virtual_time, current), tag
+  rounds().advance(part, current)
+  part.virtual_time = tag
   local next_tag = measured and cost().after_lease(part, job.bytes or 0)
-    or tag + job.weight / share_of(part)
+    or after_lease(tag, job.weight, share_of(part))
   part.virtual_time, part.time_changed = next_tag, true
   if part.limits then rates().spend(part) end
   refresh(part, first[2])
   -- refresh() raises the tag to the queue's time, but the partition may still be owed turns.
   if virtual_time_of(part) > next_tag then move(part, next_tag) end
+  rounds().serve(part, tag)
 end
 
 -- Return when a blocked partition must next be checked, or nil.
@@ -108,7 +116,6 @@ end
 -- missing), token. Without jobs, also return the busy slots. `demand` is ARGV[9] of lease.lua.
 local function lease(n, worker, seconds, token, demand)
   local jobs, prefetches, adoptions, adopted = {}, {}, 0, nil
-  local before = current_virtual_time()
   local numbers = {}
   for number in string.gmatch(demand, '%S+') do numbers[#numbers + 1] = tonumber(number) end
   local unreserved = numbers[1]
@@ -149,7 +156,6 @@ local function lease(n, worker, seconds, token, demand)
     take(jobs[1], adopted, virtual_time_of(adopted), virtual_time_of(adopted))
   end
   if #jobs == 0 then return {}, busy end
-  if virtual_time ~= before then call('SET', key.current_virtual_time, text(virtual_time)) end
   local tasks = save_leases(jobs, text((now + seconds * 1e6) / 1e6), worker, token)
   local reply = {}
   for index, job in ipairs(jobs) do

@@ -1,0 +1,65 @@
+"""The queue's virtual time and its round, which are derived from the partitions' leased tags."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cache
+
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.dialect import Dialect
+from vtrr_django.domain.leasing.fairness import FIRST_TAG
+from vtrr_django.domain.leasing.rounds import ROUND_SIZE, after_joining, round_start
+from vtrr_django.engines.sql.partition_rows import PartitionRow
+from vtrr_django.models.tables import PARTITION, QUEUE
+
+# The queue's row exists, because creating a partition creates it.
+_PERIOD = f"(SELECT period FROM {QUEUE} WHERE queue = %s)"
+
+
+@dataclass(slots=True)
+class QueueTime:
+    """A queue's ``current`` virtual time during a transaction, and its round's ``members``."""
+
+    current: float = FIRST_TAG
+    members: int = 0
+
+    def advance(self, row: PartitionRow, to: float) -> None:
+        """Move forward to a time, and record it in a locked row that the caller saves."""
+        if to <= self.current:
+            return
+        start = round_start(to)
+        self.members = 1 if self.current < start else self.members + (row.leased_tag < start)
+        self.current = row.leased_tag = to
+
+    def serve(self, row: PartitionRow, tag: float, end: Callable[[], float]) -> None:
+        """Add a tenant to the round if its job had the current ``tag``. See ``after_joining()``."""
+        if tag == self.current and row.leased_tag < round_start(tag):
+            row.leased_tag = tag
+            self.members += 1
+            self.advance(row, after_joining(tag, self.members, end))
+
+
+@cache
+def time_columns(dialect: Dialect) -> str:
+    """Return SQL for the period, virtual time and members. Every parameter is the queue's name."""
+    tags = (
+        f"SELECT leased_tag FROM {PARTITION}{dialect.using('vtrr_partition_tag')} "
+        f"WHERE queue = %s AND period = {_PERIOD}"
+    )
+    current = f"({tags} ORDER BY leased_tag DESC LIMIT 1)"
+    members = (
+        f"{tags} AND leased_tag >= NULLIF({current}, 0) * {round_start(1.0)!r} "
+        f"ORDER BY leased_tag DESC LIMIT {2 * ROUND_SIZE}"
+    )
+    return f"{_PERIOD}, {current}, (SELECT COUNT(*) FROM ({members}) members)"
+
+
+def last_tag(cursor: Cursor, queue: str) -> float:
+    """Return the highest saved virtual time of the partitions that can run a job, or 0."""
+    rows = cursor.rows(
+        f"SELECT virtual_time FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} "
+        "WHERE queue = %s AND eligible = %s ORDER BY virtual_time DESC LIMIT 1",
+        [queue, True],
+    )
+    return float(rows[0][0]) if rows else 0.0
