@@ -3,7 +3,7 @@
 import time
 from unittest import mock
 
-from tests.worker.fakes import WAIT_TIMEOUT, MemorySource, burst, tune
+from tests.worker.fakes import MemorySource, burst
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.maintenance import MaintenanceThread
@@ -23,14 +23,13 @@ def test_every_queue_is_reclaimed_before_history_is_written():
     assert "b.archive" in calls
 
 
-def test_a_worker_leases_only_after_its_first_reclaim(monkeypatch):
+def test_a_worker_leases_only_after_its_first_reclaim():
     class SlowReclaim(MemorySource):
         def reclaim(self):
             time.sleep(0.1)
             self.put()
             return 1
 
-    tune(monkeypatch, first_reclaim_seconds=WAIT_TIMEOUT)
     source = SlowReclaim()
     source.task(lambda context: None)
 

@@ -15,7 +15,6 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
-from vtrr_django.execution import maintenance
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.models import WorkerSighting
@@ -43,8 +42,8 @@ def test_an_idle_worker_that_has_run_short_jobs_prefetches_no_new_ones(make_queu
         assert sizes[-1] == 1 < max(sizes)
 
 
-def test_workers_that_exceed_max_concurrency_keep_one_slot_between_them(make_queue, monkeypatch):
-    monkeypatch.setattr(maintenance, "REPORT_SECONDS", 0.05)
+@pytest.mark.extended
+def test_workers_that_exceed_max_concurrency_keep_one_slot_between_them(make_queue):
     queue, started, done = make_queue(MAX_CONCURRENCY=3, RESERVE=1), [], threading.Event()
 
     @queue.handler

@@ -280,16 +280,15 @@ def test_a_report_during_an_empty_poll_causes_another():
     assert made.next_turn(executor).is_poll
 
 
-def test_wakeups_that_find_nothing_are_spaced_out(monkeypatch):
-    monkeypatch.setattr("vtrr_django.worker.poll_state.MAX_WAKE_GAP", 0.015)
+def test_wakeups_that_find_nothing_are_spaced_out():
     made, executor = make_fetcher(HOUR, HOUR), fetcher.ExecutorState()
     gaps = []
-    for found in (0, 0, 0, 1):
+    for found in [0] * 7 + [1]:
         made.on_jobs(["memory"])
         turn = made.next_turn(executor)
         made.succeeded(turn, found)
         gaps.append(turn.queue.wake_gap)
-    assert gaps == [0.005, 0.01, 0.015, 0]
+    assert gaps == [0.005, 0.01, 0.02, 0.04, 0.08, 0.16, 0.2, 0]
 
 
 @pytest.mark.extended

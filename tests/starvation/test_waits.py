@@ -1,0 +1,153 @@
+"""While jobs keep arriving, no queue and no tenant that could start a job waits without bound."""
+
+import itertools
+import random
+from collections import Counter
+
+import pytest
+
+from tests.contract.jobs import outcome, put
+from tests.starvation.simulation import SimulatedWorker
+from vtrr_django.domain.job import OutcomeKind
+
+pytestmark = [
+    pytest.mark.stores("sqlite", "postgres", "redis", slow=["mariadb"]),
+    pytest.mark.quick_stores("redis"),
+]
+
+JOBS = 700
+SHORTEST, LONGEST = 0.25, 1.0
+SHARES = {"flood": 1, "premium": 2, "free": 0.5, "limited": 1, "returning": 1}
+LIMITS = {"limited": 1}
+
+
+class Tenants:
+    """One queue's jobs. A ``stream`` of that many new tenants is always waiting.
+
+    Attributes:
+        waits: For each tenant that could start a job, how many others have started since it could.
+        crowd: The most tenants that were waiting at once.
+        unserved_since: When the queue last held a slot or had no job to start.
+    """
+
+    def __init__(self, queue, dice, stream):
+        self.queue, self.dice, self.stream = queue, dice, stream
+        self.seconds = dice.uniform(2 * SHORTEST, LONGEST)
+        self.ready, self.running, self.waits = Counter(), Counter(), {}
+        self.numbers = itertools.count()
+        self.crowd = self.starts = 0
+        self.unserved_since = None
+        for key, share in SHARES.items():
+            queue.set_partition(key, share=share, limit=LIMITS.get(key))
+
+    def arrive(self):
+        """Enqueue some jobs, and return whether there were any."""
+        keys = [key for key in SHARES if self.ready[key] < 2 and self.dice.random() < 0.03]
+        if self.stream is not None:
+            keys += ["flood"] * (2 - self.ready["flood"])
+            new = sum(key not in SHARES for key in self.ready)
+            keys += [f"new {next(self.numbers)}" for _ in range(self.stream - new)]
+        for key in keys:
+            put(self.queue.engine, key, id=self.dice.randbytes(8).hex())
+        self.ready.update(keys)
+        return bool(keys)
+
+    def startable(self):
+        if self.queue.config.cost == "runtime":  # Tenants that hold a slot are being served.
+            return self.ready.keys() - self.running.keys()
+        return {key for key in self.ready if self.running[key] != LIMITS.get(key)}
+
+    def start(self, key):
+        self.crowd = max(self.crowd, len(self.ready))
+        self.waits = {other: self.waits.get(other, 0) + 1 for other in self.startable() - {key}}
+        for other, wait in self.waits.items():
+            turns = max(1, 1 / SHARES.get(other, 1)) if self.queue.config.cost == "weight" else 1
+            assert wait <= turns * (3 * self.crowd + 20), f"Tenant {other} is starving."
+        self.ready -= Counter([key])
+        self.running[key] += 1
+        self.starts += 1
+        return self.seconds * self.dice.uniform(0.5, 1)
+
+    def end(self, job, seconds):
+        self.running -= Counter([job.partition_key])
+        if job.partition_key in SHARES and self.dice.random() < 0.2:
+            self.ready[job.partition_key] += 1
+            return outcome(OutcomeKind.RETRY, job, runtime=seconds)
+        return outcome(OutcomeKind.ACK, job, runtime=seconds)
+
+
+class Load:
+    """A queue with a stream of new tenants, one with a flood, and one that is often empty."""
+
+    def __init__(self, monkeypatch, queues, slots, dice):
+        streams = dice.randint(1, 15), 0, None
+        self.queues = {
+            queue.name: Tenants(queue, dice, stream)
+            for queue, stream in zip(queues, streams, strict=False)
+        }
+        self.worker = SimulatedWorker(monkeypatch, queues, slots, self)
+        self.arrive()
+
+    def arrive(self):
+        self.worker.fetcher.on_jobs([name for name, one in self.queues.items() if one.arrive()])
+
+    def start(self, job):
+        seconds = self.queues[job.queue].start(job.partition_key)
+        self.check_queues()
+        return seconds
+
+    def end(self, job, seconds):
+        self.check_queues()
+        self.arrive()
+        return self.queues[job.queue].end(job, seconds)
+
+    def check_queues(self):
+        """Each other queue may make up for a queue's last job, and then start one more."""
+        now = self.worker.clock.now
+        for name, one in self.queues.items():
+            if one.running or not one.startable() or one.unserved_since is None:
+                one.unserved_since = now
+            most = 2 * LONGEST * (len(self.queues) - 1)
+            assert now - one.unserved_since <= most, f"Queue {name} is starving."
+
+
+@pytest.mark.parametrize("cost", ["weight", "runtime"])
+@pytest.mark.parametrize(
+    ("queues", "slots"),
+    [
+        (3, 2),
+        *(pytest.param(*case, marks=pytest.mark.extended) for case in [(1, 1), (3, 1), (2, 5)]),
+    ],
+)
+def test_every_wait_is_bounded(make_queues, monkeypatch, cost, queues, slots):
+    dice = random.Random(f"{cost} {queues} {slots}")
+    load = Load(monkeypatch, make_queues(*[{"COST": cost}] * queues), slots, dice)
+    for _ in range(JOBS):
+        load.worker.step()
+    assert min(one.starts for one in load.queues.values()) > JOBS / 20
+
+
+@pytest.mark.stores("sqlite")
+@pytest.mark.parametrize("slots", [1, 3])
+def test_time_is_equal_although_one_queue_was_alone_for_hours(make_queues, monkeypatch, slots):
+    slow, fast = make_queues({}, {})
+    seconds, used = {slow.name: 3600.0, fast.name: 0.25}, Counter()
+
+    class Timed:
+        def start(self, job):
+            used[job.queue] += seconds[job.queue]
+            return seconds[job.queue]
+
+        def end(self, job, runtime):
+            return outcome(OutcomeKind.ACK, job, runtime=runtime)
+
+    worker = SimulatedWorker(monkeypatch, [slow, fast], slots, Timed())
+    put(slow.engine, *["a"] * 300)
+    for _ in range(slots):
+        worker.step()
+    seconds[slow.name] = 2.0
+    used.clear()
+    put(fast.engine, *["b"] * 300)
+    for _ in range(250):
+        worker.step()
+    assert used[fast.name] / used.total() == pytest.approx(0.5, abs=0.03)
