@@ -26,6 +26,7 @@ from benchmarks import (
     rates,
     replay,
     shares,
+    simulate,
     snapshot,
     tokens,
     workers,
@@ -43,6 +44,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "snapshot": (snapshot.measure, ["postgres", "mariadb"]),
     "locks": (locks.measure, STORES),
     "replay": (replay.measure, STORES),
+    "simulate": (simulate.measure, ["redis"]),
     "shares": (shares.measure, STORES),
     "slots": (workers.slots, STORES),
     "neighbors": (neighbors.measure, STORES),
@@ -138,14 +140,14 @@ def _parse() -> argparse.Namespace:
         "make_fair limits waits to Celery with and without make_fair()",
     )
     parser.add_argument(
-        "--baseline", type=Path, help="another checkout to compare with in throughput"
+        "--baseline", type=Path, help="another checkout to compare with in throughput and simulate"
     )
     parser.add_argument(
         "--chart",
         type=Path,
         help="draw waits, or else replay on the first database, in this SVG file",
     )
-    group = parser.add_argument_group("replay")
+    group = parser.add_argument_group("replay and simulate")
     group.add_argument(
         "--trace", type=Path, help="a CSV file of arrival,tenant,seconds (default: generate one)"
     )

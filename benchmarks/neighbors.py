@@ -16,6 +16,7 @@ from benchmarks.harness import REPORT_EVERY, Bench, Deployment, Library, per_sec
 from benchmarks.results import BenchmarkFailed, Result, compare, megabytes, milliseconds, p99, rate
 
 LIBRARY = Library("vtrr-django", "neighbors")
+TWO_QUEUES = Library("vtrr-django", "neighbors", {"default": {}, "nightly": {}})
 
 FLOOD, TENANTS = 50_000, 50
 SMALL_JOBS, PAUSE, JOB_SECONDS = 50, 0.1, 0.001
@@ -26,6 +27,9 @@ RATE_SECONDS = 3
 LIMITED_TENANTS, LIMITED_INTERVALS = 1000, (60, 10)
 
 SCHEDULE_SECONDS = 300
+
+STREAM = 20
+"""How many new tenants are always waiting."""
 
 
 class Run:
@@ -116,6 +120,34 @@ def _beside(neighbor: str, function: str, n: int) -> Callable[[Run], Iterator[Re
     return measure
 
 
+def _stream(run: Run) -> Iterator[Result]:
+    """The small tenant enqueues each job when its last one has started."""
+    with run.deployment.worker():
+        run.wait_for_worker()
+        run.call("start_stream", n=STREAM)
+        for number in range(run.bench.size(SMALL_JOBS, least=2)):
+            run.call("send_timed", tenant="small", seconds=JOB_SECONDS)
+            run.deployment.all_reports(2 + number, name="waits")
+        yield run.waits("beside a stream of new tenants")
+
+
+def _other_queue(run: Run) -> Iterator[Result]:
+    with run.deployment.worker():
+        run.wait_for_worker()
+        run.call("flood_queues", names=["nightly"], n=run.flood // 10, seconds=0.1)
+        run.deployment.all_reports(1, name="starts")
+        run.start_small_tenant()
+        yield run.waits("beside a flood in another queue")
+
+    def drain(names: tuple[str, ...]) -> dict[str, float]:
+        run.call("flood_queues", names=names, n=run.flood, seconds=0)
+        with run.deployment.worker(queue=list(names)):
+            return {"rate": per_second(run.deployment.all_reports(run.flood // REPORT_EVERY))}
+
+    one, two = run.bench.alternate([("default",), ("default", "nightly")], drain).values()
+    yield compare("no-op jobs from two queues", rate, two["rate"], "from one", one["rate"])
+
+
 def _many_tenants(run: Run) -> Iterator[Result]:
     rates = {}
     for tenants in (TENANTS, run.flood):
@@ -180,6 +212,8 @@ NEIGHBORS: dict[str, Callable[[Run], Iterator[Result]]] = {
     "retries": _beside("a retry storm", "flood_broken", 10_000),
     "payloads": _beside("1 MB payloads", "flood_uploads", 600),
     "tenants": _many_tenants,
+    "stream": _stream,
+    "other-queue": _other_queue,
     "rate-limited": _rate_limited,
     "schedule-spread": partial(_schedule, spread=3600),
     "schedule-at-once": partial(_schedule, spread=0),
@@ -190,7 +224,7 @@ def measure(bench: Bench) -> Iterator[Result]:
     """Measure the effects of tenants that flood the queue, crash, hang or run long jobs."""
     for name, neighbor in NEIGHBORS.items():
         if bench.only in name:
-            with bench.deploy(LIBRARY) as deployment:
+            with bench.deploy(TWO_QUEUES if neighbor is _other_queue else LIBRARY) as deployment:
                 yield from neighbor(Run(bench, deployment))
     if bench.only in "resumable":
         yield from turns.measure(bench)

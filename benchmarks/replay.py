@@ -28,15 +28,21 @@ _STAGGER = 2.0
 """The seconds between the sides' starts, so that their bursts don't compete for the processors."""
 
 
+def workload(bench: Bench) -> list[Job]:
+    """Return the jobs of ``--trace``, or else generated ones."""
+    path, every, slots, _ = bench.replay
+    if path:
+        return traces.read(path, every)
+    return traces.generate(slots, bench.size(GENERATED_SECONDS))
+
+
 def measure(bench: Bench) -> Iterator[Result]:
     """Play a trace of long and unequal jobs, and report each kind of tenant's waits.
 
     The jobs only sleep, so all sides run at the same time.
     """
-    path, every, slots, speed = bench.replay
-    jobs = (
-        traces.read(path, every) if path else traces.generate(slots, bench.size(GENERATED_SECONDS))
-    )
+    _, _, slots, speed = bench.replay
+    jobs = workload(bench)
     sides = {
         WORKER.library(name, slots, **queue): WORKER
         for name, queue in SETTINGS.items()

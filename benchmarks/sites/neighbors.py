@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
+import uuid
 from typing import Any
 
 from django.db import connection, transaction
@@ -12,6 +13,8 @@ from django.test.utils import CaptureQueriesContext
 from benchmarks.sites import jobs, vtrr
 from benchmarks.sites.stores import redis_client
 from benchmarks.sites.vtrr import clear, no_op, queue, send_timed
+from vtrr_django import get_queue
+from vtrr_django.conf import get_settings
 from vtrr_django.models import Job, Partition
 from vtrr_django.schedules.schedule import Schedule
 
@@ -52,6 +55,36 @@ def long_job(self: Any, items: int, seconds: float) -> None:
     for _ in self.iterate("items", range(items)):
         time.sleep(seconds)
     jobs.report(time.time(), "ends")
+
+
+@queue.task
+def sign_up(self: Any) -> None:
+    time.sleep(0.001)
+    start_stream(1)
+
+
+def start_stream(n: int) -> None:
+    """Enqueue jobs for new tenants, each of which enqueues another."""
+    for _ in range(n):
+        sign_up.enqueue(partition_key=uuid.uuid4().hex)
+
+
+def _background(self: Any, seconds: float) -> None:
+    if seconds:
+        jobs.report(time.time(), "starts")
+        time.sleep(seconds)
+    jobs.no_op()
+
+
+BACKGROUND = {name: get_queue(name).task(_background) for name in get_settings().queues}
+
+
+def flood_queues(names: list[str], n: int, seconds: float) -> None:
+    """Divide jobs between these queues, and between ten tenants in each."""
+    for name in names:
+        for tenant in range(10):
+            calls = [{"args": [seconds]}] * (n // len(names) // 10)
+            BACKGROUND[name].queue(f"tenant {tenant}", calls)
 
 
 def send_long(tenants: int, items: int, seconds: float, plain: bool = False) -> None:
