@@ -11,7 +11,9 @@ from tests.docs.project import (
     python,
     run_code,
     run_commands,
+    start,
 )
+from tests.races.waiting import until
 
 pytestmark = pytest.mark.extended
 
@@ -163,7 +165,14 @@ print(client.get("/metrics/").text)
 
 
 def test_nightly(project, with_deleted_customers):
-    output = follow(project, "nightly")
+    add_files(project, "recipes/nightly")
+    work, enqueue = blocks("recipes/nightly", "console")
+    with start(project, *work.split()[1:]) as worker:
+        until(lambda: "started" in worker.out + worker.err, "the worker")
+        run_commands(project, enqueue)
+        until(lambda: "index of 100" in worker.out, "the last index")
+        worker.terminate()
+        output = worker.end().out
     with_deleted_customers()
     assert_documented_output("recipes/nightly", output)
     assert "100" in run_code(project, "print(len(fire_schedule('indexes', nightly)))").split()
