@@ -17,7 +17,7 @@ from vtrr_django.domain.leasing.fairness import (
     after_run,
     overhead,
 )
-from vtrr_django.domain.leasing.rounds import after_joining, round_start
+from vtrr_django.domain.leasing.rounds import after_joining, round_start, without_nudge
 
 TRANSITIONS: dict[State, frozenset[State]] = {
     State.SCHEDULED: frozenset({State.READY, State.CANCELLED}),
@@ -315,6 +315,7 @@ class FairQueue:
             for passed_over in waiting[: waiting.index(part)]:
                 passed_over.virtual_time = tag
             part.virtual_time = after_lease(tag, job.weight, part.share, self.virtual_time)
+        part.virtual_time = without_nudge(part.virtual_time, tag)
         self._update(job.partition)
         if tag == self.virtual_time and part.leased_tag < round_start(tag):
             self._join_round(part)

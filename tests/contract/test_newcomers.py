@@ -65,6 +65,31 @@ def test_a_single_burst_of_new_tenants_changes_nothing(store, cost):
     assert run_one(engine) == "next"
 
 
+@costs
+def test_many_backlogs_in_step_are_not_taken_for_a_stream(store, cost):
+    engine = store.engine(cost=cost)
+    put(engine, "early", "early", weight=1000)
+    run_one(engine, runtime=1000)
+    take(engine)  # The virtual time is large now, so successive nudges are equal.
+    for tenants, jobs in ((11, 10), (7, 18), (7, 75)):  # Some arrive in the middle of a round.
+        put(engine, *new_keys(tenants) * 10)
+        for _ in range(jobs):
+            run_one(engine, runtime=0.5)
+            tags = {one.virtual_time: one.lag for one in engine.partitions() if one.ready}
+            current = max(tags) - tags[max(tags)]
+            assert current < min(tags) + 0.01, "The queue's time has passed a waiting tenant."
+
+
+def test_tenants_still_take_turns_at_an_enormous_virtual_time(store):
+    engine = store.engine()
+    put(engine, "early", "early")
+    take(engine)
+    engine.advance("early", 2.0**43 - 2)
+    take(engine)
+    put(engine, *"aaabbb")
+    assert "".join(run_one(engine) for _ in range(6)) == "ababab"
+
+
 def test_a_huge_job_that_ends_a_round_puts_no_backlog_before_new_tenants(store):
     engine = store.engine()
     put(engine, *["flood"] * 100, *new_keys(9))

@@ -21,13 +21,24 @@ ROUND_SIZE = 10
 NUDGE = 1e-14
 """The negligible amount, as a fraction of the virtual time."""
 
-ROUND_WIDTH = 1e-11
+ROUND_WIDTH = 1e-13
 """Virtual times that differ by less than this fraction are in the same round."""
 
 
 def round_start(current: float) -> float:
     """Return a virtual time just before the round at ``current`` began."""
     return current * (1 - ROUND_WIDTH)
+
+
+def without_nudge(tag: float, previous: float) -> float:
+    """Round the last 12 bits off a tenant's tag after a lease, with Veltkamp's splitting.
+
+    A tenant that kept the nudge of one round would look like a later arrival in every other. The
+    tag stays as it is if rounding would undo its step from the ``previous`` one.
+    """
+    scaled = tag * (2**12 + 1)
+    rounded = scaled - (scaled - tag)
+    return rounded if rounded > previous else tag
 
 
 def after_joining(current: float, members: int, end: Callable[[], float]) -> float:

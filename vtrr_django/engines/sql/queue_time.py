@@ -9,7 +9,7 @@ from functools import cache
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
-from vtrr_django.domain.leasing.rounds import ROUND_SIZE, after_joining, round_start
+from vtrr_django.domain.leasing.rounds import ROUND_SIZE, after_joining, round_start, without_nudge
 from vtrr_django.engines.sql.partition_rows import PartitionRow
 from vtrr_django.models.tables import PARTITION, QUEUE
 
@@ -33,7 +33,8 @@ class QueueTime:
         self.current = row.leased_tag = to
 
     def serve(self, row: PartitionRow, tag: float, end: Callable[[], float]) -> None:
-        """Add a tenant to the round if its job had the current ``tag``. See ``after_joining()``."""
+        """Finish leasing a tenant's job. If that had the current ``tag``, it joins the round."""
+        row.virtual_time = without_nudge(row.virtual_time, tag)
         if tag == self.current and row.leased_tag < round_start(tag):
             row.leased_tag = tag
             self.members += 1

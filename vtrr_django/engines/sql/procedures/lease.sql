@@ -311,6 +311,7 @@ BEGIN
             END IF;
             tags[own] := vtrr_v_after_lease(own_tag, job_weights[job], shares[own], current_tag);
         END IF;
+        tags[own] := vtrr_v_without_nudge(tags[own], own_tag);
         IF own_tag = current_tag AND leased_tags[own] < vtrr_v_round_start(own_tag) THEN
             members := 1 + COALESCE(members, vtrr_v_count_round(
                 name, current_period, vtrr_v_round_start(own_tag), keys, leased_tags

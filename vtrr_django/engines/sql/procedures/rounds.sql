@@ -4,6 +4,14 @@ CREATE FUNCTION vtrr_v_round_start(current_tag float8) RETURNS float8 LANGUAGE s
     SELECT current_tag * (1 - :ROUND_WIDTH::float8)
 $$;
 
+CREATE FUNCTION vtrr_v_without_nudge(tag float8, previous float8)
+RETURNS float8 LANGUAGE plpgsql AS $$
+DECLARE
+    rounded float8 := tag * 4097 - (tag * 4097 - tag);
+BEGIN
+    RETURN CASE WHEN rounded > previous THEN rounded ELSE tag END;
+END $$;
+
 -- Count a round's members. The locked partitions, "keys", have "leased_tags" that aren't saved yet.
 CREATE FUNCTION vtrr_v_count_round(
     name text, current_period bigint, start float8, keys text[], leased_tags float8[]

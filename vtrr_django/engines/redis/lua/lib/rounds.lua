@@ -5,12 +5,17 @@
 --
 -- round  sorted set: the partitions in the current round, scored by the queue's virtual time
 
-local ROUND_SIZE, NUDGE, ROUND_WIDTH = 10, 1e-14, 1e-11
+local ROUND_SIZE, NUDGE, ROUND_WIDTH = 10, 1e-14, 1e-13
 
 -- The set of members' keys, and its size. They are only valid while there is a change to save.
 local members, size
 
 local function round_start(tag) return tag * (1 - ROUND_WIDTH) end
+
+local function without_nudge(tag, previous)
+  local rounded = tag * 4097 - (tag * 4097 - tag)
+  return rounded - previous > 0 and rounded or tag
+end
 
 local function load_members()
   -- An older worker leaves this key behind when it changes the virtual time.
@@ -62,4 +67,4 @@ local function serve(part, tag)
   end
 end
 
-return { advance = advance, serve = serve }
+return { advance = advance, serve = serve, without_nudge = without_nudge }

@@ -26,6 +26,7 @@ local function take(job, part, tag, current)
   part.virtual_time = tag
   local next_tag = measured and cost().after_lease(part, job.bytes or 0)
     or after_lease(tag, job.weight, share_of(part))
+  next_tag = rounds().without_nudge(next_tag, tag)
   part.virtual_time, part.time_changed = next_tag, true
   if part.limits then rates().spend(part) end
   refresh(part, first[2])
