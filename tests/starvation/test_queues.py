@@ -1,11 +1,14 @@
 """A real worker that is busy with one queue when another gets jobs."""
 
+import itertools
+import threading
 import time
 
 import pytest
 
 from tests.races.waiting import until
 from tests.starvation.workers import working
+from vtrr_django import StoreUnavailable, get_queue
 
 pytestmark = pytest.mark.stores("sqlite", "postgres", "redis")
 
@@ -52,3 +55,30 @@ def test_busy_queues_get_equal_parts_of_the_time(make_queues, slots, lengths):
         until(lambda: sum(map(seconds.get, starts[since:])) >= 4 * slots, "some rounds")
     used = [starts[since:].count(queue) * seconds[queue] for queue in queues]
     assert min(used) / max(used) > 0.5
+
+
+@pytest.mark.extended
+@pytest.mark.stores("redis")
+def test_a_store_that_hangs_costs_another_only_one_timeout(store, settings, monkeypatch):
+    declared = {store.new_name(): config for config in ({}, store.settings(), store.settings())}
+    settings.VTRR = {"QUEUES": declared}
+    well, *ill = map(get_queue, declared)
+    starts, callers = [], []
+
+    def time_out(*args):
+        callers.append(threading.current_thread().name)
+        raise StoreUnavailable("It timed out.")
+
+    with working(well, *ill):
+        sleeper(well, starts).queue("large", [{"args": [0.1]}] * 600)
+        until(lambda: starts, "a busy worker")
+        with monkeypatch.context() as outage:
+            for queue, method in itertools.product(ill, ["exchange", "standings"]):
+                outage.setattr(queue.engine, method, time_out)
+            until(lambda: len(callers) >= 4, "some polls")
+        for queue in ill:
+            sleeper(queue, starts).enqueue(0, partition_key="small")
+        until(lambda: set(ill) <= set(starts), "the store's recovery")
+    assert sum("executor" in name for name in callers) == 1
+    for queue in (well, *ill):
+        queue.runnables.clear()

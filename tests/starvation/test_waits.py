@@ -127,27 +127,47 @@ def test_every_wait_is_bounded(make_queues, monkeypatch, cost, queues, slots):
     assert min(one.starts for one in load.queues.values()) > JOBS / 20
 
 
+class Timed:
+    """Jobs that take their queue's ``seconds``. ``used`` has each queue's total."""
+
+    def __init__(self, seconds):
+        self.seconds, self.used = seconds, Counter()
+
+    def start(self, job):
+        self.used[job.queue] += self.seconds[job.queue]
+        return self.seconds[job.queue]
+
+    def end(self, job, runtime):
+        return outcome(OutcomeKind.ACK, job, runtime=runtime)
+
+
 @pytest.mark.stores("sqlite")
 @pytest.mark.parametrize("slots", [1, 3])
 def test_time_is_equal_although_one_queue_was_alone_for_hours(make_queues, monkeypatch, slots):
     slow, fast = make_queues({}, {})
-    seconds, used = {slow.name: 3600.0, fast.name: 0.25}, Counter()
-
-    class Timed:
-        def start(self, job):
-            used[job.queue] += seconds[job.queue]
-            return seconds[job.queue]
-
-        def end(self, job, runtime):
-            return outcome(OutcomeKind.ACK, job, runtime=runtime)
-
-    worker = SimulatedWorker(monkeypatch, [slow, fast], slots, Timed())
+    load = Timed({slow.name: 3600.0, fast.name: 0.25})
+    worker = SimulatedWorker(monkeypatch, [slow, fast], slots, load)
     put(slow.engine, *["a"] * 300)
     for _ in range(slots):
         worker.step()
-    seconds[slow.name] = 2.0
-    used.clear()
+    load.seconds[slow.name] = 2.0
+    load.used.clear()
     put(fast.engine, *["b"] * 300)
     for _ in range(250):
         worker.step()
-    assert used[fast.name] / used.total() == pytest.approx(0.5, abs=0.03)
+    assert load.used[fast.name] / load.used.total() == pytest.approx(0.5, abs=0.03)
+
+
+@pytest.mark.stores("sqlite")
+def test_jobs_that_waited_for_a_long_one_do_not_wait_for_another(make_queues, monkeypatch):
+    slow, fast = make_queues({}, {})
+    load = Timed({slow.name: 60.0, fast.name: 1.0})
+    worker = SimulatedWorker(monkeypatch, [slow, fast], 1, load)
+    put(slow.engine, *["a"] * 5)
+    worker.step()
+    load.used.clear()
+    put(fast.engine, *["b"] * 5)
+    worker.fetcher.on_jobs([fast.name])
+    for _ in range(5):
+        worker.step()
+    assert load.used == {fast.name: 5.0}

@@ -68,6 +68,7 @@ def test_jobs_only_yield_until_the_other_queue_has_its_part(make_queues):
         jobs.export.queue("large", [{}] * 4)
         jobs.wait_for("run", 4)
         jobs.upload.queue("small", [{}] * 1000)
+        until(lambda: nightly.engine.depth().leased <= 2, "two yields")
         jobs.wait_for("upload", 2 * ITEMS_TO_NOTICE)
         assert (nightly.engine.depth().leased, jobs.events.count("run")) == (2, 4)
 

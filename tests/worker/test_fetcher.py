@@ -133,7 +133,7 @@ def make_fetcher(poll_interval: float = 1.0, backoff_interval: float = 100.0) ->
 
 def test_polls_back_off_after_max_empty_rounds(monkeypatch):
     fetcher = make_fetcher(poll_interval=1.0, backoff_interval=100.0)
-    state = fetcher._queues[0]
+    state = fetcher.queues[0]
     now = 1000.0
     clock = SimpleNamespace(monotonic=lambda: now)
     tune(monkeypatch, poll_clock=clock)
@@ -159,12 +159,12 @@ def test_an_empty_answer_that_came_late_does_not_stop_the_others():
     again = fetcher.next_turn(first)
     fetcher.succeeded(again, 1)
     fetcher.succeeded(slow, 0)
-    assert fetcher._queues[0].active
+    assert fetcher.queues[0].active
 
 
 def test_a_slot_that_only_hands_in_makes_no_pause_longer():
     fetcher = make_fetcher()
-    state = fetcher._queues[0]
+    state = fetcher.queues[0]
     fetcher.failed(fetcher.next_turn(ExecutorState()), StoreUnavailable("down"))
     for _ in range(3):
         fetcher.failed(
@@ -176,7 +176,7 @@ def test_a_slot_that_only_hands_in_makes_no_pause_longer():
 
 def test_few_jobs_wake_no_second_slot_for_nothing(monkeypatch):
     fetcher = make_fetcher(poll_interval=10.0)
-    state = fetcher._queues[0]
+    state = fetcher.queues[0]
     tune(monkeypatch, poll_clock=(clock := Clock()))
     worker, helper = ExecutorState(prefetch_sizes={state.tracker: 4}), ExecutorState()
 

@@ -36,7 +36,7 @@ def test_an_idle_worker_that_has_run_short_jobs_prefetches_no_new_ones(make_queu
     task.queue("short", [{"args": [False]}] * 50)
     with running([queue], hooks=DjangoHooks(), poll_interval=0.02) as run, ExitStack() as stack:
         stack.callback(done.set)
-        wait_until(lambda: run.internals.fetcher._queues[0].empty_polls > 1)
+        wait_until(lambda: run.internals.fetcher.queues[0].empty_polls > 1)
         task.queue("long", [{"args": [True]}] * 9)
         wait_until(lambda: run.internals._executors[0].running)
         assert sizes[-1] == 1 < max(sizes)

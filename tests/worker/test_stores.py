@@ -166,4 +166,4 @@ def test_there_is_one_thread_of_each_kind_for_each_store():
     with running(sources) as run:
         wait_until(lambda: sources[0].calls)
         # Renewal and maintenance for each of three stores, one job thread, and the time limits.
-        assert len({thread.name for thread in run.internals._monitored_threads()}) == 2 * 3 + 3
+        assert len({thread.name for thread in run.internals._monitored_threads()}) == 3 * 3 + 2

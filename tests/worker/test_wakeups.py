@@ -50,7 +50,7 @@ def idle_worker(*queues, **options):
         queue.handler(handle)
     options |= {"poll_interval": HOUR, "backoff_interval": HOUR, "hooks": DjangoHooks()}
     with running(queues, **options) as run:
-        states = run.internals.fetcher._queues
+        states = run.internals.fetcher.queues
 
         def is_idle():
             # The listener reports every queue when it connects, which sets woken_at.
@@ -305,10 +305,10 @@ def test_a_worker_wakes_when_a_rate_or_throttle_lets_a_job_start(make_queue, set
 def test_new_jobs_dont_wake_a_worker_while_the_whole_queue_must_wait(monkeypatch):
     monkeypatch.setattr(fetcher, "time", clock := Clock())
     turns = make_fetcher(HOUR, HOUR)
-    tracker = turns._queues[0].tracker
+    tracker = turns.queues[0].tracker
     tracker.on_wait(Wait(30, whole_queue=True))
     turns.on_jobs([tracker.name])
-    assert turns._queues[0].wake_at == clock.now + 30
+    assert turns.queues[0].wake_at == clock.now + 30
     turns.next_turn(fetcher.ExecutorState())  # This poll reports no wait, as after resume().
     turns.on_jobs([tracker.name])
-    assert turns._queues[0].wake_at <= clock.now
+    assert turns.queues[0].wake_at <= clock.now

@@ -109,10 +109,10 @@ class Lease:
 
 
 class OtherQueues(Protocol):
-    """Decides whether a resumable job of ``tracker`` yields to another queue of its worker."""
+    """Decides whether a resumable job yields to another queue of its worker."""
 
-    def want_slot(self, tracker: LeaseTracker) -> bool: ...
-    def claim_slot(self, tracker: LeaseTracker) -> bool: ...
+    def want_slot(self) -> bool: ...
+    def claim_slot(self, lease: Lease) -> bool: ...
 
 
 class LeaseTracker:

@@ -211,7 +211,7 @@ class Slice(Keeper):
         if self._length is None or now < self._first_turn_began + self._length:
             return False
         others = self._tracker.other_queues
-        return others is not None and others.want_slot(self._tracker)
+        return others is not None and others.want_slot()
 
     def _has_rivals(self, now: float) -> bool:
         """Return whether the job has run for ``TIME_SLICE``, and other tenants are waiting."""
@@ -235,7 +235,7 @@ class Slice(Keeper):
 
     def _give_slot_to_other_queue(self) -> bool:
         others = self._tracker.other_queues
-        if others is None or not others.claim_slot(self._tracker):
+        if others is None or not others.claim_slot(self._lease):
             return False
         self._slices.store.refund_weight(self._job)
         return True

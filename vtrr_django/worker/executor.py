@@ -19,7 +19,8 @@ from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner
 from vtrr_django.execution.shutdown_marks import uncounted_wait
 from vtrr_django.execution.time_limits import Watchdog
-from vtrr_django.worker.fetcher import ExecutorState, Fetcher, Turn
+from vtrr_django.worker.fetcher import Fetcher
+from vtrr_django.worker.poll_state import ExecutorState, Turn
 from vtrr_django.worker.prefetch_size import largest_size
 from vtrr_django.worker.shared_store import SharedStore
 

@@ -21,13 +21,13 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from functools import partial
 
 from vtrr_django.domain.leasing.queue_shares import level
 from vtrr_django.domain.leasing.request import Wait
+from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.leases import LeaseTracker
-from vtrr_django.worker.poll_state import PollState
+from vtrr_django.worker.poll_state import ExecutorState, PollState, Turn
 
 TURN_SECONDS = 0.05
 """How long an executor stays on one queue while other queues also have work.
@@ -37,40 +37,6 @@ Switching costs an extra call to save the last outcomes. Longer turns delay the 
 
 ALONE_SECONDS = 60.0
 """How long a job that should run alone waits for other jobs. They may never end."""
-
-
-@dataclass(slots=True, eq=False)
-class ExecutorState:
-    """Which queue a job thread serves, since when, and how many jobs it wants from each queue."""
-
-    queue: PollState | None = None
-    since: float = 0.0
-    busy: bool = False
-    ran_jobs: bool = False
-    has_outcomes: bool = False
-    prefetch_sizes: dict[LeaseTracker, int] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True)
-class Turn:
-    """Permission for an executor (a thread that runs jobs) to make one call to a queue.
-
-    Attributes:
-        count: The number of jobs to lease. With 0, the call only saves outcomes.
-        stale: The executor has been idle, so its connections need a check.
-        conclusive: An empty result means that the queue is idle.
-        is_poll: This is the only poll of an idle queue.
-        version: The queue's change counter at the start. If it changes, no backoff follows.
-        epoch: The value at the start of a counter that grows whenever jobs may have been enqueued.
-    """
-
-    queue: PollState
-    count: int
-    stale: bool
-    conclusive: bool
-    is_poll: bool
-    version: int
-    epoch: int
 
 
 class Fetcher:
@@ -91,7 +57,7 @@ class Fetcher:
         self._max_empty = max_empty
         self.burst = burst
         self._budget = math.inf if max_jobs is None else max_jobs
-        self._queues = [PollState(tracker, tracker.outage) for tracker in trackers]
+        self.queues = [PollState(tracker, tracker.outage) for tracker in trackers]
         self._changed = threading.Condition()
         self._timer_at = math.inf
         self._timer: object = None
@@ -104,7 +70,7 @@ class Fetcher:
         self._alone = False
         self.is_paused: Callable[[], bool] = lambda: False
         self.stopping = False
-        for queue in self._queues:
+        for queue in self.queues:
             queue.tracker.on_wait = partial(self._on_wait, queue)
 
     def next_turn(self, executor: ExecutorState) -> Turn | None:
@@ -145,6 +111,7 @@ class Fetcher:
         queue = turn.queue
         with self._changed:
             queue.outage.recovered()
+            queue.is_down = False
             if turn.is_poll:
                 queue.polling = False
             self._budget += turn.count - found + released
@@ -167,6 +134,10 @@ class Fetcher:
                 queue.polling = False
             self._budget += turn.count
             queue.wake_at = math.inf
+            queue.is_down = False  # After any other error, a lease may still work.
+            if isinstance(exc, StoreUnavailable):
+                for other in queue.fails_with:
+                    other.is_down = True
             # A late call, or one that only saved outcomes, doesn't lengthen the backoff.
             is_new = turn.conclusive or not queue.outage.failures
             if is_new and queue.version == turn.version:
@@ -181,37 +152,47 @@ class Fetcher:
             if self._busy < tracker.slots or self.stopping or self._is_on_hold():
                 return []
             self._charge()
-            own = next(queue for queue in self._queues if queue.tracker is tracker)
+            own = next(queue for queue in self.queues if queue.tracker is tracker)
             afterwards = own.executors - 1, own.share.lead
-            return [one for one in self._queues if (one.executors, one.share.lead) <= afterwards]
+            return [one for one in self.queues if (one.executors, one.share.lead) <= afterwards]
 
-    def check(self, queue: PollState, has_job: Callable[[LeaseTracker], bool]) -> bool:
-        """Poll a queue with ``has_job`` instead of a lease. If no poll is due, return False."""
+    def begin_check(self, queue: PollState) -> Turn | None:
+        """Begin a poll that leases nothing, if one is due. Call ``checked()`` or ``failed()``."""
         with self._changed:
-            now, version = time.monotonic(), queue.version
-            if not (queue.active or self._is_due(queue, now)):
-                return False
+            now = time.monotonic()
+            if not queue.active and (queue.polling or now < queue.due_at):
+                return None
             queue.begin_poll(now)
-        try:
-            found = has_job(queue.tracker)
-        except Exception as error:  # noqa: BLE001 - a later poll tries again
-            with self._changed:
-                self._mark_idle(queue, queue.outage.failed(error))
-            return False
+            return Turn(
+                queue=queue,
+                count=0,
+                stale=False,
+                conclusive=True,
+                is_poll=False,
+                version=queue.version,
+                epoch=self._epoch,
+            )
+
+    def checked(self, turn: Turn, *, found: bool) -> None:
+        """Record whether such a poll found a job that could start."""
+        queue = turn.queue
         with self._changed:
-            queue.outage.recovered()
             if found:
                 self._on_jobs_found(queue, drained=False)
-            elif queue.version == version:
+            elif queue.is_down:  # Only a lease ends an outage, and saves the pending outcomes.
+                queue.poll_at = 0.0
+                self._changed.notify()
+            elif queue.version == turn.version:
                 self._back_off(queue)
-        return found
+            queue.is_down = False
+            queue.wants_slot = found
 
     def wake(self, tracker: LeaseTracker | None = None, *, released: int = 0) -> None:
         """Poll one queue, or all if None, now. ``released`` jobs stop counting for --max-jobs."""
         with self._changed:
             self._budget += released
             self._epoch += 1
-            for queue in self._queues:
+            for queue in self.queues:
                 if (tracker is None or queue.tracker is tracker) and not queue.outage.failures:
                     queue.poll_at = 0.0
             self._changed.notify()
@@ -219,9 +200,11 @@ class Fetcher:
     def on_jobs(self, names: Collection[str]) -> None:
         """Poll these queues soon, because their store has reported new jobs."""
         with self._changed:
-            for queue in self._queues:
+            self._charge()
+            for queue in self.queues:
                 if queue.tracker.name in names and not queue.outage.failures:
                     queue.wake_after(queue.closed_until)
+                    queue.expects_jobs = not queue.closed_until
             self._changed.notify(len(names))
 
     def _on_wait(self, queue: PollState, wait: Wait) -> None:
@@ -278,20 +261,21 @@ class Fetcher:
 
     def _charge(self) -> None:
         """Add the threads' time to their queues. Call it before a queue gains or loses a thread."""
-        if len(self._queues) == 1:
+        if len(self.queues) == 1:
             return
         now = time.monotonic()
-        for queue in self._queues:
+        for queue in self.queues:
             queue.share.lead += queue.executors * (now - self._charged_at)
         self._charged_at = now
         level(
-            (queue.share for queue in self._queues),
-            busy=(queue.share for queue in self._queues if queue.active),
+            (queue.share for queue in self.queues),
+            busy=(queue.share for queue in self.queues if queue.active or queue.expects_jobs),
         )
 
     def _on_jobs_found(self, queue: PollState, *, drained: bool) -> None:
         self._charge()  # The queue gets no credit for the time in which it was idle.
         queue.empty_polls, queue.wake_gap = 0, 0.0
+        queue.expects_jobs = False
         queue.version += 1
         quiet_until = queue.empty_at + self._poll_interval
         # If the queue is nearly empty, wake no other executor until the next poll. That poll is
@@ -347,14 +331,14 @@ class Fetcher:
         self._turns += 1
         queue.share.last_turn = self._turns
         self._budget -= count
-        if len(self._queues) > 1 and self._timer is None:
+        if len(self.queues) > 1 and self._timer is None:
             self._changed.notify()  # An idle executor must set the timer for the other queues.
         return turn
 
     def _choose(self, executor: ExecutorState, now: float) -> PollState | None:
         """Pick a job thread's queue: its own for ``TURN_SECONDS``, then the least served one."""
         best: PollState | None = None
-        for queue in self._queues:
+        for queue in self.queues:
             own = queue is executor.queue and executor.has_outcomes
             if not (own or queue.active or self._is_due(queue, now)):
                 continue
@@ -365,7 +349,7 @@ class Fetcher:
         return best
 
     def _is_due(self, queue: PollState, now: float) -> bool:
-        if queue.polling:
+        if not queue.needs_executor:
             return False
         if queue.due_at <= now:
             return True
@@ -383,7 +367,7 @@ class Fetcher:
         self._mark_idle(queue, self._backoff_interval if quiet else self._poll_interval)
 
     def _mark_idle(self, queue: PollState, pause: float) -> None:
-        queue.active = False
+        queue.active = queue.expects_jobs = False
         queue.poll_at = time.monotonic() + pause
         queue.version += 1
 
@@ -394,7 +378,7 @@ class Fetcher:
             return False
         if self._budget <= 0:
             return True
-        if not self.burst or self._background_calls or not all(map(self._is_empty, self._queues)):
+        if not self.burst or self._background_calls or not all(map(self._is_empty, self.queues)):
             return False
         if self._epoch != self._final_epoch:  # Start the second round.
             self._epoch = self._final_epoch = self._epoch + 1
@@ -405,7 +389,7 @@ class Fetcher:
         return not (queue.active or queue.tracker.has_pending) and queue.empty_epoch == self._epoch
 
     def _wait(self, now: float) -> None:
-        due = min((queue.due_at for queue in self._queues if not queue.polling), default=math.inf)
+        due = min((queue.due_at for queue in self.queues if queue.needs_executor), default=math.inf)
         if self._is_on_hold() or due >= self._timer_at:
             self._changed.wait()
             return

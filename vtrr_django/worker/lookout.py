@@ -1,4 +1,4 @@
-"""Find the queues that a resumable job should yield to. While every slot is busy, no lease does."""
+"""Poll the queues that no job thread can be spared for."""
 
 from __future__ import annotations
 
@@ -6,56 +6,56 @@ import time
 from collections.abc import Sequence
 
 from vtrr_django.execution.leases import LeaseTracker
-from vtrr_django.execution.steps_saving import MAX_INTERVAL
+from vtrr_django.execution.steps_saving import MAX_INTERVAL, StepStore
 from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.poll_state import PollState
 
 
 class Lookout(BackgroundThread):
-    """Polls a worker's other queues once a resumable job is near the end of its ``TIME_SLICE``.
+    """Polls one store's queues without leasing, in a worker that has several queues.
 
-    It has its own thread, so that another queue's slow store cannot hold up the job.
+    It does so for two reasons. While every slot is busy, a resumable job needs to know whether to
+    yield. And during an outage, each poll may hang, which must not hold up other stores' jobs.
     """
 
     def __init__(self, trackers: Sequence[LeaseTracker], fetcher: Fetcher) -> None:
-        super().__init__("vtrr-lookout", trackers[0].hooks, trackers[0].worker_id)
+        first = trackers[0]
+        super().__init__(f"vtrr-lookout-{first.name}", first.hooks, first.worker_id)
         self._fetcher = fetcher
-        self._slices = {one: slices for one in trackers if (slices := one.monitor.slices)}
-        self._waiting: set[PollState] = set()
-        for tracker in self._slices:
-            tracker.other_queues = self
+        self._stores = {
+            queue: slices.store
+            for queue in fetcher.queues
+            if queue.tracker in trackers and (slices := queue.tracker.monitor.slices)
+        }
+        if len(trackers) < len(fetcher.queues):
+            for queue in self._stores:
+                queue.fails_with = list(self._stores)
 
     def tick(self) -> float:
-        yielding = [tracker for tracker in self._slices if _may_soon_yield(tracker)]
+        yielding = [one.tracker for one in self._fetcher.queues if _may_soon_yield(one.tracker)]
         rivals = {queue for tracker in yielding for queue in self._fetcher.rivals(tracker)}
-        self._waiting &= rivals
-        for queue in rivals:
-            if queue.tracker in self._slices and self._fetcher.check(queue, self._has_job):
-                self._waiting.add(queue)
-            else:
-                self._waiting.discard(queue)
-        intervals = (self._slices[tracker].interval for tracker in yielding)
-        return time.monotonic() + min(intervals, default=MAX_INTERVAL)
+        for queue in sorted(self._stores, key=lambda queue: queue.due_at):
+            if not (queue in rivals or queue.is_down):
+                queue.wants_slot = False
+            elif not self._poll(queue, self._stores[queue]):
+                break  # The store's other queues would hang too.
+        return time.monotonic() + MAX_INTERVAL
 
-    def _has_job(self, tracker: LeaseTracker) -> bool:
-        with tracker.store_connections():
-            return self._slices[tracker].store.next_tenant() is not None
-
-    def _waiting_for(self, tracker: LeaseTracker) -> list[PollState]:
-        return [queue for queue in self._fetcher.rivals(tracker) if queue in self._waiting]
-
-    def want_slot(self, tracker: LeaseTracker) -> bool:
-        """Return whether another queue was last seen with a job that should have this slot."""
-        return bool(self._waiting and self._waiting_for(tracker))
-
-    def claim_slot(self, tracker: LeaseTracker) -> bool:
-        """Return whether such a job is still waiting, and no other job is yielding for it."""
-        for queue in self._waiting_for(tracker):
-            store = self._slices[queue.tracker].store
-            if (tenant := store.next_tenant()) is not None and store.claim(tenant):
-                return True
-        return False
+    def _poll(self, queue: PollState, store: StepStore) -> bool:
+        """Poll a queue if that is due. Return False if it failed."""
+        if (turn := self._fetcher.begin_check(queue)) is None:
+            queue.wants_slot = False
+            return True
+        try:
+            with queue.tracker.store_connections():
+                found = store.next_tenant() is not None
+        except Exception as error:  # noqa: BLE001 - the fetcher logs the outage
+            queue.wants_slot = False
+            self._fetcher.failed(turn, error)
+            return False
+        self._fetcher.checked(turn, found=found)
+        return True
 
 
 def _may_soon_yield(tracker: LeaseTracker) -> bool:

@@ -1,8 +1,9 @@
-"""What a worker knows about one of its queues: whether it has jobs, and when to poll it."""
+"""The fetcher's records of a worker's queues, its job threads and their calls to a store."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from vtrr_django.domain.leasing.queue_shares import QueueShare
@@ -21,6 +22,13 @@ class PollState:
     notification sets ``wake_at`` instead, so that a call under way cannot postpone it. Until
     ``closed_until``, a rate or throttle lets no job start. ``version`` counts changes, and
     ``executors`` the threads that are serving the queue.
+
+    Attributes:
+        expects_jobs: The store has reported jobs, and no thread has polled for them yet.
+        wants_slot: The last poll by ``Lookout`` found a job that could start.
+        is_down: Its store was unavailable, so only ``Lookout`` polls it.
+        fails_with: The queues that are down if this one is. It is empty if the worker has no other
+            store, or if ``Lookout`` cannot poll this engine.
     """
 
     tracker: LeaseTracker
@@ -38,6 +46,15 @@ class PollState:
     woken_at: float = 0.0
     wake_gap: float = 0.0
     closed_until: float = 0.0
+    expects_jobs: bool = False
+    wants_slot: bool = False
+    is_down: bool = False
+    fails_with: Sequence[PollState] = ()
+
+    @property
+    def needs_executor(self) -> bool:
+        """Whether its next poll is left to a job thread."""
+        return not (self.polling or self.is_down)
 
     @property
     def due_at(self) -> float:
@@ -57,3 +74,37 @@ class PollState:
         if self.wake_at <= now:
             self.wake_at, self.woken_at = math.inf, now
             self.wake_gap = min(MAX_WAKE_GAP, max(MIN_WAKE_GAP, 2 * self.wake_gap))
+
+
+@dataclass(slots=True, eq=False)
+class ExecutorState:
+    """Which queue a job thread serves, since when, and how many jobs it wants from each queue."""
+
+    queue: PollState | None = None
+    since: float = 0.0
+    busy: bool = False
+    ran_jobs: bool = False
+    has_outcomes: bool = False
+    prefetch_sizes: dict[LeaseTracker, int] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Turn:
+    """Permission for an executor (a thread that runs jobs) to make one call to a queue.
+
+    Attributes:
+        count: The number of jobs to lease. With 0, the call only saves outcomes.
+        stale: The executor has been idle, so its connections need a check.
+        conclusive: An empty result means that the queue is idle.
+        is_poll: This is the only poll of an idle queue.
+        version: The queue's change counter at the start. If it changes, no backoff follows.
+        epoch: The value at the start of a counter that grows whenever jobs may have been enqueued.
+    """
+
+    queue: PollState
+    count: int
+    stale: bool
+    conclusive: bool
+    is_poll: bool
+    version: int
+    epoch: int

@@ -24,6 +24,7 @@ from vtrr_django.worker.executor import Executor, WatchingParent
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
 from vtrr_django.worker.lookout import Lookout
+from vtrr_django.worker.rival_queues import RivalQueues
 from vtrr_django.worker.shared_store import share_stores
 from vtrr_django.worker.shutdown import Flusher, join_all, release_leases
 from vtrr_django.worker.slow_prefetches import SlowPrefetches
@@ -96,7 +97,9 @@ class Supervisor:
         ]
         self._watchers: list[Watchdog | Lookout] = [watchdog]
         if len(trackers) > 1:
-            self._watchers.append(Lookout(trackers, fetcher))
+            self._watchers += [Lookout(store, fetcher) for store in self._stores]
+            for tracker in trackers:
+                tracker.other_queues = RivalQueues(tracker, fetcher)
         self._threads = [self._store_threads(store) for store in self._stores]
         self._slow_prefetches = [
             SlowPrefetches(one, fetcher, self._executors) for one in self._threads

@@ -77,10 +77,7 @@ class Feeder(BackgroundThread):
             self._room = max(Fraction(), self.slots.size - sum(self._held.values(), Fraction()))
         now = time.monotonic()
         turns = consumed.values() if order is None else order.serve(consumed, self)
-        level(
-            (feed.share for feed in self._feeds.values()),
-            busy=(feed.share for feed in turns if feed.is_busy),
-        )
+        self._level([feed for feed in turns if feed.is_busy], now)
         self._take_turns([feed for feed in turns if max(feed.poll_at, feed.paused_until) <= now])
         self._start_suspect()
         self.slots.notify()
@@ -93,6 +90,12 @@ class Feeder(BackgroundThread):
         if not self.slots.is_stopped:
             due.append(self._leftovers.forward(consumed_queues(consumer)))
         return min([now + POLL_SECONDS, *due])
+
+    def _level(self, busy: list[Feed], now: float) -> None:
+        level((feed.share for feed in self._feeds.values()), (feed.share for feed in busy))
+        for feed in self._feeds.values():
+            if all(other is feed for other in busy):
+                feed.alone_at = now
 
     def _take_turns(self, due: list[Feed]) -> None:
         """Divide the pool's room between these feeds, and save the outcomes of all."""
@@ -239,7 +242,7 @@ class Feeder(BackgroundThread):
         for delivery in drain(self.slots.ended):
             lease, feed = delivery.lease, self._feeds[delivery.lease.job.queue]
             feed.poll_at = 0.0  # The task may have sent another, or kept its tenant at its limit.
-            feed.share.lead += lease.runtime or 0.0
+            feed.share.lead += min(lease.runtime or 0.0, time.monotonic() - feed.alone_at)
             runtime = lease.runtime or math.inf
             most = feed.tracker.config.prefetch - 1 if runtime < SHORT_SECONDS else 0
             self.slots.ahead[feed.queue.name] = min(most, math.ceil(PREFETCH_SECONDS / runtime))

@@ -32,6 +32,8 @@ class Feed:
 
     Attributes:
         poll_at: When to lease next. It is 0 if more jobs are expected.
+        is_busy: Whether its last lease found jobs, or its store has reported some since.
+        alone_at: When no other feed was last busy.
         priority: The highest priority in the last lease, unless that was empty.
         unsaved: The places in the gate of jobs whose outcomes are pending.
     """
@@ -41,16 +43,13 @@ class Feed:
         self.tracker = LeaseTracker(queue.source, feeder.worker_id, feeder.hooks)
         self.poll_at = self.paused_until = self.called_at = 0.0
         self.share = QueueShare()
+        self.is_busy = False
+        self.alone_at = 0.0
         self.priority: int | None = None
         self.unsaved: list[Slot] = []
         self._fair = fair
         self.tracker.on_wait = self._on_wait
         self.tracker.before_mark = self._refund_starts
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether its last lease found jobs, and its store is working."""
-        return self.priority is not None and not self.tracker.outage.failures
 
     def _refund_starts(self, leases: Collection[Lease]) -> None:
         """Keep a shutdown from using up the starts of tasks that may run again."""
@@ -79,6 +78,7 @@ class Feed:
             leases = self.tracker.finish_and_lease([], *prefetches, stale=stale)
         except Exception as error:  # noqa: BLE001 - the outcomes stay pending
             self.paused_until = time.monotonic() + self.tracker.outage.failed(error)
+            self.is_busy = False
             return []
         self.tracker.outage.recovered()
         if self.tracker.config.counts_slots:
@@ -87,6 +87,7 @@ class Feed:
                 lease.prefetch = marks[slot]
         if count:
             self.priority = max((lease.job.priority for lease in leases), default=None)
+            self.is_busy = bool(leases)
         if leases:
             self.share.last_turn = now
         if count and len(leases) == count:
@@ -109,6 +110,7 @@ def start_threads(feeds: Sequence[Feed], wake_feeder: Callable[[], object]) -> S
         for feed in feeds:
             if feed.queue.name in names:
                 feed.poll_at = 0.0
+                feed.is_busy = True
         wake_feeder()
 
     alias = feeds[0].queue.engine.transaction_alias
