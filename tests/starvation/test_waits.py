@@ -61,7 +61,9 @@ class Tenants:
         self.crowd = max(self.crowd, len(self.ready))
         self.waits = {other: self.waits.get(other, 0) + 1 for other in self.startable() - {key}}
         for other, wait in self.waits.items():
-            turns = max(1, 1 / SHARES.get(other, 1)) if self.queue.config.cost == "weight" else 1
+            turns = 1
+            if self.queue.config.cost == "weight":  # The cheapest job may end each round.
+                turns = max(SHARES.values()) / SHARES.get(other, 1)
             assert wait <= turns * (3 * self.crowd + 20), f"Tenant {other} is starving."
         self.ready -= Counter([key])
         self.running[key] += 1
