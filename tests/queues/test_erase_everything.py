@@ -124,7 +124,7 @@ def use_everything(store, queue, key, admin):
         [Report(running.id, running.token, running.enqueued_at, key, (1, 2, key))]
     )
     assert queue.source.steps().save([(running, {key: Saved(json.dumps(key))})])
-    assert queue.source.steps()._claim(Standing(key, 1.0, 1.0, head_id=key))
+    assert queue.source.steps().claim(Standing(key, 1.0, 1.0, head_id=key))
     queue.stop(running.id)
     with queue.batch(then=queue.task(name="then")(lambda self, batch: None), partition_key=key):
         queue.publish(Note(), id=f"{key}-member")
