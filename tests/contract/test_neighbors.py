@@ -95,7 +95,8 @@ def test_many_new_tenants_are_activated_just_before_their_turn(store):
     busy = put(engine, "busy", "busy")
     with transaction.atomic(using=store.alias):
         ids = [put(engine, f"tenant {number}")[0] for number in range(1000)]
-    expected = [busy[0], *ids, busy[1]]
+    # Each chunk of 400 arrives when it is activated, so the second one ends the round.
+    expected = [busy[0], *ids[:800], busy[1], *ids[800:]]
     leased = [one.id for _ in range(10) for one in take(engine, 10)]
     assert Partition.objects.using(store.alias).count() < 500
     assert leased + [one.id for one in drain(engine, batch=50)] == expected
