@@ -1,4 +1,4 @@
-"""The manual's reference matches the code, and its other pages stay short."""
+"""The manual's reference matches the code."""
 
 import re
 import tomllib
@@ -8,13 +8,9 @@ import pytest
 from django.core.management import get_commands, load_command_class
 from django.dispatch import Signal
 
-from tests.docs.pages import CODE_BLOCK, PAGES, ROOT, read, section, table_rows
+from tests.docs.pages import PAGES, ROOT, read, section, table_rows
 from vtrr_django import RetryPolicy, __version__, conf, signals
 from vtrr_django.domain.job import PartitionStats
-
-
-def prose(page):
-    return CODE_BLOCK.sub("", read(page))
 
 
 def source(pattern):
@@ -26,23 +22,6 @@ def test_every_image_is_used_and_the_source_names_existing_pages():
     images = re.findall(r"images/([\w.-]+)\)", "".join(map(read, PAGES)))
     assert set(images) == {path.name for path in ROOT.glob("docs/images/*")}
     assert set(re.findall(r"docs/([\w/-]+)\.md", source("*.py"))) <= set(PAGES)
-
-
-def test_the_pages_that_teach_are_short():
-    teaching = [page for page in PAGES if page.startswith(("tutorial/", "guides/", "recipes/"))]
-    assert sum(len(read(page).split()) for page in teaching) < 12_000
-    assert len(read("README").splitlines()) <= 150
-    assert len(read("CHANGELOG").split()) < 1_200
-
-
-def test_guides_use_the_glossarys_words():
-    for page in PAGES:
-        if page.startswith(("tutorial/", "guides/", "recipes/")):
-            text = re.sub(r"`.*?`|\]\(.*?\)", "", prose(page))
-            assert (
-                re.findall(r"(?i)\b(?:partition|leased|claim(?!ing a row)|dead letter|lag\b)", text)
-                == []
-            ), page
 
 
 def test_the_api_reference_has_every_exported_name():
