@@ -8,11 +8,9 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import math
 import shutil
 import sys
 import tempfile
-import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -29,7 +27,7 @@ from example_project.demo.processes import DemoFailed, Processes, signals_as_int
 from example_project.demo.sample_files import sample_files
 from vtrr_django import get_queue
 
-POSTS = 4
+FILES_PER_POST = 80
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -55,13 +53,16 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _parse(argv: Sequence[str] | None) -> argparse.Namespace:
-    # Redis and Celery take longer to start.
-    deadline = 80.0 if environment.engine() == "redis" else 50.0
     parser = argparse.ArgumentParser(prog="python -m example_project.demo", description=__doc__)
     parser.add_argument("--big", type=int, default=320, help="Files the big tenant uploads.")
     parser.add_argument("--small", type=int, default=3, help="Files the small tenant uploads.")
     parser.add_argument("--workers", type=int, default=2, help="Jobs to run at the same time.")
-    parser.add_argument("--deadline", type=float, default=deadline, help="Time limit in seconds.")
+    parser.add_argument(
+        "--deadline",
+        type=float,
+        default=0,
+        help="Time limit in seconds. By default, the demo runs for as long as it makes progress.",
+    )
     parser.add_argument("--keep", action="store_true", help="Keep the database and files.")
     return parser.parse_args(argv)
 
@@ -92,9 +93,8 @@ def _run(options: argparse.Namespace, data_dir: Path, processes: Processes) -> N
     operator.upload(sample_files("warm-up", 2 * options.workers))
     _wait_until_done(operator, processes)
 
-    size = math.ceil(options.big / POSTS)
-    for first in range(0, options.big, size):
-        big.upload(big_files[first : first + size])
+    for first in range(0, options.big, FILES_PER_POST):
+        big.upload(big_files[first : first + FILES_PER_POST])
     small.upload(small_files)
     big_waiting = big.counts()["waiting"]
     _say(
@@ -111,21 +111,24 @@ def _run(options: argparse.Namespace, data_dir: Path, processes: Processes) -> N
 
 
 def _wait_until_done(browser: Browser, processes: Processes) -> None:
-    while (counts := browser.counts())["waiting"] or counts["processing"]:
-        processes.check()
-        time.sleep(0.2)
-    if counts["failed"]:
+    def unfinished() -> int:
+        counts = browser.counts()
+        return counts["waiting"] + counts["processing"]
+
+    processes.wait_for("the jobs", unfinished)
+    if (counts := browser.counts())["failed"]:
         raise DemoFailed(f"Not all files were processed: {counts}")
 
 
 def _wait_for_history(expected: int, processes: Processes) -> None:
     """Wait until every job is in the history. Redis moves them there after a delay."""
-    queue = get_queue("uploads")
-    while (found := len(_runs())) < expected:
-        processes.check()
-        queue.archive()
-        time.sleep(0.1)
-    if found != expected:
+
+    def missing() -> int:
+        get_queue("uploads").archive()
+        return expected - len(_runs())
+
+    processes.wait_for("the history", missing)
+    if (found := len(_runs())) != expected:
         raise DemoFailed(f"The history has {found} finished jobs instead of {expected}.")
 
 

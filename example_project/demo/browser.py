@@ -12,6 +12,7 @@ from django.core.files.base import ContentFile
 from django.test.client import BOUNDARY, MULTIPART_CONTENT, encode_multipart
 
 from example_project.demo.accounts import Account
+from example_project.demo.processes import STALL_SECONDS
 from example_project.demo.sample_files import File
 
 
@@ -47,5 +48,5 @@ class Browser:
             request.data = encode_multipart(BOUNDARY, form)
             request.add_header("Content-Type", MULTIPART_CONTENT)
             request.add_header("X-CSRFToken", self._cookie("vtrr_example_csrf"))
-        with self._opener.open(request, timeout=30) as response:
+        with self._opener.open(request, timeout=STALL_SECONDS) as response:
             return bytes(response.read())

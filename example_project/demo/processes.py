@@ -6,6 +6,7 @@ import contextlib
 import os
 import signal
 import subprocess
+import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from types import FrameType
@@ -14,6 +15,7 @@ from typing import Self
 from example_project.environment import ROOT
 
 STOP_SECONDS = 8.0
+STALL_SECONDS = 120.0
 ENDING_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 
 
@@ -63,6 +65,22 @@ class Processes:
                 _kill_group(self.running.pop(name))
                 raise DemoFailed(f"The {name} exited with status {process.returncode}.")
 
+    def wait_for(self, what: str, remaining: Callable[[], int]) -> None:
+        """Poll until ``remaining()`` is 0, for as long as it keeps falling.
+
+        Raise DemoFailed if a process exits, or if there is no progress for ``STALL_SECONDS``.
+        """
+        least = remaining()
+        progressed_at = time.monotonic()
+        while least > 0:
+            self.check()
+            time.sleep(0.2)
+            if (left := remaining()) < least:
+                least = left
+                progressed_at = time.monotonic()
+            elif time.monotonic() - progressed_at > STALL_SECONDS:
+                raise DemoFailed(f"No progress in {STALL_SECONDS:g} seconds of waiting for {what}.")
+
     def stop(self) -> None:
         """Stop the processes in reverse order, so that Redis outlives its clients."""
         for name, process in reversed(self.running.copy().items()):
@@ -95,7 +113,7 @@ def signals_as_interrupts() -> contextlib.AbstractContextManager[None]:
 
 @contextlib.contextmanager
 def time_limit(seconds: float) -> Iterator[None]:
-    """Raise DemoFailed inside the block after ``seconds``."""
+    """Raise DemoFailed inside the block after ``seconds``. With 0, there is no limit."""
 
     def ring(signum: int, frame: FrameType | None) -> None:
         raise DemoFailed(f"Timed out after {seconds:g} seconds.")

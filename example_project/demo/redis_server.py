@@ -8,7 +8,6 @@ import random
 import re
 import shutil
 import socket
-import time
 from pathlib import Path
 
 import redis
@@ -53,12 +52,15 @@ def start(processes: Processes, folder: Path) -> str:
         )
     url = f"redis://127.0.0.1:{port}/0"
     with _client(url) as client:
-        while True:
-            with contextlib.suppress(redis.RedisError):
-                if client.ping() and client.info("server")["process_id"] == pid:
-                    return url
-            processes.check()
-            time.sleep(0.02)
+        processes.wait_for("Redis", lambda: 0 if _responds(client, pid) else 1)
+    return url
+
+
+def _responds(client: redis.Redis, pid: int) -> bool:
+    try:
+        return bool(client.ping() and client.info("server")["process_id"] == pid)
+    except redis.RedisError:  # It is still starting.
+        return False
 
 
 def claim(url: str, data_dir: Path) -> None:

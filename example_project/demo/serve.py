@@ -18,9 +18,7 @@ from django.core.management import CommandError
 from example_project import environment
 from example_project.demo import site
 from example_project.demo.accounts import ACCOUNTS
-from example_project.demo.processes import DemoFailed, Processes, signals_as_interrupts, time_limit
-
-START_SECONDS = 60.0
+from example_project.demo.processes import DemoFailed, Processes, signals_as_interrupts
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -33,9 +31,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     data_dir = environment.data_dir()
     try:
         with signals_as_interrupts(), Processes() as processes:
-            with time_limit(START_SECONDS):
-                site.prepare(processes, data_dir, os.environ.get(environment.REDIS_VARIABLE))
-                address = site.start(processes, data_dir, options.workers, options.port)
+            site.prepare(processes, data_dir, os.environ.get(environment.REDIS_VARIABLE))
+            address = site.start(processes, data_dir, options.workers, options.port)
             _welcome(address, data_dir, processes)
             while True:
                 processes.check()

@@ -65,7 +65,7 @@ def processes_of(data_dir):
 
 @pytest.mark.slow
 def test_the_demo_is_fair(engine, tmp_path):
-    command = ("-m", "example_project.demo", "--big=30", "--keep", f"--deadline={WAIT_TIMEOUT}")
+    command = ("-m", "example_project.demo", "--big=30", "--keep")
 
     output = output_of(*command, VTRR_ENGINE=engine, TMPDIR=str(tmp_path))
 
@@ -126,6 +126,14 @@ def failure(tmp_path, monkeypatch, capsys):
 def test_a_missed_deadline_is_reported(failure, monkeypatch):
     monkeypatch.setattr(demo.site, "prepare", lambda *args: time.sleep(30))
     assert "0.05" in failure("orm", "--deadline=0.05")
+
+
+def test_there_is_no_deadline_by_default(monkeypatch):
+    timers = []
+    monkeypatch.setattr(signal, "setitimer", lambda which, seconds, *_: timers.append(seconds))
+    monkeypatch.setattr(demo, "_run", lambda *args: None)
+    assert demo.main([]) == 0
+    assert not any(timers)
 
 
 def test_a_mistyped_engine_is_reported(failure):

@@ -2,6 +2,7 @@
 
 import signal
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -47,6 +48,29 @@ def test_processes_stop_in_reverse_order_despite_a_second_signal(tmp_path, secon
             start(processes, tmp_path, name, f"trap '{on_stop}' TERM; sleep 300 & echo ready; wait")
 
     assert order.read_text().split() == ["client", "server"]
+
+
+@pytest.fixture
+def slow_polls(monkeypatch):
+    """Make each of the example's pauses last 50 seconds on its clock."""
+    pauses = []
+    clock = SimpleNamespace(sleep=pauses.append, monotonic=lambda: 50 * len(pauses))
+    monkeypatch.setattr("example_project.demo.processes.time", clock)
+
+
+def test_a_wait_continues_while_there_is_progress(slow_polls):
+    remaining = [count for count in range(1, 100) for _ in range(3)]
+
+    Processes().wait_for("the jobs", lambda: remaining.pop() if remaining else 0)
+
+    assert remaining == []
+
+
+@pytest.mark.parametrize("remaining", [[5], [5, 6]], ids=["stuck", "going in circles"])
+def test_a_wait_without_progress_fails(slow_polls, remaining):
+    polls = 5 * remaining
+    with pytest.raises(DemoFailed, match="the jobs"):
+        Processes().wait_for("the jobs", polls.pop)
 
 
 def test_the_time_limit_interrupts_a_wait_and_is_then_cancelled():
