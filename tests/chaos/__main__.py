@@ -27,6 +27,7 @@ from tests.chaos.pooler_run import PoolerRun
 from tests.chaos.resume_run import ResumeRun
 from tests.chaos.run import Run
 from tests.chaos.scenarios import SCENARIOS
+from tests.chaos.tables import print_table
 
 PROBLEMS_SHOWN = 10
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
@@ -92,14 +93,6 @@ def run_together(names, arguments, seed):
             for process in multiprocessing.active_children():
                 process.terminate()
             sys.exit("Interrupted.")
-
-
-def print_table(rows):
-    widths = {title: max(len(title), *(len(row[title]) for row in rows)) for title in rows[0]}
-    rule = ["-" * width for width in widths.values()]
-    print()
-    for cells in [[*widths], rule, *(row.values() for row in rows)]:
-        print("|", " | ".join(map(str.ljust, cells, widths.values())), "|")
 
 
 def interrupt_once(*_):
