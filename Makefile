@@ -1,6 +1,8 @@
 # Requires make and Python 3.11 or newer. To choose a Python: make PYTHON=python3.13 test
 PYTHON ?= python3
 ARGS ?=
+# A constraints file for pip. .ci/run sets this and VENV.
+CONSTRAINTS :=
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -15,7 +17,8 @@ EMPTY := $(VENV)/.empty-$(VERSION)
 # With VTRR_ENGINE=redis, the example also needs the redis and celery extras.
 EXAMPLE := $(if $(filter redis,$(VTRR_ENGINE)),$(REDIS),$(BASE))
 # Most installed modules are never imported, and compiling them takes longer than installing them.
-INSTALL := $(BIN)/python -m pip --disable-pip-version-check --no-input -qq install --no-compile
+INSTALL := $(BIN)/python -m pip --disable-pip-version-check --no-input -qq install --no-compile \
+	$(addprefix --constraint ,$(CONSTRAINTS))
 PYTEST := $(BIN)/python -m pytest --numprocesses auto
 
 # The tests start many Python processes. Without cached bytecode, each one compiles the package.
@@ -23,13 +26,15 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: demo serve test test-all chaos lint bench docs dist clean help
+.PHONY: demo serve install test test-all chaos lint bench docs dist clean help
 
 demo: $(EXAMPLE) ## run the example once and print how long each tenant waited
 	$(BIN)/python -m example_project.demo $(ARGS)
 
 serve: $(EXAMPLE) ## run the example site until Ctrl-C
 	$(BIN)/python -m example_project.serve $(ARGS)
+
+install: $(DEV) ## only install the test and lint dependencies
 
 test: $(DEV) ## run the quick tests; ARGS="-k lease -n 0" is passed to pytest
 	$(PYTEST) -m 'not slow and not extended' $(ARGS)
@@ -60,14 +65,14 @@ dist: $(BUILD) ## build the source distribution and the wheel in dist
 	$(BIN)/python -m build
 
 clean: ## remove virtual environments, builds and caches
-	rm -rf $(VENV) .bench-venv build dist .coverage .coverage.* htmlcov .hypothesis .import_linter_cache \
-		.mypy_cache .pytest_cache .ruff_cache
+	rm -rf $(VENV) .bench-venv .ci-venvs build dist .coverage .coverage.* htmlcov .hypothesis \
+		.import_linter_cache .mypy_cache .pytest_cache .ruff_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-$(EMPTY): pyproject.toml
+$(EMPTY): pyproject.toml $(CONSTRAINTS)
 	@$(PYTHON) -c 'import sys; sys.version_info < (3, 11) and sys.exit("Python 3.11 or newer is required, but $(PYTHON) is $(VERSION). Choose another with: make PYTHON=python3.13")'
 	@echo "Creating $(VENV) with Python $(VERSION) ..."
 	@$(PYTHON) -m venv --clear $(VENV)

@@ -1,7 +1,7 @@
 """Use the installed wheel as a new user would: no checkout.
 
-Usage: smoke.py EXTRA. Without extra there is no Redis and no Celery either; with ``[all]``
-there are both, and a queue in Redis next to the one in the database.
+Usage: smoke.py [REDIS_URL]. With a URL, the wheel must have been installed with ``[all]``, and a
+queue in Redis is tested too. Without one, neither redis-py nor Celery may be installed.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import django
 from django.conf import settings
 from django.core.management import call_command
 
-full = sys.argv[1] == "[all]"
+full = len(sys.argv) > 1
 for optional in ("redis", "celery"):
     installed = importlib.util.find_spec(optional) is not None
     assert installed == full, f"{optional} is {'' if installed else 'not '}installed here"
@@ -32,7 +32,7 @@ assert vtrr_django.__version__ == importlib.metadata.version("vtrr-django")
 assert importlib.resources.files("vtrr_django").joinpath("py.typed").is_file()
 assert "django.db.models" not in sys.modules, "importing vtrr_django imported models"
 
-IN_REDIS = {"ENGINE": "redis", "URL": "redis://127.0.0.1:6379/9"}
+IN_REDIS = {"ENGINE": "redis", "URL": sys.argv[-1]}
 NAMES = ["default", f"smoke-{os.getpid()}"] if full else ["default"]
 
 sums: list[int] = []

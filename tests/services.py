@@ -6,7 +6,7 @@ Environment:
         leaves it out.
     CI: when set, a missing server, program or package fails the tests that need it instead of
         skipping them.
-    VTRR_TEST_WITHOUT: packages, by the names that are imported, that may be missing all the same.
+    VTRR_TEST_WITHOUT: the names of servers, programs and modules that may be missing even then.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from __future__ import annotations
 import os
 import shutil
 import socket
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache
@@ -202,26 +203,30 @@ def in_ci() -> bool:
 
 def need(alias: str) -> None:
     """Skip the running test without this server; in CI fail it."""
-    _need(why_missing(alias))
+    _need(alias, why_missing(alias))
 
 
 def need_program(name: str) -> None:
     """Skip the running test if a program is not installed; in CI fail it."""
-    _need(None if shutil.which(name) else f"no {name} in PATH; install it")
+    _need(name, None if shutil.which(name) else f"no {name} in PATH; install it")
 
 
 def need_package(name: str) -> Any:
     """Import a package; skip the running test, or module, if it is not installed; in CI fail it."""
     if find_spec(name) is None:
-        reason = f"no package {name}; the dependency group dev has it"
-        _need(reason, optional=name in os.environ.get("VTRR_TEST_WITHOUT", "").split())
+        _need(name, f"no package {name}; see the dependency group dev in pyproject.toml")
     return import_module(name)
 
 
-def _need(reason: str | None, *, optional: bool = False) -> None:
+def _need(name: str, reason: str | None) -> None:
     import pytest
 
+    optional = name in os.environ.get("VTRR_TEST_WITHOUT", "").split()
     if reason and in_ci() and not optional:
         pytest.fail(f"CI is set, so this may not be skipped: {reason}", pytrace=False)
     if reason:
         pytest.skip(reason, allow_module_level=True)
+
+
+if __name__ == "__main__":  # Fail with the reasons if any of the named servers is missing.
+    sys.exit("\n".join(filter(None, map(why_missing, sys.argv[1:]))) or 0)

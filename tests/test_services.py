@@ -36,11 +36,14 @@ def test_what_is_missing(need, monkeypatch):
         need()
 
 
-def test_a_package_that_may_be_missing_in_ci_too(monkeypatch):
+@pytest.mark.parametrize(
+    ("need", "name"), [(package, MISSING), (program, "no-such-program"), (server, "redis")]
+)
+def test_what_may_be_missing_in_ci_too(monkeypatch, need, name):
     monkeypatch.setenv("CI", "true")
-    monkeypatch.setenv("VTRR_TEST_WITHOUT", f"another {MISSING}")
+    monkeypatch.setenv("VTRR_TEST_WITHOUT", f"another {name}")
     with pytest.raises(pytest.skip.Exception):
-        package()
+        need()
 
 
 def test_fakeredis_replaces_a_missing_redis_except_in_ci(monkeypatch):

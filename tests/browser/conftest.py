@@ -11,7 +11,7 @@ from tests.browser.site_process import Site
 from tests.own_redis import PROGRAM, OwnRedis
 from vtrr_django import get_queue
 
-pytestmark = [pytest.mark.extended]
+pytestmark = [pytest.mark.browser, pytest.mark.extended]
 
 QUEUES = {"orm": "orders", "redis": "uploads"}
 

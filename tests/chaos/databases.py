@@ -27,6 +27,9 @@ class DatabaseServer:
     service: services.Service
     ready_message: str
 
+    def __init__(self, **settings):
+        self._settings = [f"--{name}={value}" for name, value in settings.items()]
+
     def install_command(self):
         raise NotImplementedError
 
@@ -98,15 +101,12 @@ class PostgreSQL(DatabaseServer):
     service = services.SERVICES["postgres"]
     ready_message = "ready to accept connections"
 
-    def __init__(self, **settings):
-        self._options = [f"--{name}={value}" for name, value in settings.items()]
-
     def install_command(self):
         return ["initdb", "-Ddata", "-Upostgres", "-Atrust", "-EUTF8", "--no-locale", "--no-sync"]
 
     def server_command(self):
         address = ["-h127.0.0.1", f"-p{self.port}", f"-k{self.folder}"]
-        return ["postgres", "-Ddata", *address, *self._options]
+        return ["postgres", "-Ddata", *address, *self._settings]
 
     def settings(self):
         return super().settings() | {"NAME": "postgres"}
@@ -124,7 +124,7 @@ class MariaDB(DatabaseServer):
 
     def server_command(self):
         address = ["--bind-address=127.0.0.1", f"--port={self.port}", "--socket=socket"]
-        return ["mariadbd", *self._options(), *address]
+        return ["mariadbd", *self._options(), *address, *self._settings]
 
     def settings(self):
         services.install_mysql_driver()
@@ -133,6 +133,17 @@ class MariaDB(DatabaseServer):
         # PyMySQL would load the CA certificates for every connection.
         options = {"ssl_disabled": True} if MySQLdb.__name__ == "pymysql" else {}
         return super().settings() | {"OPTIONS": options}
+
+
+class MySQL(MariaDB):
+    def install_command(self):
+        return ["mysqld", *self._options(), "--initialize-insecure"]
+
+    def server_command(self):
+        script = self.folder / "init.sql"
+        script.write_text("CREATE DATABASE IF NOT EXISTS test;\n")
+        _, *options = super().server_command()
+        return ["mysqld", *options, "--mysqlx=0", f"--init-file={script}"]
 
 
 def parent_pids():

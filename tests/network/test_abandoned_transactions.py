@@ -11,7 +11,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import Timeouts
 from vtrr_django.models import QueueState
 
-pytestmark = [pytest.mark.mysqlclient, pytest.mark.stores("postgres", "mariadb")]
+pytestmark = [pytest.mark.pymysql, pytest.mark.stores("postgres", "mariadb")]
 
 LEASING = "claimed_by = '"
 LIMITS = {

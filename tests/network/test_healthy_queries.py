@@ -13,7 +13,7 @@ from vtrr_django import StoreUnavailable
 from vtrr_django.domain.context.repeatable import repeatable
 
 pytestmark = [
-    pytest.mark.mysqlclient,
+    pytest.mark.pymysql,
     pytest.mark.stores("postgres", "mariadb"),
     pytest.mark.extended,
     pytest.mark.usefixtures("_short_deadlines"),

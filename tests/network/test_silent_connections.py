@@ -17,7 +17,7 @@ from vtrr_django.health import check_health
 from vtrr_django.models.tables import BUCKET, JOB
 
 pytestmark = [
-    pytest.mark.mysqlclient,
+    pytest.mark.pymysql,
     pytest.mark.stores("postgres", "mariadb"),
     pytest.mark.extended,
 ]

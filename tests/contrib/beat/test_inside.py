@@ -7,7 +7,7 @@ import pytest
 from tests import services
 from tests.contrib.beat.nested import run_pytest
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.beat, pytest.mark.extended]
 
 
 @pytest.mark.parametrize("selection", ["fast", pytest.param("slow", marks=pytest.mark.slow)])

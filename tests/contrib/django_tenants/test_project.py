@@ -85,6 +85,7 @@ def test_keys_that_are_not_schema_names_stay(env):
     assert reports == {"block": ("globex", "2"), "no block": PUBLIC}
 
 
+@pytest.mark.beat
 def test_our_beat_entries_are_only_in_the_public_schema(env):
     services.need_package("django_celery_beat")
     schemas = json.loads(run(env | {"TENANTS_BEAT": "1"}, "database_scheduler"))

@@ -5,6 +5,8 @@ import pytest
 from tests.contrib.liteworks.files import SMALL_CHUNK, File, send_email
 from vtrr_django.contrib.liteworks import importer
 
+pytestmark = [pytest.mark.liteworks]
+
 
 @pytest.fixture
 def make_queue(make_queue):

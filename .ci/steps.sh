@@ -1,0 +1,225 @@
+# The steps of .ci/run. Each is a function named step_NAME, which prepares everything that it needs.
+
+STEPS=(install lint docs selection wheel compat oldest beat newest)
+FULL_STEPS=(
+    upgrade browser liteworks fresh all-stores standalone
+    django-5.2 django-6.0 python-3.12 python-3.13 celery-5.4 redis-py
+    psycopg2 server-side-binding pymysql
+    mysql postgresql valkey
+)
+
+prepare_tests() {
+    need_servers "$python"
+    want_programs redis-server initdb mariadb-install-db pgbouncer nginx openssl curl
+}
+
+# marked_paths EXPRESSION: list the files that use the expression's first marker, and the folders
+# whose conftest.py does. Others take time to collect, and may import a package that is missing.
+marked_paths() {
+    grep -rlwF --include='*.py' "mark.${1%% *}" tests | sed 's,/conftest\.py$,,' | sort
+}
+
+# run_tests ARGUMENT...: run pytest with $python.
+run_tests() (
+    local copy
+    prepare_tests
+    if [[ $python == "$scratch"/* ]]; then # The checkout's package must not hide the wheel's.
+        copy=$(mktemp -d "$scratch/tests.XXXXXX")
+        cp -r pyproject.toml README.md CHANGELOG.md docs tests "$copy"
+        cd "$copy"
+    fi
+    "$python" -m pytest --numprocesses auto "$@"
+)
+
+# marked_tests EXPRESSION ARGUMENT...: run the tests that match "MARKER" or "MARKER and ...".
+marked_tests() {
+    local paths
+    mapfile -t paths < <(marked_paths "$1")
+    run_tests -m "$@" "${paths[@]}"
+}
+
+# -- For every change --------------------------------------------------------------------
+
+step_install() {
+    together 'use_environment newest' 'use_environment oldest'
+}
+
+step_lint() {
+    use_environment newest
+    make_in newest lint
+}
+
+step_docs() {
+    use_environment newest
+    make_in newest docs
+}
+
+step_selection() {
+    use_environment newest
+    "$python" .ci/check_selection.py 'not slow'
+}
+
+step_wheel() {
+    local url
+    use_wheel "${PYTHONS[oldest]}" '' --constraint "$(constraints_of oldest)"
+    "$python" -I -W error .ci/smoke.py # -I keeps the checkout out of sys.path.
+
+    provide redis
+    if ! can_build_mysqlclient || [[ ${VTRR_TEST_REDIS:-} == off ]]; then
+        note_skipped 'the wheel with all extras'
+        return
+    fi
+    use_wheel "${PYTHONS[newest]}" '[all]' psycopg-binary --constraint "$(constraints_of newest)"
+    url=$("$python" -c 'from tests.services import SERVICES; print(SERVICES["redis"].url("redis"))')
+    "$python" -I -W error .ci/smoke.py "$url"
+}
+
+step_compat() {
+    [[ -d ../shared/compat ]] || skip_step 'no ../shared/compat'
+    use_environment newest
+    provide postgres mariadb redis-server
+    ../shared/compat/run "$python"
+}
+
+step_oldest() {
+    use_environment oldest
+    prepare_tests
+    make_in oldest test
+}
+
+step_beat() {
+    use_environment oldest
+    marked_tests 'beat and not slow' --numprocesses 2
+}
+
+step_newest() {
+    use_environment newest
+    run_tests -m 'not (slow or beat or browser or liteworks and extended)'
+}
+
+# -- More tests --------------------------------------------------------------------------
+
+step_upgrade() {
+    need_programs initdb redis-server
+    use_environment newest
+    "$python" -m tests.upgrade
+}
+
+step_browser() {
+    need_programs chromium chromedriver
+    use_environment newest
+    marked_tests 'browser and not slow'
+}
+
+step_liteworks() {
+    use_environment newest
+    marked_tests 'liteworks and extended and not slow'
+}
+
+# What a new clone gets on the oldest Python: Django 5.2 with the latest of everything else.
+step_fresh() {
+    local unpinned=(VENV="$scratch/fresh" CONSTRAINTS=)
+    make_in oldest "${unpinned[@]}" demo
+    make_in oldest "${unpinned[@]}" install
+    python=$scratch/fresh/bin/python
+    prepare_tests
+    make_in oldest "${unpinned[@]}" test ARGS="-m 'not slow and (beat or not extended)'"
+}
+
+use_newest_wheel() {
+    local driver=()
+    can_build_mysqlclient && driver=(mysqlclient)
+    use_wheel "${PYTHONS[newest]}" '' --group test --constraint "$(constraints_of newest)" \
+        "${driver[@]}"
+}
+
+step_all-stores() {
+    use_newest_wheel
+    VTRR_TEST_ALL_STORES=1 marked_tests 'all_versions and not slow'
+}
+
+step_standalone() {
+    use_newest_wheel
+    marked_tests console_script
+}
+
+# -- Other versions and drivers. The step "oldest" has run the tests that are not extended. ---
+
+step_django-5.2() {
+    use_environment oldest
+    marked_tests 'all_versions and extended and not slow'
+    want_programs chromium chromedriver
+    marked_tests 'admin_versions and extended and not slow' -k 'not postgres and not mariadb'
+}
+
+step_django-6.0() {
+    use_wheel "${PYTHONS[newest]}" '' --group test 'Django~=6.0.0'
+    marked_tests 'django_6_0 and not slow' -k 'not postgres and not mariadb'
+}
+
+# Resumable jobs and their system checks read bytecode, which each version of Python changes.
+bytecode_tests() {
+    command -v micromamba >/dev/null || (find_python "$1") >/dev/null || skip_step "no Python $1"
+    use_wheel "$1" '' --group test
+    run_tests -m 'not slow' -k 'not postgres and not mariadb' tests/steps tests/checks/test_loops.py
+}
+
+step_python-3.12() {
+    bytecode_tests 3.12
+}
+
+step_python-3.13() {
+    bytecode_tests 3.13
+}
+
+step_celery-5.4() {
+    use_environment oldest
+    marked_tests 'oldest_celery and extended and not slow and not beat'
+}
+
+step_redis-py() {
+    use_environment oldest
+    marked_tests 'redis_py_versions and not slow'
+    use_wheel "${PYTHONS[oldest]}" '' --group test 'redis==8.0.*'
+    marked_tests 'redis_py_versions and not slow'
+}
+
+step_psycopg2() {
+    use_wheel "${PYTHONS[oldest]}" '' --group test psycopg2-binary
+    # Django only uses psycopg2 if psycopg 3 is not installed.
+    "$VENVS/$versions/newest/bin/python" -m pip --python "$python" uninstall -qqy psycopg
+    VTRR_TEST_ALL_STORES=1 marked_tests 'psycopg2 and not slow' -k postgres
+}
+
+step_server-side-binding() {
+    use_environment newest
+    VTRR_TEST_SERVER_SIDE_BINDING=1 marked_tests 'server_side_binding and not slow' -k postgres
+}
+
+step_pymysql() {
+    use_environment oldest
+    marked_tests 'pymysql and not slow' -k mariadb --dist load
+}
+
+# -- Other servers -----------------------------------------------------------------------
+
+# server_tests PACKAGE STORE: run a store's tests on the server that the step is named after.
+server_tests() {
+    use_environment newest
+    use_conda_package "$1"
+    prepare_tests
+    "$python" -m tests.with_server "$step" \
+        "$python" -m pytest --numprocesses auto -m 'not (slow or beat or browser)' -k "$2"
+}
+
+step_mysql() {
+    server_tests mysql-server=8.4 mariadb
+}
+
+step_postgresql() {
+    server_tests postgresql postgres
+}
+
+step_valkey() {
+    server_tests valkey-server redis
+}
