@@ -87,6 +87,58 @@ def test_an_exception_that_comes_while_closing_is_dropped_and_the_guard_closed(s
         assert not lease.overdue
 
 
+def test_an_exception_that_leaves_the_guard_locked_does_not_block_the_watchdog(source):
+    class Late(Guard):
+        interrupted = False
+
+        def _close(self) -> None:
+            if not self.interrupted:
+                self.interrupted = self._lock.acquire()
+                raise SoftTimeLimitExceeded
+            super()._close()
+
+    source.put()
+    lease = Lease(source.ready[0], LeaseTracker(source, "w", NoHooks()), time.monotonic())
+    task, guard = FakeTask(lambda context: None), Late(lease, 60.0, 60.0)
+    guard.call(task, TaskContext(task, lease.job, "w"))
+
+    watchdog = threading.Thread(target=guard.fire_soft, args=[time.monotonic()], daemon=True)
+    watchdog.start()
+    wait_until(lambda: not watchdog.is_alive())
+
+
+def test_a_soft_limit_that_passes_while_a_job_waits_for_a_lock_leaves_it_unlocked(source):
+    lock, guards = threading.Lock(), []
+
+    def job(context: TaskContext) -> None:
+        with lock:
+            while True:
+                time.sleep(0.001)
+
+    def run() -> None:
+        guards.append(Guard(lease, 60.0, None))
+        with pytest.raises(SoftTimeLimitExceeded):
+            guards[0].call(task, TaskContext(task, lease.job, "w"))
+
+    def is_waiting() -> bool:
+        frame = sys._current_frames()[thread.ident]
+        return frame.f_code is job.__code__ and frame.f_lineno > frame.f_code.co_firstlineno
+
+    def has_ended() -> bool:
+        guards[0].fire_soft(time.monotonic())
+        return not thread.is_alive()
+
+    source.put()
+    lease = Lease(source.ready[0], LeaseTracker(source, "w", NoHooks()), time.monotonic())
+    task, thread = FakeTask(job), threading.Thread(target=run, daemon=True)
+    with eager_switching(), lock:
+        thread.start()
+        wait_until(is_waiting)
+        guards[0].fire_soft(time.monotonic())
+    wait_until(has_ended)
+    assert not lock.locked()
+
+
 def fail(context: TaskContext) -> None:
     raise ZeroDivisionError
 

@@ -26,7 +26,7 @@ from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import JobStopped
-from vtrr_django.execution.interruptions import can_raise
+from vtrr_django.execution.interruptions import can_raise, is_entering_block
 
 JUMPS = 10
 """Iterations of an empty loop that lets Python deliver a pending exception. One would do."""
@@ -181,17 +181,20 @@ def interrupt(ident: int, exception: type[BaseException], outer: int = 0) -> boo
 
 
 def _raise_in(ident: int, exception: type[BaseException]) -> bool:
-    checked, argument = None, ctypes.py_object(exception)
+    checked = None
+    argument = ctypes.py_object(exception)
     if pause_gc := sys.version_info < (3, 12) and gc.isenabled():
         gc.disable()  # A collection inside _current_frames() can deadlock (CPython gh-106883).
     try:
         # Python switches threads only at a call or a backward jump. There is none between this
         # loop reading the frame and the exception being set, so the thread cannot have moved.
         for frame in map(itemgetter(ident), iter(sys._current_frames, None)):
-            if frame is checked:
+            position = frame, frame.f_lasti
+            if position == checked:
                 return bool(_set_async_exc(ident, argument))
-            if not can_raise(checked := frame):
+            if not can_raise(frame) or is_entering_block(*position):
                 break
+            checked = position
         return False
     finally:
         if pause_gc:

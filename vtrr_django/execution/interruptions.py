@@ -6,6 +6,7 @@ discards it and calls ``sys.unraisablehook``, it is raised again.
 
 from __future__ import annotations
 
+import dis
 import logging
 import sys
 import threading
@@ -18,6 +19,8 @@ from vtrr_django.domain.forks import at_fork
 
 _SAFE_IN_LOGGING = {"debug", "info", "warning", "error", "exception", "critical", "log", "_log"}
 _SAFE_IN_LOGGING |= {"warn", "fatal", "makeRecord"}  # None of these locks or catches anything.
+
+_LOAD_SPECIAL = dis.opmap.get("LOAD_SPECIAL")  # New in Python 3.14.
 
 _active: set[Interruption] = set()
 at_fork(after_in_child=_active.clear)
@@ -49,6 +52,15 @@ def can_raise(frame: FrameType | None) -> bool:
             return False
         frame = frame.f_back
     return True
+
+
+def is_entering_block(frame: FrameType, offset: int) -> bool:
+    """Return whether the instruction at ``offset`` is a ``with`` statement's call of __enter__().
+
+    Python 3.14 delivers an exception between that call and the block, and so never calls
+    __exit__(). A lock that the thread was waiting for would stay locked.
+    """
+    return offset >= 2 and frame.f_code.co_code[offset - 2] == _LOAD_SPECIAL
 
 
 def _own() -> list[Interruption]:

@@ -13,6 +13,7 @@ import math
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 
 from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.execution import coroutines
@@ -36,7 +37,7 @@ class Guard:
     unsafe: up to Python 3.12, every thread then checks for it forever, and 3.11 hangs if traced.
 
     The lock is reentrant because the exception can arrive between acquiring it and entering the
-    ``with`` block, which leaves it locked.
+    ``with`` block, which leaves it locked until ``call()`` releases it.
     """
 
     __slots__ = (
@@ -92,6 +93,8 @@ class Guard:
         except SoftTimeLimitExceeded as late:
             # The exception arrived after the job ended, in the lines above or in _close().
             self._close()
+            with suppress(RuntimeError):  # The exception has usually not left it locked.
+                self._lock.release()
             if not returned and failure is None:
                 failure = late
         if failure is not None:
