@@ -22,6 +22,8 @@ COMMANDS = {
     "fair": CELERY,
     "remote": ("-c", SETUP + "w = queue.worker(); w.install_signal_handlers(); w.run()"),
 }
+# From 6.1 on, Django's own system checks test whether SQLite supports JSON.
+DJANGOS_CHECK = ["BEGIN IMMEDIATE", """SELECT JSON('{"a": "b"}')"""]
 QUICK = {("sentry", runner, "sqlite") for runner in ("vtrr_worker", "triggers", "fair")}
 QUICK |= {("opentelemetry", "remote", "sqlite")}
 CASES = [
@@ -73,6 +75,8 @@ def test_only_the_projects_code_is_traced(tmp_path, request, sdk, runner, store)
 
     # Sentry sends each trace's spans together, so they can arrive in another order.
     calls = [call["text"] for call in sorted(site.read("calls"), key=lambda call: call["at"])]
+    if calls[:2] == DJANGOS_CHECK:
+        del calls[:2]
     start, end = calls.index("SELECT 'job'"), calls.index("SELECT 'enqueued'")
     assert start <= 2, calls  # These check the store at startup.
     assert calls[end + 1 :] == ([] if runner == "remote" else ["SELECT 'receiver'"])

@@ -23,7 +23,9 @@ def test_it_polls_until_the_lock_is_free_or_the_time_is_up(tmp_path, timeout, fr
 
     with (
         closing(sqlite3.connect(tmp_path / "db", isolation_level=None)) as writer,
-        closing(sqlite3.connect(tmp_path / "db", timeout / 1000, isolation_level=None)) as driver,
+        closing(
+            sqlite3.connect(tmp_path / "db", timeout=timeout / 1000, isolation_level=None)
+        ) as driver,
     ):
         driver.execute("CREATE TABLE vtrr_django_queuestate (queue)")
         writer.execute("BEGIN IMMEDIATE")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Sequence
 from unittest.mock import Mock
 
@@ -12,6 +13,7 @@ from tests.health.conftest import findings
 from tests.races.roles import Note
 from tests.races.waiting import until
 from vtrr_django import StoreUnavailable, get_queue
+from vtrr_django.db.sessions import socket_of
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.engine import SQLEngine
@@ -228,7 +230,8 @@ def test_a_bug_is_logged_once_until_it_is_fixed(faulty, monkeypatch, caplog):
 def test_a_connection_that_broke_meanwhile_is_no_outage(make_queue):
     queue = make_queue()
     assert findings(queue)["store"].status == "ok"
-    connections[queue.config.database].connection.close()
+    with socket_of(connections[queue.config.database].connection) as borrowed:
+        borrowed.shutdown(socket.SHUT_RDWR)
     assert findings(queue)["store"].status == "ok"
 
 

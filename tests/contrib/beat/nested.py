@@ -23,7 +23,8 @@ def run_pytest(request, folder, settings, **variables):
         arguments.append(f"--randomly-seed={seed}")
     private = ("DJANGO_", "PYTEST_", "VTRR_TEST_DATABASES", "VTRR_ENGINE")
     env = {name: None for name in os.environ if name.startswith(private)} | variables
-    ended = launcher.run(*PYTEST, *arguments, f"--junitxml={report}", folder, env=env)
+    # In a fork, Hypothesis takes the frozen objects of trio, which httpx 0.27 imports, for garbage.
+    ended = launcher.run(*PYTEST, *arguments, f"--junitxml={report}", folder, env=env, fresh=True)
     if ended.status:
         pytest.fail(ended.out + ended.err, pytrace=False)
     cases = ET.parse(report)  # noqa: S314 - written by pytest
