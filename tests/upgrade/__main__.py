@@ -51,7 +51,7 @@ def run(store, cost, old_package):
 
     faults = audit(site.journal)
     problems += [f"{kind}: {'; '.join(found[:5])}" for kind, found in faults.items() if found]
-    problems += [f"There is an exception in {name}." for name in site.logs_with_errors()]
+    problems += [f"There is an error in {name}." for name in site.logs_with_errors()]
     row = {
         "Store": store,
         "Cost": cost,

@@ -3,7 +3,7 @@
 import itertools
 
 WAVES_IN_FLIGHT = 8
-JOBS_PER_STAGE = 100
+JOBS_PER_STAGE = 50
 
 
 class Rollout:
@@ -27,12 +27,16 @@ class Rollout:
         self.finish_handover("new", "upgrade")
 
         self.begin_handover("new", "rollback")
-        self.deploy("old")
+        self.producers["old"] = self.site.start_producer("old")
+        self.work()
+        self.workers["old"] = self.site.start_worker("old")
+        self.work()
         self.retire("new")
         last = max(self.site.old_package.glob("vtrr_django/migrations/0*.py"))
         self.migrate("new", "vtrr_django", last.stem)
         self.migrate("old")
         self.finish_handover("old", "rollback")
+        self.migrate("new")  # A second attempt must be possible.
 
         self.site.wait(lambda: not self.unfinished(), "the remaining jobs")
         self.stop(self.workers["old"])

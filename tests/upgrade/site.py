@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from vtrr_django.worker.process import kill_descendants
 
 PROJECT = "tests.upgrade.project"
 WAIT_SECONDS = 60
+ERROR = re.compile("Traceback| ERROR | CRITICAL ")
 
 
 class Site(ExitStack):
@@ -89,4 +91,4 @@ class Site(ExitStack):
             process.wait()
 
     def logs_with_errors(self):
-        return [log.name for log in self.folder.glob("*.log") if "Traceback" in log.read_text()]
+        return [log.name for log in self.folder.glob("*.log") if ERROR.search(log.read_text())]

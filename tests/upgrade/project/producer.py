@@ -2,6 +2,7 @@
 
 import json
 import sys
+import time
 
 from tests.upgrade.project import tasks
 from tests.upgrade.project.tasks import INVOICE, ITEMS, journal, queue
@@ -17,8 +18,8 @@ def expect(label, steps=()):
     return label
 
 
-def enqueue_plain(label, tenant, **options):
-    tasks.plain.enqueue(label, tenant, INVOICE, partition_key=tenant, msg_id=label, **options)
+def enqueue_plain(label, tenant):
+    tasks.plain.enqueue(label, tenant, INVOICE, partition_key=tenant, msg_id=label)
 
 
 def enqueue_locked(name, lock, *, ordered, gate=None):
@@ -46,7 +47,7 @@ def wave(name):
     """Enqueue ordinary work of every kind. The waves of both releases share their locks."""
     for number in range(8):
         enqueue_plain(expect(f"{name}/plain/{number}"), f"tenant {number}")
-    enqueue_plain(expect(f"{name}/delayed"), f"new tenant of {name}", delay=1)
+    tasks.delayed.enqueue(expect(f"{name}/delayed"), time.time() + 0.9, partition_key=name, delay=1)
     tasks.retried.enqueue(expect(f"{name}/retried", ["first attempt"]), partition_key="acme")
     enqueue_locked(name, "plain", ordered=False)
     enqueue_locked(name, "ordered", ordered=True)
@@ -79,7 +80,7 @@ def check_store(expected):
     for one in (queue, tasks.crashing_queue):
         stats = one.stats()
         completed += stats["completed"]
-        for state in ("ready", "scheduled", "processing", "failed"):
+        for state in ("ready", "scheduled", "claimed", "failed"):
             tasks.check(f"The count of {state} jobs", stats[state], 0)
     tasks.check("The count of completed jobs", completed, expected)
     tasks.check("The count of lock requests", LockRequest.objects.count(), 0)

@@ -60,6 +60,13 @@ def plain(self, label, tenant, invoice):
     record("job", label)
 
 
+@queue.task
+def delayed(self, label, earliest):
+    if time.time() < earliest:
+        journal.say("wrong", f"{label} ran early")
+    record("job", label)
+
+
 @queue.task(max_retries=1)
 def retried(self, label):
     if self.request.retries == 0:
