@@ -4,7 +4,6 @@
 
 declare -A PYTHONS=([oldest]=3.11 [newest]=3.14)
 VENVS=$PWD/.ci-venvs
-SKIPPED=77 # The exit status of a step that can't run here.
 
 # Debian doesn't put nginx on an ordinary user's PATH.
 export PATH=$PATH:/usr/sbin PIP_DISABLE_PIP_VERSION_CHECK=1
@@ -23,7 +22,8 @@ note_skipped() {
 
 skip_step() {
     note_skipped "$step ($*)"
-    exit "$SKIPPED"
+    touch "$scratch/$step.skipped"
+    exit 0
 }
 
 # provide NAME...: run .ci/setup if that is necessary and possible. Set $missing to the rest.
@@ -89,6 +89,12 @@ constraints_of() {
     fi
 }
 
+# constraints_except NAME PACKAGES: the same, without the packages that match a regular expression.
+constraints_except() {
+    grep -viE "^($2)[=~>]" "$(constraints_of "$1")" >"$scratch/$step.constraints"
+    echo "$scratch/$step.constraints"
+}
+
 # make_in NAME ARGUMENT...: run make with that environment instead of .venv.
 make_in() {
     local base
@@ -99,7 +105,7 @@ make_in() {
 
 # use_environment NAME: create or update "oldest" or "newest", and set $python to its interpreter.
 use_environment() {
-    local extra=(--group docs) stamp=$VENVS/$versions/$1/.complete
+    local extra=(--group docs hatchling) stamp=$VENVS/$versions/$1/.complete
     python=$VENVS/$versions/$1/bin/python
     make_in "$1" install
     if [[ $1 == newest && ! -e $stamp ]]; then
@@ -128,7 +134,7 @@ use_wheel() {
     local base folder wheels
     use_environment newest
     if ! compgen -G "$scratch/dist/*.whl" >/dev/null; then
-        "$python" -m build --outdir "$scratch/dist" >"$scratch/build.log" 2>&1 ||
+        "$python" -m build --no-isolation --outdir "$scratch/dist" >"$scratch/build.log" 2>&1 ||
             fail "$(<"$scratch/build.log")"
     fi
     wheels=("$scratch"/dist/*.whl)

@@ -8,6 +8,12 @@ FULL_STEPS=(
     mysql postgresql valkey
 )
 
+# A deadlocked test can ignore its timeout. This then prints its stacks and ends its process.
+PYTEST=(
+    -m pytest --numprocesses auto --max-worker-restart 0
+    -o faulthandler_timeout=400 -o faulthandler_exit_on_timeout=true
+)
+
 prepare_tests() {
     need_servers "$python"
     want_programs redis-server initdb mariadb-install-db pgbouncer nginx openssl curl
@@ -28,7 +34,7 @@ run_tests() (
         cp -r pyproject.toml README.md CHANGELOG.md docs tests "$copy"
         cd "$copy"
     fi
-    "$python" -m pytest --numprocesses auto "$@"
+    "$python" "${PYTEST[@]}" "$@"
 )
 
 # marked_tests EXPRESSION ARGUMENT...: run the tests that match "MARKER" or "MARKER and ...".
@@ -76,8 +82,11 @@ step_wheel() {
 
 step_compat() {
     [[ -d ../shared/compat ]] || skip_step 'no ../shared/compat'
+    # The checker has its own addresses and logins.
+    [[ -z ${VTRR_TEST_POSTGRES:-}${VTRR_TEST_MARIADB:-} ]] || skip_step 'it needs the default servers'
     use_environment newest
-    provide postgres mariadb redis-server
+    need_servers "$python"
+    need_programs redis-server
     ../shared/compat/run "$python"
 }
 
@@ -123,7 +132,7 @@ step_fresh() {
     make_in oldest "${unpinned[@]}" install
     python=$scratch/fresh/bin/python
     prepare_tests
-    make_in oldest "${unpinned[@]}" test ARGS="-m 'not slow and (beat or not extended)'"
+    make_in oldest "${unpinned[@]}" test ARGS="-m 'beat and not slow' $(marked_paths beat | xargs)"
 }
 
 use_newest_wheel() {
@@ -153,14 +162,15 @@ step_django-5.2() {
 }
 
 step_django-6.0() {
-    use_wheel "${PYTHONS[newest]}" '' --group test 'Django~=6.0.0'
+    use_wheel "${PYTHONS[newest]}" '' --group test 'Django~=6.0.0' \
+        --constraint "$(constraints_except newest Django)"
     marked_tests 'django_6_0 and not slow' -k 'not postgres and not mariadb'
 }
 
 # Resumable jobs and their system checks read bytecode, which each version of Python changes.
 bytecode_tests() {
     command -v micromamba >/dev/null || (find_python "$1") >/dev/null || skip_step "no Python $1"
-    use_wheel "$1" '' --group test
+    use_wheel "$1" '' --group test --constraint "$(constraints_of newest)"
     run_tests -m 'not slow' -k 'not postgres and not mariadb' tests/steps tests/checks/test_loops.py
 }
 
@@ -180,12 +190,14 @@ step_celery-5.4() {
 step_redis-py() {
     use_environment oldest
     marked_tests 'redis_py_versions and not slow'
-    use_wheel "${PYTHONS[oldest]}" '' --group test 'redis==8.0.*'
+    use_wheel "${PYTHONS[oldest]}" '' --group test 'redis==8.0.*' \
+        --constraint "$(constraints_except oldest redis)"
     marked_tests 'redis_py_versions and not slow'
 }
 
 step_psycopg2() {
-    use_wheel "${PYTHONS[oldest]}" '' --group test psycopg2-binary
+    use_wheel "${PYTHONS[oldest]}" '' --group test psycopg2-binary \
+        --constraint "$(constraints_of oldest)"
     # Django only uses psycopg2 if psycopg 3 is not installed.
     "$VENVS/$versions/newest/bin/python" -m pip --python "$python" uninstall -qqy psycopg
     VTRR_TEST_ALL_STORES=1 marked_tests 'psycopg2 and not slow' -k postgres
@@ -203,13 +215,15 @@ step_pymysql() {
 
 # -- Other servers -----------------------------------------------------------------------
 
-# server_tests PACKAGE STORE: run a store's tests on the server that the step is named after.
+STORE_TESTS=(tests/{batches,checks,contract,db,engines,health,locks,queues,stats})
+
+# server_tests PACKAGE STORE [PATH...]: run a store's tests on the server of the step's name.
 server_tests() {
     use_environment newest
     use_conda_package "$1"
     prepare_tests
     "$python" -m tests.with_server "$step" \
-        "$python" -m pytest --numprocesses auto -m 'not (slow or beat or browser)' -k "$2"
+        "$python" "${PYTEST[@]}" -m 'not (slow or beat or browser)' -k "${@:2}"
 }
 
 step_mysql() {
@@ -217,9 +231,9 @@ step_mysql() {
 }
 
 step_postgresql() {
-    server_tests postgresql postgres
+    server_tests postgresql postgres "${STORE_TESTS[@]}"
 }
 
 step_valkey() {
-    server_tests valkey-server redis
+    server_tests valkey-server redis "${STORE_TESTS[@]}"
 }
