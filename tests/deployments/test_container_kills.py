@@ -53,7 +53,7 @@ def test_only_the_guilty_job_fails(make_site, runner, most):
         restart_until_done(site)
     finally:
         site.queue.hold_for(None)
-    assert [site.queue.find(one).status for one in ids] == ["completed", "failed"]
+    assert [site.queue.find(one).status for one in ids] == ["completed", "failed"], site.log()
 
 
 @runners("command", slow=["triggers", "worker"])

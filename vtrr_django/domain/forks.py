@@ -1,8 +1,9 @@
-"""Portable fork handlers."""
+"""Portable fork handlers, and files to share with child processes."""
 
 from __future__ import annotations
 
 import os
+import tempfile
 import threading
 from collections.abc import Callable
 from weakref import WeakSet
@@ -12,6 +13,15 @@ def at_fork(**calls: Callable[[], object]) -> None:
     """Call :func:`os.register_at_fork`, except on platforms that can't fork, such as Windows."""
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(**calls)
+
+
+def anonymous_file(label: str) -> int:
+    """Return a new file's descriptor. Prefer memory, because a container may be read-only."""
+    if hasattr(os, "memfd_create"):  # Neither macOS nor conda's builds for Linux have it.
+        return os.memfd_create(label)
+    file, path = tempfile.mkstemp(prefix=label)
+    os.unlink(path)
+    return file
 
 
 _locks: WeakSet[threading.Lock] = WeakSet()

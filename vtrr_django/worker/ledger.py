@@ -6,10 +6,10 @@ import itertools
 import mmap
 import os
 import struct
-import tempfile
 import time
 from typing import NamedTuple
 
+from vtrr_django.domain.forks import anonymous_file
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.leasing.suspects import group_of
 from vtrr_django.execution.leases import Lease
@@ -97,11 +97,7 @@ class Ledger:
 
 
 def _new_file(size: int) -> int:
-    if hasattr(os, "memfd_create"):  # A container may have no writable directory.
-        file = os.memfd_create("vtrr-ledger")
-    else:
-        file, path = tempfile.mkstemp()
-        os.unlink(path)
+    file = anonymous_file("vtrr-ledger")
     os.ftruncate(file, size)
     os.lseek(file, size, os.SEEK_SET)
     return file

@@ -24,6 +24,7 @@ from kombu.utils.compat import detect_environment
 
 from vtrr_django import exceptions
 from vtrr_django.contrib.celery.internals import current_app
+from vtrr_django.domain.forks import anonymous_file
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.interruptions import Interruption, can_raise
 from vtrr_django.execution.time_limits import RECHECK_SECONDS
@@ -64,8 +65,8 @@ def _on_worker_init(sender: Any = None, **kwargs: Any) -> None:
         _shutting_down = mmap.mmap(flag.fileno(), 1)
         queues = list(sender.app.amqp.queues.consume_from)
         sender.app.conf[_INHERITED] = _worker_limits, queues, flag.name
-    elif shared_file is None and hasattr(os, "memfd_create"):  # A container may be read-only.
-        shared_file = os.memfd_create("vtrr-pool")
+    elif shared_file is None and os.name == "posix":
+        shared_file = anonymous_file("vtrr-pool")
 
 
 def _on_process_init(**kwargs: Any) -> None:
