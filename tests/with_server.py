@@ -20,7 +20,8 @@ from tests.own_redis import PROGRAM, OwnRedis
 @contextmanager
 def mysql():
     # The tests' data need not survive a crash, and waiting for the disk is slow.
-    with MySQL(innodb_flush_log_at_trx_commit=0, sync_binlog=0) as server:
+    # The tests of oversized values expect MariaDB's packet limit.
+    with MySQL(innodb_flush_log_at_trx_commit=0, sync_binlog=0, max_allowed_packet="16M") as server:
         os.environ["VTRR_TEST_MARIADB"] = f"127.0.0.1:{server.port}"
         yield "mysqld"
 
