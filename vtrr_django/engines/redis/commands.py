@@ -225,6 +225,8 @@ def explain(error: Exception) -> str:
         return f"{_TOO_FEW_REPLICAS} This is normal during a failover."
     if "SELECT is not allowed" in str(error):
         return "A cluster has only database 0. Remove the database number from the URL."
+    if "DB index is out of range" in str(error):  # Valkey 9 also replies this in a cluster.
+        return "The URL's database number is too high. In a cluster, use only database 0."
     return str(error)
 
 
