@@ -31,7 +31,7 @@ run_tests() (
     prepare_tests
     if [[ $python == "$scratch"/* ]]; then # The checkout's package must not hide the wheel's.
         copy=$(mktemp -d "$scratch/tests.XXXXXX")
-        cp -r pyproject.toml README.md CHANGELOG.md docs tests "$copy"
+        cp -r pyproject.toml README.md CHANGELOG.md manage.py docs example_project tests "$copy"
         cd "$copy"
     fi
     "$python" "${PYTEST[@]}" "$@"
