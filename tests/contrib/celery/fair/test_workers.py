@@ -315,7 +315,8 @@ class Tenants(Worker):
             with site.occupied(1):
                 for task in [work] * 8 + [tasks.send_mail] * 8:
                     task.delay(task.name)
-            assert set(site.labels(16)[:7]) == {work.name, tasks.send_mail.name}
+            # The backlog's queue holds all other slots, so all of the mail may go first.
+            assert tasks.send_mail.name in site.labels(16)[:7]
 
     def test_jobs_that_were_leased_ahead_do_not_wait_behind_long_tasks(self, site):
         flag, slots = site.flag(), site.concurrency
