@@ -6,7 +6,7 @@ from uuid import uuid4
 import pytest
 from django.contrib.auth.models import Group, Permission, User
 from django.contrib.contenttypes.models import ContentType
-from django.db.models import Count
+from django.db.models import Count, F, Prefetch
 
 from tests.contract.stores import every_store
 from tests.steps.helpers import enqueue, fails, run
@@ -144,6 +144,69 @@ def test_a_loop_gets_the_instances_that_were_prefetched(queue, users):
         return [user.is_staff for user in group.user_set.all()]
 
     assert run(queue, task, interrupt=False).result == [True, True]
+
+
+def test_loaded_rows_get_current_annotations_and_related_rows(queue, users):
+    permission = Permission.objects.get(codename="add_group")
+    permission.user_set.set(users.all())
+    seen = []
+
+    def change():
+        ContentType.objects.filter(permission=permission).update(app_label="new")
+        Permission.objects.update(name="new")
+        users.update(email="new")
+        users.filter(username="b").delete()
+
+    def task(self):
+        rows = Permission.objects.filter(pk=permission.pk).select_related("content_type")
+        rows = rows.prefetch_related("user_set", Prefetch("user_set", to_attr="people"))
+        rows = rows.annotate(label=F("name")).defer("name")
+        for row in rows:
+            row.note = row.name
+        self.step("change", change)
+        for row in self.iterate("rows", rows):
+            seen.extend([row.note, row.name, row.label, row.content_type.app_label])
+            seen.extend(user.email for user in (*row.user_set.all(), *row.people))
+
+    assert (run(queue, task, interrupt=False).reason, seen) == ("", ["Can add group", *["new"] * 5])
+
+
+def test_a_nested_prefetch_keeps_its_selection_and_gets_current_values(queue, users):
+    Group.objects.create(name="other").user_set.set(users.all())
+    seen = []
+
+    def task(self):
+        others = Prefetch("user_set__groups", Group.objects.exclude(name="group"))
+        group = Group.objects.prefetch_related(others).get(name="group")
+        self.step("rename", Group.objects.filter(name="other").update, name="new")
+        for user in self.iterate("users", group.user_set.all()):
+            seen.append([one.name for one in user.groups.all()])
+
+    assert (run(queue, task, interrupt=False).reason, seen) == ("", [["new"], ["new"]])
+
+
+@pytest.mark.parametrize("interrupt", [False, True])
+def test_loaded_rows_keep_the_fields_that_the_task_has_assigned_and_not_saved(
+    queue, users, interrupt
+):
+    def task(self):
+        rows, other = users.all(), User()
+        if not rows:
+            return
+        for row in self.iterate("first", rows):
+            row.email = "saved"
+            row.save()
+        for row in rows:
+            row.first_name = "assigned"
+            row.last_name += "added"
+        other.email = "another object's"
+        self.step("pay", users.update, email="paid")
+        for row in self.iterate("second", rows):
+            row.save()
+
+    assert not run(queue, task, interrupt=interrupt).reason
+    stored = set(users.values_list("email", "first_name", "last_name"))
+    assert stored == {("paid", "assigned", "added")}
 
 
 def test_a_new_instance_that_a_step_saves_has_its_row_in_later_runs(queue):

@@ -11,7 +11,7 @@ from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from django.db import DatabaseError, connections, transaction
-from django.db.models import AutoField, F
+from django.db.models import AutoField, F, QuerySet
 from django.db.models.query import (
     FlatValuesListIterable,
     NamedValuesListIterable,
@@ -33,6 +33,16 @@ def prefetched(instance: object) -> dict[str, list[Any]]:
     """Return the lists that ``prefetch_related()`` has loaded for an instance, by relation."""
     querysets = vars(instance).get("_prefetched_objects_cache", {})
     return {name: one._result_cache for name, one in querysets.copy().items()}
+
+
+def set_prefetched(instance: Any, name: str, members: list[Any]) -> None:
+    """Replace one of the lists that :func:`prefetched` returns."""
+    instance._prefetched_objects_cache[name]._result_cache = members
+
+
+def is_loaded(items: object) -> bool:
+    """Return whether ``items`` is a queryset that has instances in its cache."""
+    return issubclass(type(items), QuerySet) and bool(vars(items)["_result_cache"])
 
 
 class Rows:

@@ -15,7 +15,7 @@ from django.db.models import Model, QuerySet, prefetch_related_objects
 from django.db.models.fields.files import FieldFile
 from django.db.models.manager import BaseManager
 
-from vtrr_django.db.querysets import Rows
+from vtrr_django.db.querysets import Rows, is_loaded
 from vtrr_django.db.steps_changes import ModelArguments
 from vtrr_django.db.steps_readers import queryset_reader
 from vtrr_django.domain.payloads.sizes import MAX_DEPTH
@@ -47,6 +47,9 @@ class DjangoOrm(Orm):
     def reader_of(self, call: LoopCall, items: Any) -> ItemReader | None:
         items = items.all() if isinstance(items, BaseManager) else items
         return queryset_reader(call, items) if isinstance(items, QuerySet) else None
+
+    def is_loaded(self, items: object) -> bool:
+        return is_loaded(items)
 
     def arguments_in(self, inputs: Sequence[object]) -> Arguments:
         return ModelArguments(inputs)

@@ -15,6 +15,7 @@ from uuid import uuid4
 
 from vtrr_django.db.querysets import Rows
 from vtrr_django.db.steps_changes import ItemRows, with_changes
+from vtrr_django.db.steps_refresh import LoadedRows
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.steps.codec import CODEC, Unsupported
 from vtrr_django.domain.steps.elements import Elements
@@ -77,6 +78,8 @@ class _KeyedRows(ItemReader):
         if saved.details.get("begun"):
             begun = CODEC.load(saved.details["begun"])
         found, number = self._reload(begun), saved.details.get("index", 0)
+        self._loaded = LoadedRows(self._items, self._call.assigned)
+        self._loaded.refresh(found.items())
         self._rows = deque(
             _ListedRow(key, found[key], number, True) for key in begun if key in found
         )
@@ -115,15 +118,15 @@ class _KeyedRows(ItemReader):
         while len(rows) < length and not self._is_last:
             if time.monotonic() < self._read_at + CHUNK_SECONDS:
                 self._size = min(MAX_CHUNK, 2 * self._size)
-            rows.extend(self._query(max(self._size, length - len(rows))))
+            rows.extend(found := self._query(max(self._size, length - len(rows))))
+            self._loaded.refresh((row.key, row.value) for row in found)
             self._read_at = time.monotonic()
         self._current = [rows.popleft() for _ in range(min(length, len(rows)))]
         return bool(self._current)
 
     def read(self) -> Awaiting[list[Any]]:
         yield from ()
-        cached = self._items.cached  # A plain loop would get these instances.
-        rows = {row.key: cached.get(row.key, row.value) for row in self._current}
+        rows = {row.key: self._loaded.get(row.key, row.value) for row in self._current}
         values = with_changes(rows, self._changes) if self._changes else list(rows.values())
         self._values = dict(zip(rows, values, strict=True))
         return values

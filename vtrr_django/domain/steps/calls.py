@@ -11,10 +11,12 @@ from typing import Any, Final, ParamSpec, TypeVar, overload
 from asgiref.sync import iscoroutinefunction, sync_to_async
 
 from vtrr_django.domain.chunks import MAX_ITEMS
+from vtrr_django.domain.steps.assignments import unsaved_assignments
 from vtrr_django.domain.steps.exits import caller_of
 from vtrr_django.domain.steps.iterators import AsyncItems, Items, LazyLoop
 from vtrr_django.domain.steps.keeper import Keeper
 from vtrr_django.domain.steps.loops import Loop
+from vtrr_django.domain.steps.orm import Orm
 from vtrr_django.domain.steps.run import Steps
 from vtrr_django.domain.steps.scopes import JobScope
 from vtrr_django.domain.steps.step import Step
@@ -44,7 +46,8 @@ def _steps_of(token: str) -> Steps:
 def _lazy_loop(token: str, name: str, items: object, chunk: int | None) -> LazyLoop:
     name = check_task_name(name, "name")
     size = None if chunk is None else check_integer(chunk, "chunk", 1, MAX_ITEMS)
-    return LazyLoop(lambda: Loop(_steps_of(token), name, items, size))
+    assigned = unsaved_assignments(sys._getframe(2)) if Orm.installed.is_loaded(items) else []
+    return LazyLoop(lambda: Loop(_steps_of(token), name, items, size, assigned))
 
 
 def _state(token: str, name: str, default: object) -> Any:

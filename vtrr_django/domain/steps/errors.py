@@ -15,8 +15,8 @@ from vtrr_django.domain.values import simplify
 
 MAX_LENGTH: Final = 100_000
 
-_UNTIL_RETRY: Final = ("returned", "changes")
-"""The keys of a loop's ``details`` that a retry drops, so that it rereads the failed row."""
+_UNTIL_RETRY: Final = ("returned", "changes", "same_attempt")
+"""The keys of a loop's ``details`` that a retry drops, so that it rereads the failed item."""
 
 ERROR_HINT: Final = "Catch it inside the step's function or the item."
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Any, NoReturn, TypeVar
 
+from vtrr_django.domain.steps.assignments import Assignments
 from vtrr_django.domain.steps.keeper import Keeper
 from vtrr_django.domain.steps.scopes import JobScope, Scope
 from vtrr_django.domain.steps.state import Saved, refuse
@@ -27,6 +28,7 @@ class LoopCall:
     saved: Saved
     job: JobScope
     keeper: Keeper
+    assigned: Assignments
 
 
 class ItemReader(ABC):
@@ -52,6 +54,9 @@ class ItemReader(ABC):
 
     def watch(self, item: Scope) -> None:  # noqa: B027 - it is optional
         """Remember the current loop item before the job changes it. ``item`` tracks its steps."""
+
+    def check_finished(self, item: Scope) -> None:  # noqa: B027 - it is optional
+        """Raise ValidationError if the current item, which has steps, must not count as done."""
 
     @abstractmethod
     def finish(self) -> None:

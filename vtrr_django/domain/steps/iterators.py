@@ -14,7 +14,6 @@ from typing import Any, Self
 from asgiref.sync import sync_to_async
 
 from vtrr_django.domain.steps.exits import CodePosition, caller_of
-from vtrr_django.domain.steps.items import Awaiting
 from vtrr_django.domain.steps.loops import Loop, LoopConsumer
 from vtrr_django.domain.steps.state import refuse
 
@@ -49,9 +48,10 @@ class _Iterator:
             self._lazy.loop.leave(self._consumer, caller_of(sys._getframe()))
 
 
-def _resume(work: Awaiting[list[Any]], result: object) -> list[Any] | Awaitable[Any]:
+def _resume(resume: Callable[[Any], Awaitable[Any]], value: object) -> list[Any] | Awaitable[Any]:
+    """Call a generator's ``send()`` or ``throw()``, and return what it yields or returns."""
     try:
-        return work.send(result)
+        return resume(value)
     except StopIteration as end:
         return end.value  # type: ignore[no-any-return]
 
@@ -65,7 +65,7 @@ class Items(_Iterator):
     def __next__(self) -> Any:
         loop, self._consumer.fetched_at = self._lazy.get(), caller_of(sys._getframe())
         try:
-            found = _resume(loop.advance(self._consumer), None)
+            found = _resume(loop.advance(self._consumer).send, None)
             if not isinstance(found, list):
                 if inspect.iscoroutine(found):
                     found.close()
@@ -98,10 +98,16 @@ class AsyncItems(_Iterator):
 
     async def _next(self) -> Any:
         loop = self._lazy.loop or await sync_to_async(self._lazy.get)()
-        work, result = loop.advance(self._consumer), None
+        work, resume = loop.advance(self._consumer), sync_to_async(_resume)
         try:
-            while not isinstance(found := await sync_to_async(_resume)(work, result), list):
-                result = await found
+            found = await resume(work.send, None)
+            while not isinstance(found, list):
+                try:
+                    result = await found
+                except Exception as error:  # noqa: BLE001 - the reader handles it or raises it
+                    found = await resume(work.throw, error)
+                else:
+                    found = await resume(work.send, result)
         except GeneratorExit:
             raise
         except BaseException as error:

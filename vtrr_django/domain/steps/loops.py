@@ -9,6 +9,7 @@ from dataclasses import replace
 from enum import EnumType
 from typing import Any
 
+from vtrr_django.domain.steps.assignments import Assignments
 from vtrr_django.domain.steps.elements import Elements, sorted_set
 from vtrr_django.domain.steps.errors import Raised, load_error
 from vtrr_django.domain.steps.exits import CodePosition, Exit, exit_of
@@ -58,12 +59,14 @@ class LoopConsumer:
 class Loop:
     """Runs one ``iterate()`` call: provides its items, and records its position for resuming."""
 
-    def __init__(self, steps: Steps, name: str, items: object, chunk: int | None) -> None:
+    def __init__(
+        self, steps: Steps, name: str, items: object, chunk: int | None, assigned: Assignments
+    ) -> None:
         self._steps, self._keeper, self.name, self._chunk = steps, steps.keeper, name, chunk
         with steps.refusing():
             self._scope, self._is_adopted, self._loaded = steps.claim(name, is_loop=True)
             self._saved = self._published = self._loaded or Saved(done=0)
-            call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper)
+            call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper, assigned)
             self.reader = _reader_of(call, items)
         self._parent = self._scope  # The items' outer scope, which a step may be.
         self._consumer: LoopConsumer | None = None
@@ -167,6 +170,7 @@ class Loop:
             if self._saved.inner and self._loaded and self._saved.done == self._loaded.done:
                 self._states = self._parent.begin_states()  # New work follows the resumed item.
         if item.saved:
+            self.reader.check_finished(item)
             self._steps.check_reached(item)
         item.is_finished = self._has_progressed = self._can_resume = True
         self._item = None

@@ -33,6 +33,10 @@ class Orm:
         """Return the object that fetches a queryset's or manager's rows for a loop, or None."""
         return None
 
+    def is_loaded(self, items: object) -> bool:
+        """Return whether ``items`` is a queryset that has already been evaluated."""
+        return False
+
     def arguments_in(self, inputs: Sequence[object]) -> Arguments:
         """Find the model instances among a step's inputs."""
         return Arguments()

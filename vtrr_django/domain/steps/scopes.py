@@ -109,7 +109,12 @@ class Scope:
         )
 
     def put(self, name: str, saved: Saved) -> None:
-        self.saved[name], reported = saved, None
+        self.saved[name] = saved
+        self.report_change()
+
+    def report_change(self) -> None:
+        """Update the record of the loop or the call that this scope belongs to."""
+        reported = None
         # This repeats if another thread has put a step meanwhile.
         while self._on_change and not self.is_finished and reported != self.saved:
             self._on_change(reported := self.saved.copy())
