@@ -13,6 +13,7 @@ import pytest
 from asgiref.sync import sync_to_async
 from django.core import serializers
 from django.db import OperationalError, connections, transaction
+from django.forms import model_to_dict
 from django.test import override_settings
 from django.utils import timezone
 
@@ -135,10 +136,9 @@ def test_a_connection_is_only_checked_when_it_is_used(store, queue, monkeypatch,
     assert asked == [True]
 
 
-# Django's JSON has milliseconds, its XML what the field says.
 @pytest.mark.stores(*SQL_STORES)
-@pytest.mark.parametrize(("form", "precision"), [("json", 1000), ("xml", 1)])
-def test_live_jobs_survive_dumpdata_and_loaddata(store, queue, form, precision):
+@pytest.mark.parametrize("form", ["json", "jsonl", "xml"])
+def test_live_jobs_survive_dumpdata_and_loaddata(store, queue, form):
     queue.publish(Note())
     rows = Job.objects.using(store.alias).filter(queue=queue.name)
     [before] = rows
@@ -147,7 +147,7 @@ def test_live_jobs_survive_dumpdata_and_loaddata(store, queue, form, precision):
     for loaded in serializers.deserialize(form, text):
         loaded.save(using=store.alias)
     [after] = rows.all()
-    assert before.created_at - after.created_at < timedelta(microseconds=precision)
+    assert before.created_at == after.created_at == model_to_dict(after)["created_at"]
     assert (after.claimed_at, after.lease_expires_at) == (None, before.lease_expires_at)
     assert len(queue.lease()) == 1
 

@@ -6,6 +6,7 @@ Keys are compared byte by byte. Timestamps are microseconds since the epoch, so 
 
 from __future__ import annotations
 
+import sys
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
@@ -17,12 +18,10 @@ if TYPE_CHECKING:
     _CharField = models.CharField[Any, Any]
     _TextField = models.TextField[Any, Any]
     _BigIntegerField = models.BigIntegerField[Any, Any]
+    _DateTimeField = models.DateTimeField[Any, Any]
 else:
-    _CharField, _TextField, _BigIntegerField = (
-        models.CharField,
-        models.TextField,
-        models.BigIntegerField,
-    )
+    _CharField, _TextField = models.CharField, models.TextField
+    _BigIntegerField, _DateTimeField = models.BigIntegerField, models.DateTimeField
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
@@ -70,6 +69,27 @@ class ExactTextField(_TextField):
         }
 
 
+def _exact_in_dumps(value: Any) -> Any:
+    """Return a datetime as text if Django's serializer has asked a field for it.
+
+    Its JSON would otherwise drop the microseconds, which identify a job's steps and order jobs. A
+    field has no other hook for that, and callers such as ``model_to_dict()`` expect a datetime.
+    """
+    is_serializer = sys._getframe(2).f_globals.get("__name__") == "django.core.serializers.python"
+    return value.isoformat() if is_serializer and isinstance(value, datetime) else value
+
+
+class ExactDateTimeField(_DateTimeField):
+    """A ``DateTimeField`` whose microseconds survive ``dumpdata``. Migrations see a plain one."""
+
+    def value_from_object(self, obj: models.Model) -> Any:
+        return _exact_in_dumps(super().value_from_object(obj))
+
+    def deconstruct(self) -> Any:
+        name, _, args, kwargs = super().deconstruct()
+        return name, "django.db.models.DateTimeField", args, kwargs
+
+
 class InstantField(_BigIntegerField):
     """An aware UTC datetime, stored as microseconds since the epoch."""
 
@@ -88,6 +108,9 @@ class InstantField(_BigIntegerField):
         if isinstance(value, (datetime, str)):
             return to_microseconds(self.to_python(value))
         return super().get_prep_value(value)
+
+    def value_from_object(self, obj: models.Model) -> Any:
+        return _exact_in_dumps(super().value_from_object(obj))
 
     def value_to_string(self, obj: models.Model) -> str:
         value = self.value_from_object(obj)

@@ -7,7 +7,7 @@ from typing import ClassVar
 from django.db import models
 from django.utils.translation import gettext_lazy
 
-from vtrr_django.db.fields import ExactTextField, InstantField, KeyField
+from vtrr_django.db.fields import ExactDateTimeField, ExactTextField, InstantField, KeyField
 from vtrr_django.domain import values
 from vtrr_django.domain.job.states import State
 
@@ -82,9 +82,9 @@ class EndedJobFields(JobFields):
 
     priority = models.SmallIntegerField(default=0)
     worker_id = KeyField(max_length=values.MAX_WORKER_ID_LENGTH, blank=True)
-    created_at = models.DateTimeField()
-    ready_at = models.DateTimeField(help_text="When the job last became ready.")
-    claimed_at = models.DateTimeField(null=True, blank=True)
+    created_at = ExactDateTimeField()
+    ready_at = ExactDateTimeField(help_text="When the job last became ready.")
+    claimed_at = ExactDateTimeField(null=True, blank=True)
     runtime = models.FloatField(null=True, blank=True, help_text="Seconds.")
 
     class Meta:
@@ -94,7 +94,7 @@ class EndedJobFields(JobFields):
 class CompletedJob(EndedJobFields):
     """A job that finished successfully, on either engine."""
 
-    completed_at = models.DateTimeField(gettext_lazy("completion date"))
+    completed_at = ExactDateTimeField(gettext_lazy("completion date"))
 
     class Meta:
         verbose_name = gettext_lazy("completed job")
@@ -113,7 +113,7 @@ class CompletedJob(EndedJobFields):
 class JobResult(EndedJobFields):
     """A completed job with its return value. ``RESULT_TTL`` decides how long it is kept."""
 
-    completed_at = models.DateTimeField()
+    completed_at = ExactDateTimeField()
     result = ExactTextField(help_text="The return value, as JSON.")
     attempts = ExactTextField(null=True, blank=True, help_text="The log of earlier attempts.")
 
@@ -128,7 +128,7 @@ class JobResult(EndedJobFields):
 class FailedJob(EndedJobFields):
     """A job that failed permanently. It runs again only if it is requeued."""
 
-    failed_at = models.DateTimeField(gettext_lazy("failure date"))
+    failed_at = ExactDateTimeField(gettext_lazy("failure date"))
     reason = ExactTextField(blank=True)
     error_class = KeyField(max_length=255, blank=True)
     traceback = ExactTextField(blank=True)
