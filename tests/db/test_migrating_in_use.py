@@ -48,6 +48,15 @@ run(connection, SET % 1)
 migrate_during_backup("0021")
 run(connection, SET % 600)
 migrate_during_backup("0021")
+
+# 0024 stops after some of its tables, and then continues.
+call_command("migrate", "vtrr_django", "0023", verbosity=0)
+READ = "SELECT count(*) FROM vtrr_django_lockrequest"
+run(connection, SET % 1)
+migrate_during_backup("0024")
+run(connection, SET % 600)
+migrate_during_backup("0024")
+print("stores:", run(worker, "SELECT count(store) FROM vtrr_django_lockrequest"))
 """
 
 
@@ -64,4 +73,6 @@ def test_it_waits_in_attempts_and_keeps_the_connections_own_timeout(tmp_path, ki
         *("jobs: 0", "column: True"),
         *("timed out", "column: True"),
         *("jobs: 0", "column: False"),
+        *("timed out", "column: True"),
+        *("jobs: 0", "column: True", "stores: 0"),
     ]

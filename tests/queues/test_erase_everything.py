@@ -34,6 +34,7 @@ WITHOUT_TENANT_DATA = {
     "TaskSample",
     "TaskTotals",
     "WorkerSighting",
+    "addresses",
     "current_virtual_time",
     "lease_marks",  # Random tokens.
     "state",
@@ -153,13 +154,16 @@ def test_no_model_or_redis_key_holds_the_tenant(store, make_queue, monkeypatch, 
     queue.archive()
     running = use_everything(store, queue, TENANT, admin)
     queue.measure("worker")
+    queue.source.record_inventory()
     runnable = holding(TENANT, dump(store, queue))
     queue.throttle(3600, TENANT)
     if store.name == "redis":
         interrupt_bulk_enqueue(queue, TENANT, monkeypatch)
 
     before = dump(store, queue)
-    unused = WITHOUT_TENANT_DATA | (REPLACED_BY_REDIS if store.name == "redis" else set())
+    unused = WITHOUT_TENANT_DATA | (
+        REPLACED_BY_REDIS if store.name == "redis" else {"StoreSighting"}
+    )
     assert {*runnable, *holding(TENANT, before)} == set(before) - unused
 
     assert queue.erase(TENANT).running == (running.id,)
@@ -171,4 +175,6 @@ def test_no_model_or_redis_key_holds_the_tenant(store, make_queue, monkeypatch, 
     assert holding(TENANT, after) == {}
     expected, kept = holding(NEIGHBOR, before), holding(NEIGHBOR, after)
     assert kept.pop("QueueSample") != expected.pop("QueueSample")  # Tenants share its rows.
+    if store.name == "redis":
+        assert kept.pop("StoreSighting") != expected.pop("StoreSighting")
     assert kept == expected

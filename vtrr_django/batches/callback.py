@@ -17,6 +17,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, BatchStatus
 from vtrr_django.domain.payloads.payload import change_options, load_payload, with_arguments
 from vtrr_django.domain.values import MAX_PRIORITY, describe
+from vtrr_django.engines.sql import other_stores
 from vtrr_django.exceptions import UnknownQueueError, ValidationError
 from vtrr_django.tasks.using import TaskWithOptions
 
@@ -81,9 +82,10 @@ def callback_kwargs(stored: str) -> dict[str, Any]:
     return load_payload(json.loads(stored)["payload"])[1]
 
 
-def callback_is_live(queue: BaseQueue, stored: str, batch_id: str) -> bool:
-    """Return whether a batch's callback is waiting or running."""
+def callback_is_live(queue: BaseQueue, stored: str, batch_id: str, store_id: str | None) -> bool:
+    """Return whether a batch's callback may be waiting or running."""
     try:
-        return bool(queue.sibling(json.loads(stored)["queue"]).engine.live_ids([batch_id]))
+        engine = queue.sibling(json.loads(stored)["queue"]).engine
     except UnknownQueueError:
         return False
+    return not other_stores.gone(engine, [(batch_id, store_id)])

@@ -29,6 +29,7 @@ from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
+from vtrr_django.engines.sql import other_stores
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
 from vtrr_django.models import tables
@@ -107,14 +108,15 @@ class Batches(BatchReader):
         return ids
 
     def _missing(self, members: Collection[BatchMember]) -> list[BatchMember]:
-        """Return the members whose jobs are not waiting or running."""
-        live = {}
-        for name, ids in self._by_queue(members).items():
+        """Return the members whose jobs are not waiting or running in any store."""
+        gone = {}
+        for name in self._by_queue(members):
+            jobs = [(one.job_id, one.store) for one in members if one.queue == name]
             try:
-                live[name] = self.queue.sibling(name).engine.live_ids(ids)
+                gone[name] = other_stores.gone(self.queue.sibling(name).engine, jobs)
             except ConfigurationError:
-                live[name] = set(ids)  # Only a process that has this queue can check them.
-        return [member for member in members if member.job_id not in live[member.queue]]
+                gone[name] = set()  # Only a process that has this queue can check them.
+        return [member for member in members if member.job_id in gone[member.queue]]
 
     def _settle(self, batch_id: str, *, cancel: bool) -> bool:
         """Record the members that have ended unnoticed. Return False if time ran out."""
@@ -151,10 +153,11 @@ class Batches(BatchReader):
     def _record(self, batch_id: str, queue: str, ids: list[str], cursor: Cursor) -> None:
         # A locked row is being changed by a transaction that may stay open for long.
         where, lock = f" AND state + 0 = {PENDING}", cursor.dialect.lock_skip
-        rows = Lookup(MEMBER, "job_id", "id, job_id, batch", where, lock=lock)
-        pks = {job: pk for pk, job, batch in rows.rows(cursor, queue, ids) if batch == batch_id}
-        for requeued in self.queue.sibling(queue).engine.live_ids(list(pks)):
-            del pks[requeued]
+        lookup = Lookup(MEMBER, "job_id", "id, job_id, store, batch", where, lock=lock)
+        rows = [row for *row, batch in lookup.rows(cursor, queue, ids) if batch == batch_id]
+        jobs = [(job, store_id) for _, job, store_id in rows]
+        gone = other_stores.gone(self.queue.sibling(queue).engine, jobs)  # Some may be requeued.
+        pks = {job: pk for pk, job, _ in rows if job in gone}
         states = dict.fromkeys(pks, CANCELLED)
         for table, state in _HISTORY.items():
             states |= {job: state for (job,) in Lookup(table, "id", "id").rows(cursor, queue, pks)}
@@ -181,7 +184,7 @@ class Batches(BatchReader):
             if self.statuses(batch) != statuses:  # A member was requeued.
                 self.queue.engine.changed_batches.add(batch_id)
                 return False
-            batch.update(finished_at=from_microseconds(cursor.now()))
+            batch.update(finished_at=from_microseconds(cursor.now()), store=other.engine.store_id)
             # On Redis, the job exists if an earlier attempt failed to commit.
             with suppress(DuplicateJobError):
                 if jobs and other.engine.known(jobs) == [None]:
@@ -198,8 +201,9 @@ class Batches(BatchReader):
         if (ttl := self.queue.config.batch_ttl) is None:
             return
         expired = self.own.filter(finished_at__lt=self.store.now() - round(ttl * 1_000_000))
-        for batch_id, stored in self.read(expired.values_list("id", "callback_job")):
-            if not (stored and callback_is_live(self.queue, stored, batch_id)):
+        rows = self.read(expired.values_list("id", "callback_job", "store"))
+        for batch_id, stored, store_id in rows:
+            if not (stored and callback_is_live(self.queue, stored, batch_id, store_id)):
                 for _ in self.delete(batch_id):
                     if time.monotonic() > self._deadline:
                         return

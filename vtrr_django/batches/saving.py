@@ -22,6 +22,7 @@ from vtrr_django.domain.job import LeasedJob, MatchedId, NewJob
 from vtrr_django.domain.job.batch_status import BatchStatus, owner_options, owners
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options
+from vtrr_django.engines.sql import other_stores
 from vtrr_django.engines.sql.partition_rows import current_period
 from vtrr_django.models.batches import (
     CANCELLED,
@@ -33,7 +34,7 @@ from vtrr_django.models.batches import (
     BatchMember,
 )
 
-_MEMBERS = Table(MEMBER, ("queue", "job_id", "batch", "state"), key="queue, job_id, batch")
+_MEMBERS = Table(MEMBER, ("queue", "job_id", "batch", "state", "store"), key="queue, job_id, batch")
 
 
 def create(
@@ -80,7 +81,7 @@ def _insert_ended(
     queue: BaseQueue, batch_ids: Sequence[str], outcomes: Mapping[str, bool], cursor: Cursor
 ) -> None:
     rows = [
-        (queue.name, job_id, batch_id, COMPLETED if has_succeeded else FAILED)
+        (queue.name, job_id, batch_id, COMPLETED if has_succeeded else FAILED, None)
         for batch_id in batch_ids
         for job_id, has_succeeded in outcomes.items()
     ]
@@ -175,8 +176,8 @@ class _Addition:
         return ids
 
     def _add_members(self, cursor: Cursor, ids: set[str]) -> None:
-        pairs = self._states.items()
-        rows = [(self.queue.name, job_id, *pair) for job_id in sorted(ids) for pair in pairs]
+        name, pairs, store = self.queue.name, self._states.items(), self.insertion.engine.store_id
+        rows = [(name, job_id, *pair, store) for job_id in sorted(ids) for pair in pairs]
         insert_rows(cursor, [_MEMBERS], rows)
 
     def announce(self) -> None:
@@ -184,3 +185,4 @@ class _Addition:
             engine = self.insertion.engine
             after_commit(engine.transaction_alias, lambda: join(engine, self.repeats))
         self.insertion.announce()
+        other_stores.register(self.insertion.engine)

@@ -1,4 +1,4 @@
-"""Checks for jobs whose queue is no longer configured."""
+"""Checks for jobs and settings whose queue is no longer configured to use their store."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from django.core.checks import CheckMessage
 from django.db import DatabaseError, connections
 
 from vtrr_django.checks.utils import configured_queues
-from vtrr_django.domain.job import OrphanedJobs
-from vtrr_django.models import Job
+from vtrr_django.models import Job, StoreSighting
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.reports import orphans
 
@@ -19,10 +18,17 @@ from vtrr_django.reports import orphans
 def check_orphans_in_databases(
     *, databases: Sequence[str] | None = None, **kwargs: Any
 ) -> Iterator[CheckMessage]:
-    """W018: A database has orphaned jobs. ``migrate`` also runs this check."""
+    """W018: A database has orphaned jobs or settings. ``migrate`` also runs this check."""
     if not databases or not configured_queues():
         return
-    yield from _messages(orphans.in_databases(filter(_is_migrated, databases)))
+    tables = {alias: _tables(alias) for alias in databases}
+    aliases = [alias for alias in databases if Job._meta.db_table in tables[alias]]
+    queues = [
+        get_queue(name)
+        for name, config in configured_queues()
+        if StoreSighting._meta.db_table in tables.get(config.database, ())
+    ]
+    yield from _messages(orphans.in_databases(aliases, queues))
 
 
 def check_orphans_in_stores(**kwargs: Any) -> Iterator[CheckMessage]:
@@ -32,14 +38,14 @@ def check_orphans_in_stores(**kwargs: Any) -> Iterator[CheckMessage]:
         yield from _messages(orphans.in_stores(queues))
 
 
-def _is_migrated(alias: str) -> bool:
+def _tables(alias: str) -> list[str]:
     try:
-        return Job._meta.db_table in connections[alias].introspection.table_names()
+        return connections[alias].introspection.table_names()
     except DatabaseError:  # The migrate command reports this itself.
-        return False
+        return []
 
 
-def _messages(found: list[OrphanedJobs]) -> Iterator[CheckMessage]:
+def _messages(found: Sequence[orphans.Orphans]) -> Iterator[CheckMessage]:
     for sentence in orphans.warnings(found):
         yield checks.Warning(
             sentence,

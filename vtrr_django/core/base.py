@@ -74,6 +74,10 @@ class BaseQueue(TaskRegistry):
         return held[1]
 
     @property
+    def is_in_settings(self) -> bool:
+        return self._fixed_config is None
+
+    @property
     def declared_config(self) -> QueueConfig:
         # Importing a task must not fail, so an unknown queue is only reported on first use.
         return self._fixed_config or conf.declared_settings().queues.get(self.name) or QueueConfig()

@@ -30,10 +30,11 @@ from vtrr_django.domain.job.progress import (
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql import other_stores
 from vtrr_django.execution.error_text import storable
 from vtrr_django.models import JobProgress, JobStep, MergedJob, StopRequest, YieldClaim
 
-_COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at")
+_COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at", "store")
 _REQUESTS = Table(StopRequest._meta.db_table, _COLUMNS, overwrite=True)
 _PROGRESS = Table(JobProgress._meta.db_table, (*_COLUMNS, "done", "total", "text"), overwrite=True)
 
@@ -57,7 +58,7 @@ class RunningJobs:
 
     def _columns(self, job_id: str, partition_key: str, enqueued_at: datetime) -> list[Any]:
         times = map(to_microseconds, (enqueued_at, datetime.now(UTC)))
-        return [self.engine.name, job_id, partition_key, *times]
+        return [self.engine.name, job_id, partition_key, *times, self.engine.store_id]
 
     def save_progress(self, reports: Sequence[Report]) -> None:
         """Save the progress reports, except those whose lease was lost."""
@@ -157,19 +158,23 @@ class RunningJobs:
         for model, (age, field) in _KEPT.items():
             rows = model._default_manager.using(self.store.alias).filter(queue=self.engine.name)
             old = rows.filter(updated_at__lt=datetime.now(UTC) - age)
-            ids: list[str] = self.store.with_retries(
-                partial(list, old.values_list(field, flat=True))
-            )
-            for page in chunked(ids, CHUNK_SIZE):
-                if ended := set(page) - self.engine.live_ids(page):
+            jobs: list[other_stores.StoredId]
+            jobs = self.store.with_retries(partial(list, old.values_list(field, "store")))
+            for page in chunked(jobs, CHUNK_SIZE):
+                if ended := other_stores.gone(self.engine, page):
                     self.store.with_retries(old.filter(**{f"{field}__in": ended}).delete)
 
     def erase(self, key: str) -> Iterator[dict[str, int]]:
-        """Delete a tenant's progress, stop, merge, yield and step rows. Yield ``{}`` per chunk."""
+        """Delete a tenant's progress, stop, merge, yield and step rows. Yield ``{}`` per chunk.
+
+        A job in another store keeps its rows, because it can still run.
+        """
         for model in (*_KEPT, JobStep):
-            for rows in scan(self.store, model, self.engine.name, key):
-                delete_rows(self.store, model._meta.db_table, "seq", [seq for (seq,) in rows])
-                yield {}
+            for rows in scan(self.store, model, self.engine.name, key, "id", "store"):
+                kept = other_stores.elsewhere(self.engine, (row[1:] for row in rows))
+                if seqs := [row[0] for row in rows if row[1:] not in kept]:
+                    delete_rows(self.store, model._meta.db_table, "seq", seqs)
+                    yield {}
 
 
 def read_progress(

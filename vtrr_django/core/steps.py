@@ -6,7 +6,6 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from functools import partial
 from typing import Any, Final
 
 from django.db.models import Exists, OuterRef, Q, QuerySet
@@ -25,10 +24,11 @@ from vtrr_django.domain.job import LeasedJob, QueueStats
 from vtrr_django.domain.job.merging import Change
 from vtrr_django.domain.leasing.steps_turns import Standing, Standings, next_turn
 from vtrr_django.domain.steps.state import KEYS_PREFIX, STEPS_OPTION, Saved, dump_saved, load_saved
+from vtrr_django.engines.sql import other_stores
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob, JobStep, YieldClaim
 
-_COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at")
+_COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at", "store")
 _STEPS = Table(JobStep._meta.db_table, (*_COLUMNS, "name", "state"), True, key="queue, id, name")
 _CLAIMS = Table(YieldClaim._meta.db_table, (*_COLUMNS, "tag"))
 
@@ -66,6 +66,7 @@ class StepRows:
         now, rows = to_microseconds(datetime.now(UTC)), {}
         for job, steps in sorted(changes, key=lambda change: change[0].id):
             columns = [job.queue, job.id, job.partition_key, to_microseconds(_began(job)), now]
+            columns.append(self.queue.engine.store_id)
             rows[job.id, job.token] = [[*columns, name, dump_saved(steps[name])] for name in steps]
 
         def write(cursor: Cursor) -> None:
@@ -136,8 +137,8 @@ class StepRows:
         """Record that a job yields its slot to tenant ``rival``. Return False if another does."""
 
         def write(cursor: Cursor) -> bool:
-            now = cursor.now()
-            row = [self.queue.name, rival.head_id, rival.key, now, now, rival.tag]
+            now, store_id = cursor.now(), self.queue.engine.store_id
+            row = [self.queue.name, rival.head_id, rival.key, now, now, store_id, rival.tag]
             renewed = cursor.run(
                 f"UPDATE {_CLAIMS.name} SET updated_at = %s, tag = %s "  # noqa: S608
                 "WHERE queue = %s AND id = %s AND (updated_at < %s OR tag <> %s)",
@@ -151,10 +152,21 @@ class StepRows:
         return JobStep.objects.using(self._store.alias).filter(queue=self.queue.name)
 
     def delete(self, ids: Sequence[str]) -> None:
-        """Delete these jobs' steps, unless the job is waiting or running."""
+        """Delete the steps of failed jobs, unless the job is waiting or running again."""
+        failed = FailedJob.objects.filter(queue=OuterRef("queue"), id=OuterRef("id"))
         for page in chunked(ids, CHUNK_SIZE):
             if ended := set(page) - self.queue.engine.live_ids(page):
+                rows = self._rows().filter(id__in=ended)
+                ended = self._gone(rows) | {
+                    one for one, _ in self._jobs(rows.filter(Exists(failed)))
+                }
                 self._store.with_retries(self._rows().filter(id__in=ended).delete)
+
+    def _jobs(self, rows: QuerySet[JobStep]) -> list[other_stores.StoredId]:
+        return self._store.with_retries(lambda: list(rows.values_list("id", "store").distinct()))
+
+    def _gone(self, rows: QuerySet[JobStep]) -> set[str]:
+        return other_stores.gone(self.queue.engine, self._jobs(rows))
 
     def prune(self) -> None:
         """Delete the steps of jobs that are gone, or that completed a day ago."""
@@ -164,17 +176,15 @@ class StepRows:
             self._rows()
             .exclude(Exists(FailedJob.objects.filter(**same)))
             .exclude(is_recent & Exists(CompletedJob.objects.filter(**same)))
-            .values_list("id", flat=True)
-            .distinct()
         )
-        ids: list[str] = self._store.with_retries(partial(list, unused.all()))
-        for page in chunked(ids, CHUNK_SIZE):
-            if ended := set(page) - engine.live_ids(page):
+        for page in chunked(self._jobs(unused), CHUNK_SIZE):
+            if ended := other_stores.gone(engine, page):
                 # A job may have failed since the query, or still be in Redis's outbox.
                 waiting = engine.transaction_alias is None and engine.depth().outbox
                 if waiting and engine.archive(waiting) == 0:
                     return
-                self.delete(self._store.with_retries(partial(list, unused.filter(id__in=ended))))
+                ended = self._gone(unused.filter(id__in=ended))
+                self._store.with_retries(self._rows().filter(id__in=ended).delete)
 
 
 def _began(job: LeasedJob) -> datetime:
@@ -192,6 +202,8 @@ def read_steps(
     if (began_at := _began_at(options)) is None:
         return {}
     rows = JobStep.objects.using(store.alias).filter(queue=queue, id=job_id)
-    rows = rows.filter(enqueued_at=to_microseconds(began_at)).exclude(name__startswith=KEYS_PREFIX)
+    exact = to_microseconds(began_at)
+    times = (exact, exact - exact % 1000)  # A dump from 0.3.0 or earlier has only milliseconds.
+    rows = rows.filter(enqueued_at__in=times).exclude(name__startswith=KEYS_PREFIX)
     found = store.with_retries(lambda: list(rows.values_list("updated_at", "seq", "name", "state")))
     return {name: load_saved(state) for _, _, name, state in sorted(found)}

@@ -29,6 +29,7 @@ from vtrr_django.domain.job import (
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus, unfinished_status
+from vtrr_django.domain.job.stores import Inventory
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
@@ -66,6 +67,9 @@ class Engine(ABC):
 
     transaction_alias: str | None = None
     """The database whose open transaction an enqueue joins, if any."""
+
+    store_id: str | None = None
+    """Names the store in the rows of batches, locks and steps. Setting it needs ``inventory()``."""
 
     counts_together: bool = False
     """Whether :meth:`depths`, :meth:`dues` and :meth:`each_job` query many queues at once."""
@@ -511,6 +515,17 @@ class Engine(ABC):
     def live_ids(self, ids: Sequence[str]) -> set[str]:
         """Return the ids of waiting or running jobs. Override it to avoid one query for each."""
         return {job_id for job_id in ids if self.job(job_id) is not None}
+
+    def inventory(self) -> Inventory:
+        """Return the job counts, and the settings that operators have made in this store."""
+        self._unsupported("an inventory")
+
+    def store_aliases(self) -> set[str]:
+        """Return each :attr:`store_id` under which processes have reached this store."""
+        return set() if self.store_id is None else {self.store_id}
+
+    def add_store_alias(self) -> None:  # noqa: B027 - it is optional
+        """Add this engine's :attr:`store_id` to the :meth:`store_aliases` of other processes."""
 
     def failed_job_ids(self, partition_key: str) -> list[str]:
         """Return one tenant's failed job ids, oldest first. The default reads every failed job."""

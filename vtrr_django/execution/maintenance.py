@@ -35,17 +35,19 @@ STEPS: Final = {
     "unlock": "repairing locks",
     "finish": "finishing batches",
     "measure": "saving statistics",
+    "inventory": "recording the store's contents",
     "prune": "pruning history",
 }
 """The steps in order. Only a queue with schedules has "fire", and only a worker has "recover" and
 "stop", or "slots" if the queue has a ``RESERVE``."""
 
-OPTIONAL_STEPS: Final = {"fire", "unlock", "finish", "measure"}
+OPTIONAL_STEPS: Final = {"fire", "unlock", "finish", "measure", "inventory"}
 """Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
 
 # Seconds. The RECLAIM_INTERVAL setting controls reclaiming.
 ARCHIVE_INTERVAL = 1.0
 MEASURE_INTERVAL = 10.0
+INVENTORY_INTERVAL = 60.0
 PRUNE_INTERVAL = 60.0
 FIRST_MEASURE = 1.0
 FIRST_PRUNE = 5.0
@@ -154,6 +156,7 @@ def create_steps(
         "unlock": (partial(call, source, source.repair_locks), 0.0, interval),
         "finish": (finish, 0.0, interval),
         "measure": (partial(queue.measure, worker_id, beat=beat), FIRST_MEASURE, MEASURE_INTERVAL),
+        "inventory": (source.record_inventory, FIRST_MEASURE, INVENTORY_INTERVAL),
         "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
     }
     steps: dict[str, MaintenanceStep] = {}

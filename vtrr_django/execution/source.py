@@ -171,6 +171,9 @@ class JobSource(ABC):
         """Pass on the locks that a crash has left behind. Return how many jobs became ready."""
         return 0
 
+    def record_inventory(self) -> None:  # noqa: B027 - it is optional
+        """Save what the store holds, so that it can be reported if the queue moves."""
+
     def call_in_scope(
         self, lease: Any, call: Callable[[], Outcome | None], *, atomic: bool
     ) -> Outcome | None:

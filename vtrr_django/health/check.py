@@ -11,6 +11,7 @@ from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.beat import beat_finding
 from vtrr_django.health.locks import locks_finding
+from vtrr_django.health.orphans import orphans_finding
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.reclaim import overdue_after, reclaim_finding
 from vtrr_django.health.report import Fact, Finding, HealthReport, QueueHealth, Status, finding
@@ -72,6 +73,7 @@ def _run_checks(
             yield workers_finding(probe, depth, totals)
             yield reclaim_finding(probe, depth, totals)
             yield tenants_finding(probe, depth, totals)
+            yield orphans_finding(probe)
         yield _outbox(probe, depth)
     if totals is not None and not probe.queue.holds_for:
         yield beat_finding(probe, totals)

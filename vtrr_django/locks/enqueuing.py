@@ -22,6 +22,7 @@ from vtrr_django.domain.job.locks import (
     Stage,
     stored_lock,
 )
+from vtrr_django.engines.sql import other_stores
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.locks import rows
 from vtrr_django.locks.granting import Granter
@@ -63,7 +64,7 @@ class NewRequests:
 
         def write_both(cursor: Cursor) -> None:
             self._store_jobs(store)
-            rows.add(cursor, engine.name, self._new)
+            rows.add(cursor, engine, self._new)
 
         if self._is_atomic:
             self._granter.store.transact(write_both, timeouts=slow(len(self.jobs)))
@@ -81,8 +82,9 @@ class NewRequests:
     def submit(self) -> None:
         """Save the requests that :meth:`write` could not, and grant the free locks."""
         if not self._is_atomic and self._new:
-            add = partial(rows.add, queue=self._engine.name, jobs=self._new)
+            add = partial(rows.add, engine=self._engine, jobs=self._new)
             self._granter.store.transact(add, timeouts=slow(len(self._new)))
+            other_stores.register(self._engine)
         with self._granter.reporting_errors():
             wanted = self._wanted.values()
             self._granter.grant(lock.digest(job.partition_key) for job, lock in wanted)
@@ -91,7 +93,7 @@ class NewRequests:
                     self._granter.store.transact(partial(self._hold, waiting), durable=False)
 
     def _waiting(self, cursor: Cursor, ids: Sequence[str]) -> list[Request]:
-        requests = rows.of_jobs(cursor, self._engine.name, ids)
+        requests = rows.of_own_jobs(cursor, self._engine, ids)
         return [one for one in requests if one.stage == Stage.WAITING]
 
     def _hold(self, waiting: Sequence[Request], cursor: Cursor) -> None:

@@ -23,6 +23,7 @@ from vtrr_django.domain.job.locks import Request, Stage, next_holders
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql.other_stores import elsewhere, may_have
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.locks import rows
 from vtrr_django.stats.recorder import Recorder
@@ -129,9 +130,8 @@ class Granter:
         if not rows.grant(cursor, permits):
             raise _Outdated
         holders = [*granted, *permits]
-        replies = self._ask(holders, lambda engine, ids: set(engine.reschedule(ids, 0.0)))
-        ready = [one for one, changed in replies if one.id in changed]
-        # A worker may have leased one of the others, and be about to hold it.
+        ready = list(self._ask(holders, _make_ready))
+        # One of the others may be in another store, or leased by a worker that will hold it.
         rows.move(cursor, set(holders).difference(ready), Stage.HOLDING, Stage.GRANTED)
         return ready
 
@@ -140,11 +140,10 @@ class Granter:
 
         Return the digests of their locks.
         """
-        replies = self._ask(requests, lambda engine, ids: engine.job_states(ids))
-        states = {one: found.get(one.id) for one, found in replies}
+        states = dict(self._ask(requests, _read_states))
         if ended := [one for one, state in states.items() if state is None]:
             self.store.transact(partial(rows.delete, requests=ended))
-        newest = {(one.queue, one.id): one for one in sorted(requests, key=lambda one: one.seq)}
+        newest = {(one.queue, one.id): one for one in sorted(states, key=lambda one: one.seq)}
         given_up = [
             one
             for one, state in states.items()
@@ -158,9 +157,9 @@ class Granter:
         return {one.digest for one in (*ended, *given_up)}
 
     def _ask(
-        self, requests: Iterable[Request], call: Callable[[Engine, list[str]], T]
-    ) -> Iterator[tuple[Request, T]]:
-        """Call each queue's engine with the ids of its jobs. Yield each request with that reply.
+        self, requests: Iterable[Request], call: Callable[[Engine, list[Request]], list[T]]
+    ) -> Iterator[T]:
+        """Call a function with each queue's engine and its requests, and yield the results.
 
         Jobs that this process cannot reach are omitted, and left to their own queue's maintenance.
         """
@@ -168,13 +167,11 @@ class Granter:
             if (engine := self._engine(name)) is None:
                 continue
             try:
-                found = call(engine, list(dict.fromkeys(one.id for one in own)))
+                yield from call(engine, own)
             except StoreUnavailable as error:
                 if name == self.queue.name:
                     raise
                 engine.on_left_undone(error)
-            else:
-                yield from ((one, found) for one in own)
 
     def _engine(self, name: str) -> Engine | None:
         try:
@@ -183,6 +180,21 @@ class Granter:
             return None
         is_shared = engine.has_locks and engine.config.database == self.queue.config.database
         return engine if is_shared else None
+
+
+def _make_ready(engine: Engine, requests: list[Request]) -> list[Request]:
+    """End the delays of these requests' jobs, and return the requests for which that worked."""
+    own = [one for one in requests if may_have(engine, one.store)]
+    changed = set(engine.reschedule(list(dict.fromkeys(one.id for one in own)), 0.0))
+    return [one for one in own if one.id in changed]
+
+
+def _read_states(engine: Engine, requests: list[Request]) -> list[tuple[Request, State | None]]:
+    """Return each job's state, which is None if it has ended. Omit the jobs of other stores."""
+    found = engine.job_states(list(dict.fromkeys(one.id for one in requests)))
+    states = [(one, found.get(one.id) if may_have(engine, one.store) else None) for one in requests]
+    others = elsewhere(engine, ((one.id, one.store) for one, state in states if state is None))
+    return [(one, state) for one, state in states if (one.id, one.store) not in others]
 
 
 def by_queue(requests: Iterable[Request]) -> dict[str, list[Request]]:

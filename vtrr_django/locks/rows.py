@@ -17,7 +17,9 @@ from vtrr_django.db.store import Conflict
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.locks import Lock, Request, Stage
+from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.lookups import Lookup, for_each, list_seqs
+from vtrr_django.engines.sql.other_stores import may_have
 from vtrr_django.models.tables import LOCK
 
 PAGE_SIZE: Final = 200
@@ -30,7 +32,7 @@ _TABLE = Table(LOCK, [name for name in Request._fields if name != "seq"], key="p
 _BY_JOB = Lookup(LOCK, "id", _COLUMNS)
 
 
-def add(cursor: Cursor, queue: str, jobs: Iterable[tuple[NewJob, Lock]]) -> None:
+def add(cursor: Cursor, engine: Engine, jobs: Iterable[tuple[NewJob, Lock]]) -> None:
     """Insert the requests of new jobs, in order."""
     now, requests = cursor.now(), []
     for job, lock in jobs:
@@ -44,7 +46,7 @@ def add(cursor: Cursor, queue: str, jobs: Iterable[tuple[NewJob, Lock]]) -> None
             stage=int(Stage.DELAYED if due_at else Stage.WAITING),
             due_at=due_at,
             seq=0,
-            queue=queue,
+            queue=engine.name,
             id=job.id,
             partition_key=job.partition_key,
             lock_limit=lock.limit,
@@ -52,6 +54,7 @@ def add(cursor: Cursor, queue: str, jobs: Iterable[tuple[NewJob, Lock]]) -> None
             permit=None,
             token="",
             changed_at=now,
+            store=engine.store_id,
         )
         requests.append(request)
     _insert(cursor, requests)
@@ -83,6 +86,11 @@ def end_delays(cursor: Cursor, last: Request) -> None:
 def of_jobs(cursor: Cursor, queue: str, ids: Iterable[str]) -> list[Request]:
     """Return the requests of these jobs."""
     return sorted(map(Request._make, _BY_JOB.rows(cursor, queue, ids)))
+
+
+def of_own_jobs(cursor: Cursor, engine: Engine, ids: Iterable[str]) -> list[Request]:
+    """Like :func:`of_jobs`, but omit the jobs with the same ids in another store."""
+    return [one for one in of_jobs(cursor, engine.name, ids) if may_have(engine, one.store)]
 
 
 def of_locks(

@@ -17,7 +17,7 @@ def acquire(granter: Granter, job: LeasedJob, lock: Lock) -> bool:
         own = _own_request(granter, job, digest)
         if own is None:
             new = NewJob(job.id, job.task_name, "", job.partition_key)
-            granter.call(rows.add, job.queue, [(new, lock)])
+            granter.call(rows.add, granter.queue.engine, [(new, lock)])
         elif own.stage == Stage.DELAYED:
             granter.store.transact(partial(rows.end_delays, last=own))
             continue
@@ -34,7 +34,7 @@ def acquire(granter: Granter, job: LeasedJob, lock: Lock) -> bool:
 
 def _own_request(granter: Granter, job: LeasedJob, digest: str) -> Request | None:
     """Return a job's most advanced request, and delete any others that have its id."""
-    requests = granter.call(rows.of_jobs, job.queue, [job.id])
+    requests = granter.call(rows.of_own_jobs, granter.queue.engine, [job.id])
     own = next((one for one in requests if one.digest == digest), None)
     if others := [one for one in requests if one != own]:
         granter.call(rows.delete, others)

@@ -16,6 +16,7 @@ from vtrr_django.models.statistics import (
     TaskTotals,
     WorkerSighting,
 )
+from vtrr_django.models.stores import StoreSighting
 
 __all__ = [
     "Batch",
@@ -41,6 +42,7 @@ __all__ = [
     "RuntimeAverage",
     "ScheduleState",
     "StopRequest",
+    "StoreSighting",
     "TaskSample",
     "TaskTotals",
     "WorkerSighting",

@@ -9,6 +9,7 @@ from django.db import models
 from vtrr_django.db.fields import ExactTextField, InstantField, KeyField
 from vtrr_django.domain import values
 from vtrr_django.domain.job.batch_status import BATCH_ID_LENGTH, MAX_NAME_LENGTH
+from vtrr_django.models.stores import store_field
 
 PENDING, COMPLETED, FAILED, CANCELLED = range(4)
 
@@ -25,6 +26,7 @@ class Batch(models.Model):
     created_at = InstantField()
     cancel_requested_at = InstantField(null=True)
     finished_at = InstantField(null=True)
+    store = store_field()  # Where the callback was enqueued.
 
     class Meta:
         default_permissions = ()
@@ -44,6 +46,7 @@ class BatchMember(models.Model):
     job_id = KeyField(max_length=values.MAX_ID_LENGTH)
     batch = KeyField(max_length=BATCH_ID_LENGTH)
     state = models.SmallIntegerField(default=PENDING)
+    store = store_field()
 
     class Meta:
         default_permissions = ()

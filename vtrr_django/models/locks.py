@@ -6,6 +6,7 @@ from django.db import models
 
 from vtrr_django.db.fields import InstantField, KeyField
 from vtrr_django.domain import values
+from vtrr_django.models.stores import store_field
 
 
 class LockRequest(models.Model):
@@ -30,6 +31,7 @@ class LockRequest(models.Model):
     token = KeyField(max_length=64, blank=True, help_text="The last lease that started the job.")
     due_at = InstantField(help_text="When a delayed job is due. It is 0 for the others.")
     changed_at = InstantField(help_text="When the request was made or granted.")
+    store = store_field()
 
     class Meta:
         default_permissions = ()

@@ -6,6 +6,7 @@ from django.db import models
 
 from vtrr_django.db.fields import ExactTextField, InstantField, KeyField
 from vtrr_django.domain import values
+from vtrr_django.models.stores import store_field
 
 
 class RunningJobFields(models.Model):
@@ -17,6 +18,7 @@ class RunningJobFields(models.Model):
     partition_key = KeyField(max_length=values.MAX_PARTITION_KEY_LENGTH, blank=True)
     enqueued_at = InstantField()
     updated_at = InstantField()
+    store = store_field()
 
     class Meta:
         abstract = True

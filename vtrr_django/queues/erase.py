@@ -27,6 +27,7 @@ from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError, count_progress
 from vtrr_django.models import BulkAction, ScheduleState
+from vtrr_django.queues import left_behind
 from vtrr_django.stats.erase import erase_attempts, erase_samples
 
 _PASSES = 3
@@ -53,6 +54,7 @@ def erase(
             was_running = _running(engine, key)
             finished = _run(_chunks(queue, store, key, measure), store, deleted, deadline)
             if finished and not was_running and not engine.partitions(partition_key=key):
+                left_behind.erase_tenant(engine, store, key)
                 return Erasure(done=True, running=(), **deleted)
             if (running := _running(engine, key)) or not finished:
                 break

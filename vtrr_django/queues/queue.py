@@ -312,6 +312,7 @@ class Queue(ControlledQueue, FinishMixin):
 
         Raises:
             ValidationError: An argument is invalid, or a job tried to erase its own tenant.
+            ConfigurationError: The tenant also has jobs in a store that the queue used before.
             TransactionManagementError: A transaction is open on the queue's database.
             StoreUnavailable: The database or Redis is unavailable. Call this again later.
         """

@@ -239,6 +239,12 @@ class LocalSource(JobSource):
     def repair_locks(self) -> int:
         return self.queue.locks.repair()
 
+    def record_inventory(self) -> None:
+        from vtrr_django.engines.sql import other_stores  # noqa: PLC0415 - it imports models
+
+        if self.queue.is_in_settings:  # Any other queue may just share its name with one.
+            other_stores.record_inventory(self.queue.engine)
+
     def call_in_scope(self, lease: Lease, call: Call, *, atomic: bool) -> Outcome | None:
         try:
             return scope.call_in_scope(self.queue, lease, call, atomic=atomic)

@@ -1,11 +1,11 @@
-"""Find orphaned jobs, whose queue was renamed, removed or moved to another store.
+"""Find orphaned jobs and settings, whose queue was renamed, removed or moved to another store.
 
 Unavailable stores are skipped, because every caller reports outages separately.
 """
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Sequence
 from typing import Final
 
 from django.utils.translation import gettext, ngettext
@@ -13,31 +13,43 @@ from django.utils.translation import gettext, ngettext
 from vtrr_django.conf import get_settings
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OrphanedJobs
+from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql import orphans as rows
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
+from vtrr_django.queues import left_behind
+from vtrr_django.queues.left_behind import LeftBehind
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
 
 MAX_WARNINGS: Final = 10
+MAX_TENANTS: Final = 20
+
+Orphans = OrphanedJobs | LeftBehind
 
 
-def find(queues: Iterable[Queue]) -> list[OrphanedJobs]:
-    """Return the orphaned jobs in the databases and stores that these queues use."""
+def find(queues: Iterable[Queue]) -> list[Orphans]:
+    """Return what is orphaned in the databases and stores that these queues use."""
     queues = list(queues)
-    return [*in_databases(queue.config.database for queue in queues), *in_stores(queues)]
+    aliases = [queue.config.database for queue in queues]
+    return [*in_databases(aliases, queues), *in_stores(queues)]
 
 
-def in_databases(aliases: Iterable[str]) -> list[OrphanedJobs]:
-    """Return the orphaned jobs in databases, with one query each."""
-    found: list[OrphanedJobs] = []
+def in_databases(aliases: Iterable[str], queues: Sequence[Queue] = ()) -> list[Orphans]:
+    """Return the orphaned jobs in databases, and all that ``queues`` have left in other stores."""
+    found: list[Orphans] = []
     for alias in dict.fromkeys(aliases):
+        declared = [queue.name for queue in all_queues() if _uses_database(queue, alias)]
         try:
-            found += rows.find_orphans(
-                Store(alias), [q.name for q in all_queues() if _uses_database(q, alias)]
-            )
+            jobs = rows.find_orphans(Store(alias), declared)
         except OUTAGE_ERRORS:
             continue
+        try:
+            left = left_behind.find([e for e in _engines(queues) if e.config.database == alias])
+        except (*OUTAGE_ERRORS, ConfigurationError):
+            left = []
+        named = {one.queue for one in left if one.store == DATABASE_STORE}
+        found += [*left, *(one for one in jobs if one.queue not in named)]
     return found
 
 
@@ -50,9 +62,9 @@ def _uses_database(queue: Queue, alias: str) -> bool:
 
 def in_stores(queues: Iterable[Queue]) -> list[OrphanedJobs]:
     """Return the orphaned jobs in these queues' non-SQL stores, such as Redis."""
-    places = {place for place, _ in _engines(queues)}
+    places = {place for place, _ in _places(queues)}
     groups: dict[Hashable, list[Engine]] = {}
-    for place, engine in _engines(all_queues()):
+    for place, engine in _places(all_queues()):
         if place in places:
             groups.setdefault(place, []).append(engine)
     found: list[OrphanedJobs] = []
@@ -64,19 +76,26 @@ def in_stores(queues: Iterable[Queue]) -> list[OrphanedJobs]:
     return found
 
 
-def _engines(queues: Iterable[Queue]) -> Iterable[tuple[Hashable, Engine]]:
+def _engines(queues: Iterable[Queue]) -> Iterable[Engine]:
     for queue in queues:
         try:
-            engine = queue.engine
+            yield queue.engine
         except ConfigurationError:
             continue
+
+
+def _places(queues: Iterable[Queue]) -> Iterable[tuple[Hashable, Engine]]:
+    for engine in _engines(queues):
         if engine.transaction_alias is None:
             yield (type(engine), engine.config.place), engine
 
 
-def warnings(orphans: list[OrphanedJobs]) -> list[str]:
-    """Return a warning for each queue with orphaned jobs."""
-    sentences = [_warning(orphaned) for orphaned in orphans[:MAX_WARNINGS]]
+def warnings(orphans: Sequence[Orphans]) -> list[str]:
+    """Return a warning for each queue and store."""
+    sentences = [
+        _left_behind(one) if isinstance(one, LeftBehind) else _warning(one)
+        for one in orphans[:MAX_WARNINGS]
+    ]
     more = len(orphans) - MAX_WARNINGS
     if more > 0:
         text = ngettext(
@@ -88,13 +107,16 @@ def warnings(orphans: list[OrphanedJobs]) -> list[str]:
     return sentences
 
 
-def _warning(orphaned: OrphanedJobs) -> str:
+def _counts(orphaned: OrphanedJobs | Inventory) -> str:
     counts = (
         (orphaned.ready, gettext("%(count)s ready")),
         (orphaned.scheduled, gettext("%(count)s scheduled")),
         (orphaned.leased, gettext("%(count)s running")),
     )
-    jobs = ", ".join(text % {"count": f"{count:,}"} for count, text in counts if count)
+    return ", ".join(text % {"count": f"{count:,}"} for count, text in counts if count)
+
+
+def _warning(orphaned: OrphanedJobs) -> str:
     if orphaned.queue in get_settings().queues:
         message = gettext(
             "Queue %(queue)s has orphaned jobs in %(place)s: %(jobs)s. No worker will run them "
@@ -107,4 +129,55 @@ def _warning(orphaned: OrphanedJobs) -> str:
             "because the queue is not configured. Add '%(queue)s' back to VTRR['QUEUES'], then "
             'let workers run them or delete them with "manage.py vtrr_purge --queue %(queue)s".'
         )
-    return message % {"queue": orphaned.queue, "place": orphaned.place, "jobs": jobs}
+    return message % {"queue": orphaned.queue, "place": orphaned.place, "jobs": _counts(orphaned)}
+
+
+def describe(left: LeftBehind) -> str:
+    """Name the jobs and settings that a queue has in another store."""
+    inventory = left.inventory or Inventory()
+    values = {"queue": left.queue, "jobs": _counts(inventory), "settings": _settings(inventory)}
+    sentences = []
+    if left.seen_at is None:
+        values["place"] = f"database {left.database!r}"
+        if inventory.jobs:
+            sentences.append(gettext("Queue %(queue)s has orphaned jobs in %(place)s: %(jobs)s."))
+    else:
+        values |= {"place": f"Redis at {left.store}", "time": f"{left.seen_at:%Y-%m-%d %H:%M} UTC"}
+        sentences.append(gettext("Queue %(queue)s may have orphaned jobs in %(place)s."))
+        if inventory.jobs:
+            sentences.append(gettext("The last count there, at %(time)s, found %(jobs)s."))
+        elif left.inventory:
+            sentences.append(gettext("The last count there, at %(time)s, found none."))
+    if values["settings"]:
+        sentences.append(
+            gettext("These settings of queue %(queue)s only apply in %(place)s: %(settings)s.")
+        )
+    return " ".join(sentences) % values
+
+
+def _settings(inventory: Inventory) -> str:
+    parts = [gettext("the queue is paused")] if inventory.paused else []
+    tenants = sorted(inventory.tenants.items(), key=lambda one: ("paused" not in one[1], one[0]))
+    for key, settings in tenants[:MAX_TENANTS]:
+        named = [name if value is True else f"{name}={value}" for name, value in settings.items()]
+        values = {"key": repr(key), "settings": ", ".join(sorted(named))}
+        parts.append(gettext("tenant %(key)s (%(settings)s)") % values)
+    if (more := len(tenants) - MAX_TENANTS) > 0:
+        text = ngettext("%(count)d more tenant", "%(count)d more tenants", more)
+        parts.append(text % {"count": more})
+    return ", ".join(parts)
+
+
+def _left_behind(left: LeftBehind) -> str:
+    inventory, advice = left.inventory or Inventory(), []
+    if inventory.paused or inventory.tenants:
+        advice.append(gettext("Set those again if you still need them."))
+    if inventory.jobs or left.seen_at:
+        advice.append(
+            gettext(
+                "The queue now stores its jobs elsewhere, so keep a worker with the previous "
+                "settings of VTRR['QUEUES']['%(queue)s'] until they have run."
+            )
+        )
+    advice.append(gettext('Then run "manage.py vtrr_purge --queue %(queue)s --orphaned".'))
+    return f"{describe(left)} {' '.join(advice) % {'queue': left.queue}}"

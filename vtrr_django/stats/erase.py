@@ -11,6 +11,7 @@ from vtrr_django.db.deleting import CHUNK_SIZE, delete_rows, scan
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql import other_stores
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.models import PartitionSample
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
@@ -52,7 +53,7 @@ def erase_attempts(store: Store, engine: Engine) -> Iterator[dict[str, int]]:
 
 def _missing_jobs(store: Store, engine: Engine, ids: set[str]) -> set[str]:
     """Return the unknown ids. The order of the checks follows jobs that finish or are requeued."""
-    ids = ids - engine.live_ids(list(ids))
+    ids = ids - engine.live_ids(list(ids)) - other_stores.in_database(engine, ids)
     engine.archive()
     for table in (COMPLETED, FAILED, RESULT):
         find = partial(Lookup(table, "id", "id").rows, queue=engine.name, values=ids)

@@ -144,11 +144,12 @@ class Supervisor:
 
     def _store_threads(self, trackers: Sequence[LeaseTracker]) -> StoreThreads:
         maintenance = MaintenanceThread(trackers, self._run_step)
-        maintenance.final_steps = ("archive", "measure")
+        maintenance.final_steps = ("archive", "measure", "inventory")
         if not self._burst:
             return StoreThreads(trackers, maintenance=maintenance, on_jobs=self.fetcher.on_jobs)
         # A burst may end before its first scheduled prune, and must run the callbacks that are due.
-        maintenance.final_steps, maintenance.ready_after = ("archive", "measure", "prune"), "finish"
+        maintenance.final_steps = (*maintenance.final_steps, "prune")
+        maintenance.ready_after = "finish"
         for tracker in trackers:
             if tracker.source.contact is not None:
                 tracker.source.contact.assume()

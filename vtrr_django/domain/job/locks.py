@@ -85,6 +85,7 @@ class Request(NamedTuple):
     permit: str | None
     token: str
     changed_at: int
+    store: str | None = None
 
     @property
     def is_holder(self) -> bool:

@@ -12,6 +12,7 @@ from vtrr_django.domain.settings.config import PARTITION_RETENTION_SECONDS, Queu
 from vtrr_django.domain.settings.per_tenant import varies
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.values import pluralize
+from vtrr_django.engines.redis.address import store_id
 from vtrr_django.engines.redis.client import REDIS_ERRORS, Client
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS, key_names
@@ -62,6 +63,7 @@ class Commands:
         self.queue = queue
         self._router = Router(queue, config.options, client)
         self.keys = key_names(queue, hash_tag=self._router.hash_tag)
+        self.store_id = store_id(self.client, config.options, hash_tag=self._router.hash_tag)
         self.rules = _rules(config)
         self._min_replicas = config.options.get("MIN_REPLICAS", 0)
         self._scripts: dict[str, tuple[PackedCommand, Command]] = {}

@@ -32,6 +32,7 @@ from vtrr_django.domain.job import (
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.job.stores import Inventory
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait
 from vtrr_django.domain.leasing.steps_turns import Standings
@@ -74,6 +75,7 @@ class RedisEngine(BuiltinEngine):
         if client is None:
             client = config.options.get("CLIENT")  # from VTRRQueue
         self.commands = Commands(name, config, client)
+        self.store_id = self.commands.store_id
         self.store = Store(config.database, slow())
         self._history = History(name, config, self.store, self.changed_batches)
         self._outbox = Outbox(self.commands, self._history, self.store)
@@ -464,6 +466,15 @@ class RedisEngine(BuiltinEngine):
 
     def live_ids(self, ids: Sequence[str]) -> set[str]:
         return self._outbox.live_ids(ids)
+
+    def inventory(self) -> Inventory:
+        return inspect.inventory(self.commands)
+
+    def store_aliases(self) -> set[str]:
+        return {self.commands.store_id, *inspect.read_hash(self.commands, "addresses")}
+
+    def add_store_alias(self) -> None:
+        self.commands.run("add_address", self.store_id)
 
     def dead_letters(self, ids: Sequence[str] | None = None, *, limit: int = 1000) -> list[NewJob]:
         self._outbox.archive()

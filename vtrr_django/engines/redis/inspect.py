@@ -10,6 +10,7 @@ from datetime import datetime
 from vtrr_django.db.fields import from_microseconds, to_microseconds
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import Due, LeasedJob, PartitionStats, QueueStats, tenant_may_run
+from vtrr_django.domain.job.stores import Inventory, tenant_settings
 from vtrr_django.domain.leasing.limits import SLACK, availability
 from vtrr_django.domain.leasing.steps_turns import MAX_WAITING, Standing, Standings
 from vtrr_django.domain.settings.config import QueueConfig
@@ -128,6 +129,26 @@ def partitions(
         for key, record in zip(chunk, found, strict=True):
             stats.append(_partition_stats(config, key, _split(record), float(current), int(time)))
     return stats
+
+
+def inventory(commands: Commands) -> Inventory:
+    """Count the jobs, and list the settings that operators have made."""
+    settings, limits = read_hash(commands, "settings"), read_hash(commands, "limits")
+    tenants = {}
+    for key in settings.keys() | limits.keys():
+        share, _, limit, paused = settings.get(key, "- - - 0").split(" ")
+        own = decode_limits(limits.get(key, ""), limit)
+        number = None if share == "-" else float(share)
+        if values := tenant_settings(paused == "1", number, own.in_flight_limit, own.rate):
+            tenants[key] = values
+    stats = depth(commands)
+    return Inventory(
+        ready=stats.ready,
+        scheduled=stats.scheduled,
+        leased=stats.leased + (stats.outbox or 0),  # The database doesn't know that those ended.
+        paused=stats.paused,
+        tenants=tenants,
+    )
 
 
 def _split(record: str) -> list[str]:

@@ -41,6 +41,7 @@ KEYS: Final = {
     "outbox_failed": "stream",
     "outbox_results": "stream",
     "outbox_spared": "hash",
+    "addresses": "hash",
 }
 
 

@@ -189,7 +189,7 @@ class Outbox:
             failed = self._history.lock_failed(cursor, ids, limit)
             # If the transaction is retried, the jobs from earlier attempts are still in Redis.
             jobs = [job for job in self._reconcile(cursor, failed) if job.id not in requeued]
-            self._history.members.reopen(cursor, failed.values())
+            self._history.reopen(cursor, failed.values(), self._commands.store_id)
             requeued.update((job.id, job) for job in store(jobs))
             self._history.delete_failed(cursor, failed)
             return len(failed)

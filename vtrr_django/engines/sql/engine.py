@@ -31,6 +31,7 @@ from vtrr_django.domain.job.locks import Stage
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.leasing.steps_turns import Standings
@@ -52,6 +53,7 @@ from vtrr_django.engines.sql.history import EndedJob, Failure, History, requeue_
 from vtrr_django.engines.sql.lease import Leaser
 from vtrr_django.engines.sql.lookups import update_by_id
 from vtrr_django.engines.sql.notify import Notifier, open_listener
+from vtrr_django.engines.sql.orphans import inventories
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
 from vtrr_django.engines.sql.slots import QueueLock
@@ -70,6 +72,7 @@ class SQLEngine(BuiltinEngine):
     """One queue in one database."""
 
     counts_together = True
+    store_id = DATABASE_STORE
 
     def __init__(self, name: str, config: QueueConfig) -> None:
         super().__init__(name, config)
@@ -364,7 +367,7 @@ class SQLEngine(BuiltinEngine):
     def _requeue(self, ids: Sequence[str] | None, limit: int) -> tuple[list[NewJob], int]:
         def work(cursor: Cursor) -> tuple[list[NewJob], int]:
             failed = self._history.lock_failed(cursor, ids, limit)
-            self._history.members.reopen(cursor, failed.values())
+            self._history.reopen(cursor, failed.values(), DATABASE_STORE)
             jobs = self._enqueuer.requeue(cursor, list(failed.values()))
             self._history.delete_failed(cursor, failed)
             return jobs, len(failed)
@@ -453,6 +456,9 @@ class SQLEngine(BuiltinEngine):
 
     def live_ids(self, ids: Sequence[str]) -> set[str]:
         return self.store.call(lambda cursor: self._enqueuer.in_use(cursor, "id", ids))
+
+    def inventory(self) -> Inventory:
+        return inventories(self.store, [self.name]).get(self.name, Inventory())
 
     def failed_job_ids(self, partition_key: str) -> list[str]:
         return self._history.failed_job_ids(partition_key)

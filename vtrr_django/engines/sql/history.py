@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, fields, replace
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -21,12 +21,13 @@ from vtrr_django.domain.job.locks import held_briefly
 from vtrr_django.domain.job.merging import revived
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.members import Members
 from vtrr_django.engines.sql.retention import Pruner
 from vtrr_django.exceptions import DataRejected, count_progress
-from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.models import Batch, CompletedJob, FailedJob, JobStep
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
 
 HISTORY_COLUMNS = (
@@ -183,6 +184,16 @@ class History:
     @property
     def members(self) -> Members:
         return Members(self.name, self.store.alias, self.changed_batches)
+
+    def reopen(self, cursor: Cursor, jobs: Collection[NewJob], store_id: str) -> None:
+        """Prepare the rows of failed jobs for a requeue, which may be into another store."""
+        self.members.reopen(cursor, jobs, store_id)
+        steps = JobStep.objects.filter(queue=self.name)
+        for table, mark in ((steps, f'"{STEPS_OPTION}":'), (Batch.objects.all(), BATCH_MARK)):
+            if ids := [job.id for job in jobs if mark in job.payload]:
+                rows = table.using(self.store.alias).filter(id__in=ids).exclude(store=store_id)
+                if rows.exists():  # On InnoDB, an UPDATE also locks the rows that it skips.
+                    rows.update(store=store_id)
 
     def record(self, cursor: Cursor, jobs: Sequence[EndedJob], *, reduce: bool = False) -> None:
         """Insert failed jobs and results, and completed jobs unless their retention is 0.

@@ -52,7 +52,7 @@ class Members:
             cursor.run_each(f"{_SET_STATE} IN ({PENDING}, {FAILED})", rows)
             self.report(changed)
 
-    def reopen(self, cursor: Cursor, jobs: Iterable[NewJob]) -> None:
+    def reopen(self, cursor: Cursor, jobs: Iterable[NewJob], store_id: str) -> None:
         """Make requeued jobs pending again, unless their batch has finished or was cancelled."""
         ids = [job.id for job in jobs if BATCH_MARK in job.payload]
         if not (failed := _FAILED_MEMBERS.rows(cursor, self.queue, ids)):
@@ -61,8 +61,8 @@ class Members:
         batches = Batch.objects.using(self.alias).select_for_update().order_by("id")
         wanted = batches.filter(id__in={batch for _, batch in failed})
         is_open = set(wanted.filter(finished_at=None, cancel_requested_at=None).values_list("id"))
-        rows = [(pk,) for pk, batch in failed if (batch,) in is_open]
-        cursor.run_each(f"UPDATE {MEMBER} SET state = {PENDING} WHERE id = %s", rows)
+        rows = [(store_id, pk) for pk, batch in failed if (batch,) in is_open]
+        cursor.run_each(f"UPDATE {MEMBER} SET state = {PENDING}, store = %s WHERE id = %s", rows)
 
     def move(self, cursor: Cursor, changes: Sequence[Change]) -> None:
         """Replace batch members that were deleted as duplicates with the jobs that absorb them."""

@@ -1,14 +1,16 @@
-"""Find live jobs in queues that are no longer configured."""
+"""Find the jobs and settings of queues that are no longer configured to use the database."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection
-from typing import Final
+from typing import Any, Final
 
 from vtrr_django.db.cursor import placeholders
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OrphanedJobs
-from vtrr_django.models.tables import JOB, LEASED, READY, SCHEDULED
+from vtrr_django.domain.job.stores import Inventory, tenant_settings
+from vtrr_django.models.tables import JOB, LEASED, PARTITION, QUEUE, READY, SCHEDULED
 
 _MAX_QUEUES: Final = 1000
 
@@ -52,3 +54,24 @@ def find_orphans(store: Store, declared: Collection[str]) -> list[OrphanedJobs]:
         OrphanedJobs(queue=name, place=place, ready=ready, scheduled=scheduled, leased=leased)
         for name, ready, scheduled, leased in rows
     ]
+
+
+def inventories(store: Store, queues: Collection[str]) -> dict[str, Inventory]:
+    """Return the jobs and settings of those queues that have any in the database."""
+    if not (names := sorted(queues)):
+        return {}
+    where = f"WHERE queue IN {placeholders(names)}"
+    found: dict[str, dict[str, Any]] = defaultdict(lambda: {"tenants": {}})
+    fields = {READY: "ready", SCHEDULED: "scheduled", LEASED: "leased"}
+    sql = f"SELECT queue, state, COUNT(*) FROM {JOB} {where} GROUP BY queue, state"
+    for name, state, count in store.read(sql, names):
+        found[name][fields[state]] = count
+    for (name,) in store.read(f"SELECT queue FROM {QUEUE} {where} AND paused", names):
+        found[name]["paused"] = True
+    for name, key, paused, *values in store.read(
+        f"SELECT queue, partition_key, paused, share, in_flight_limit, rate FROM {PARTITION} "
+        f"{where} AND (paused OR share > 0 OR in_flight_limit > 0 OR rate <> '')",
+        names,
+    ):
+        found[name]["tenants"][key] = tenant_settings(bool(paused), *values)
+    return {name: Inventory(**values) for name, values in found.items()}

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
-from django.core.management.base import CommandParser
+from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import count_waiting, describe_scope
 from vtrr_django.management.commands._options import add_noinput_argument
+from vtrr_django.queues import left_behind
+from vtrr_django.queues.queue import Queue
+from vtrr_django.reports import orphans
 
 
 class Command(TenantCommand):
@@ -24,10 +27,20 @@ class Command(TenantCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)
+        parser.add_argument(
+            "--orphaned",
+            action="store_true",
+            help="Instead, give up the jobs and settings in the stores that the queue used before.",
+        )
         add_noinput_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
         queue, key = self.select(options)
+        if options.get("orphaned"):
+            if key is not None:
+                raise CommandError("--orphaned applies to a whole queue, so omit --tenant.")
+            self._purge_orphaned(queue, options)
+            return
         if options["interactive"]:
             ready, scheduled = count_waiting(queue, key)
             if not ready + scheduled:
@@ -43,3 +56,13 @@ class Command(TenantCommand):
         self.info(
             f"Deleted {pluralize(removed, 'job')} from {describe_scope(key, queue)}.", options
         )
+
+    def _purge_orphaned(self, queue: Queue, options: dict[str, Any]) -> None:
+        if options["interactive"] and (found := left_behind.find([queue.engine])):
+            self.confirm(
+                "purge",
+                f"{' '.join(map(orphans.describe, found))} This will permanently give up all of "
+                "that. Any such jobs count as cancelled, and lose their saved steps and locks.",
+            )
+        jobs = pluralize(left_behind.purge(queue), "orphaned job")
+        self.info(f"Deleted {jobs}. Queue {queue.name} now has only its current store.", options)

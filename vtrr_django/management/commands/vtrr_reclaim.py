@@ -44,6 +44,7 @@ class Command(QueueCommand):
             "archive": (_archive,),
             "finish": (Queue.finish_batches,),
             "measure": (Queue.measure,),
+            "inventory": (lambda queue: queue.source.record_inventory(),),
             "prune": (lambda queue: self.info(prune_history(queue), options), *PRUNE_PROGRESS),
         }
         # A failure skips a queue's remaining steps, so the optional ones run last.

@@ -55,15 +55,16 @@ def register(app: Any, queue: Queue, *, periodic: bool) -> None:
 def run(queue: Queue) -> int:
     """Maintain a queue once for beat, and return the number of expired leases.
 
-    Beat's schedule decides how often this happens. Only pruning keeps its own interval.
+    Beat's schedule decides how often this happens. Pruning and the inventory keep their intervals.
     """
     steps = _steps.get(queue)
     if steps is None:
         steps = create_steps(queue.source, beat=True)
-        steps["prune"].due = 0.0  # This process may never get another message.
+        # This process may never get another message.
+        steps["prune"].due = steps["inventory"].due = 0.0
         _steps[queue] = steps
     results = {}
     for name, step in steps.items():
-        if name != "prune" or step.is_due:
+        if name not in ("prune", "inventory") or step.is_due:
             results[name] = step.try_run() if name in OPTIONAL_STEPS else step.run()
     return cast("int", results["reclaim"])

@@ -1,0 +1,3 @@
+import pytest
+
+pytestmark = [pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")]

@@ -1,0 +1,37 @@
+"""What one store holds of a queue. A queue has several stores while it moves."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+DATABASE_STORE: Final = "database"
+"""The ``store_id`` of a queue whose jobs are in its ``DATABASE``."""
+
+MAX_STORE_ID_LENGTH: Final = 255
+
+
+@dataclass(frozen=True, kw_only=True)
+class Inventory:
+    """A store's job counts, and what operators have set there.
+
+    ``tenants`` has the result of :func:`tenant_settings` for each tenant that has any.
+    """
+
+    ready: int = 0
+    scheduled: int = 0
+    leased: int = 0
+    paused: bool = False
+    tenants: dict[str, dict[str, Any]] = field(default_factory=dict)
+
+    @property
+    def jobs(self) -> int:
+        return self.ready + self.scheduled + self.leased
+
+
+def tenant_settings(
+    paused: bool, share: float | None, limit: int | None, rate: str | None
+) -> dict[str, Any]:
+    """Return those of a tenant's settings that are set."""
+    values = {"paused": paused, "share": share, "limit": limit, "rate": rate}
+    return {name: value for name, value in values.items() if value}

@@ -1,0 +1,126 @@
+"""Tell a job that is gone from one that is in another store, as after a change of ``ENGINE``.
+
+Batches, locks and steps are in the database for every engine, so each of their rows names the
+store of its job. A job only counts as gone if that store was checked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import asdict
+from functools import partial
+from typing import Any
+from weakref import WeakSet
+
+from django.db import Error
+from django.db.models import QuerySet
+
+from vtrr_django.db.store import Store
+from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
+from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.exceptions import VTRRError
+from vtrr_django.models import StoreSighting
+from vtrr_django.models.tables import JOB
+
+StoredId = tuple[str, str | None]
+"""A job's id, and the store that a row names for it."""
+
+_registered: WeakSet[Engine] = WeakSet()
+
+
+def may_have(engine: Engine, store_id: str | None) -> bool:
+    """Return False if a row's job cannot be the engine's, even if that has a job with its id."""
+    if store_id is None or engine.store_id is None:
+        return True
+    return (store_id == DATABASE_STORE) == (engine.store_id == DATABASE_STORE)
+
+
+def elsewhere(engine: Engine, missing: Iterable[StoredId]) -> set[StoredId]:
+    """Given jobs that the engine doesn't have, return those that another store may have.
+
+    This makes no query for rows that name the engine's own store.
+    """
+    jobs = {(job_id, name) for job_id, name in missing if name is None or name != engine.store_id}
+    found: set[StoredId] = set()
+    if any(name != DATABASE_STORE for _, name in jobs):
+        known = sightings(engine.config.database, [engine.name])
+        checked: set[str | None] = {DATABASE_STORE, *own_ids(engine, known)}
+        if all(one.store in checked for one in known):
+            checked.add(None)
+        found = {job for job in jobs if job[1] not in checked}
+    unchecked = [job for job in jobs - found if job[1] in (None, DATABASE_STORE)]
+    live = in_database(engine, [job_id for job_id, _ in unchecked])
+    return found | {job for job in unchecked if job[0] in live}
+
+
+def gone(engine: Engine, jobs: Collection[StoredId]) -> set[str]:
+    """Return the ids of the jobs that are not waiting or running in any store."""
+    ids = {job_id for job_id, _ in jobs}
+    ids -= engine.live_ids(list(ids))
+    return ids - {job_id for job_id, _ in elsewhere(engine, (job for job in jobs if job[0] in ids))}
+
+
+def in_database(engine: Engine, ids: Collection[str]) -> set[str]:
+    """Return the ids that are live in the database, unless that is the engine's own store."""
+    if not ids or engine.store_id == DATABASE_STORE:
+        return set()
+    find = partial(Lookup(JOB, "id", "id").rows, queue=engine.name, values=ids)
+    return {job_id for (job_id,) in Store(engine.config.database).call(find)}
+
+
+def sightings(alias: str, queues: Collection[str], *, whole: bool = False) -> list[StoreSighting]:
+    """Return the Redis stores of these queues, newest first. ``whole`` loads their inventories."""
+    rows = StoreSighting.objects.using(alias).filter(queue__in=queues).order_by("-seen_at")
+    return Store(alias).with_retries(lambda: list(rows.all() if whole else rows.defer("inventory")))
+
+
+def own_ids(engine: Engine, known: Sequence[StoreSighting]) -> set[str]:
+    """Return all addresses of the engine's store. Its sightings still have them after a flush."""
+    ids = engine.store_aliases()
+    for one in known:
+        if not ids.isdisjoint(one.aliases):
+            ids.update(one.aliases)
+    return ids
+
+
+def register(engine: Engine) -> None:
+    """Make a store known that new rows name, in case no worker ever uses this address."""
+
+    def save() -> None:
+        try:
+            _save(engine, None)
+        except (VTRRError, Error) as error:  # The caller's jobs are stored.
+            engine.on_left_undone(error)
+
+    if engine not in _registered and _is_separate(engine):
+        after_commit(engine.config.database, save)
+
+
+def record_inventory(engine: Engine) -> None:
+    """Save what the engine's store holds, unless that store is the database itself."""
+    if _is_separate(engine):
+        _save(engine, engine.inventory())
+
+
+def _is_separate(engine: Engine) -> bool:
+    return engine.store_id not in (None, DATABASE_STORE)
+
+
+def _save(engine: Engine, inventory: Inventory | None) -> None:
+    store = Store(engine.config.database)
+    known = sightings(store.alias, [engine.name])
+    engine.add_store_alias()
+    aliases = sorted(own_ids(engine, known))
+    own = next((one for one in known if one.store == engine.store_id), None)
+    if own is None or inventory is not None or own.aliases != aliases:
+        fields: dict[str, Any] = {"aliases": aliases, "seen_at": store.now()}
+        fields |= {} if inventory is None else {"inventory": asdict(inventory)}
+        rows: QuerySet[StoreSighting] = StoreSighting.objects.using(store.alias)
+        if own is None:
+            new = StoreSighting(queue=engine.name, store=engine.store_id, **fields)
+            store.transact(lambda cursor: rows.bulk_create([new], ignore_conflicts=True))
+        else:
+            store.transact(lambda cursor: rows.filter(pk=own.pk).update(**fields), durable=False)
+    _registered.add(engine)

@@ -1,0 +1,191 @@
+"""Find and delete what a queue has left in the stores that its settings no longer name."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+from functools import partial
+from typing import Final
+
+from vtrr_django.batches.finishing import Batches
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.deleting import CHUNK_SIZE
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
+from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
+from vtrr_django.engines.base import Engine
+from vtrr_django.engines.sql import other_stores
+from vtrr_django.engines.sql.engine import SQLEngine
+from vtrr_django.engines.sql.orphans import inventories
+from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.execution.maintenance import INVENTORY_INTERVAL
+from vtrr_django.models import (
+    Batch,
+    BatchMember,
+    Job,
+    JobProgress,
+    JobStep,
+    LockRequest,
+    MergedJob,
+    Partition,
+    QueueState,
+    StopRequest,
+    StoreSighting,
+    YieldClaim,
+)
+
+_IN_USE: Final = timedelta(seconds=2 * INVENTORY_INTERVAL)
+"""A store that was seen this recently may still have workers."""
+
+_JOB_ROWS: Final = (JobStep, LockRequest, JobProgress, MergedJob, StopRequest, YieldClaim)
+
+
+@dataclass(frozen=True)
+class LeftBehind:
+    """Another store's jobs, and those of its settings that the queue's own store lacks.
+
+    A Redis store's ``inventory`` is from the time ``seen_at``, and None if it was never taken.
+    """
+
+    queue: str
+    database: str
+    store: str
+    inventory: Inventory | None
+    seen_at: datetime | None = None
+
+
+def find(engines: Sequence[Engine]) -> list[LeftBehind]:
+    """Return what these queues, which share a ``DATABASE``, have in other stores."""
+    if not (engines := [engine for engine in engines if engine.store_id is not None]):
+        return []
+    alias = engines[0].config.database
+    seen = other_stores.sightings(alias, [engine.name for engine in engines], whole=True)
+    moved = [engine.name for engine in engines if engine.store_id != DATABASE_STORE]
+    in_database, found = inventories(Store(alias), moved), []
+    for engine in engines:
+        if (rest := _without_copies(in_database.get(engine.name), engine)) and rest != Inventory():
+            found.append(LeftBehind(engine.name, alias, DATABASE_STORE, rest))
+        for one in _other_sightings(engine, seen):
+            rest = _without_copies(Inventory(**one.inventory) if one.inventory else None, engine)
+            found.append(LeftBehind(engine.name, alias, one.store, rest, one.seen_at))
+    return found
+
+
+def _other_sightings(engine: Engine, seen: Sequence[StoreSighting]) -> Iterator[StoreSighting]:
+    """Yield the best sighting of each Redis store but the engine's own."""
+    seen = [one for one in seen if one.queue == engine.name]
+    if any(one.store != engine.store_id for one in seen):
+        known = other_stores.own_ids(engine, seen)
+        for one in sorted(seen, key=lambda one: one.inventory is None):
+            if known.isdisjoint(one.aliases):
+                yield one
+            known.update(one.aliases)
+
+
+def _without_copies(other: Inventory | None, engine: Engine) -> Inventory | None:
+    """Omit the settings for which the engine's store has a value too."""
+    if other is None or not (other.paused or other.tenants):
+        return other
+    own, tenants = engine.inventory(), {}
+    for key, settings in other.tenants.items():
+        copied = own.tenants.get(key, ())
+        if missing := {name: value for name, value in settings.items() if name not in copied}:
+            tenants[key] = missing
+    return replace(other, paused=other.paused and not own.paused, tenants=tenants)
+
+
+def purge(queue: BaseQueue) -> int:
+    """Give up the queue's other stores, and return how many jobs were deleted from the database.
+
+    Jobs in another Redis count as gone from now on, so their batches and locks are cleaned up.
+
+    Raises:
+        ConfigurationError: Workers may still be running jobs from one of those stores.
+    """
+    engine, store = queue.engine, Store(queue.config.database)
+    if engine.store_id is None:
+        raise ConfigurationError(f"Queue {queue.name!r} has a custom ENGINE.")
+    recently = from_microseconds(store.now()) - _IN_USE
+    for one in find([engine]):
+        if one.seen_at and one.seen_at > recently and (not one.inventory or one.inventory.jobs):
+            raise ConfigurationError(
+                f"Queue {queue.name!r} has just used Redis at {one.store}, which had jobs. Let its "
+                f"workers finish them, or stop those and wait {_IN_USE.seconds} seconds."
+            )
+    count = 0 if engine.store_id == DATABASE_STORE else _purge_database(queue, store)
+    _forget_redis(engine, store)
+    queue.locks.purged(None)
+    Batches(queue).finish_all()
+    return count
+
+
+def _purge_database(queue: BaseQueue, store: Store) -> int:
+    old = SQLEngine(queue.name, queue.config)
+    while old.reclaim():
+        pass
+    if old.depth().leased:
+        raise ConfigurationError(
+            f"Jobs of queue {queue.name!r} are running from database {store.alias!r}. Stop the "
+            "workers that use it first."
+        )
+    count = old.purge()
+    own = {"queue": queue.name}
+    busy = Job.objects.using(store.alias).filter(**own).values("partition_key")
+    idle = Partition.objects.using(store.alias).filter(**own).exclude(partition_key__in=busy)
+    store.with_retries(idle.delete)
+    state = QueueState.objects.using(store.alias).filter(**own)
+    store.with_retries(partial(state.update, paused=False))
+    return count
+
+
+def _forget_redis(engine: Engine, store: Store) -> None:
+    """Assign the rows of other Redis stores to the engine's, which doesn't have their jobs."""
+    own = other_stores.own_ids(engine, other_stores.sightings(store.alias, [engine.name]))
+    callbacks = Batch.objects.filter(callback_job__startswith=f'{{"queue": "{engine.name}",')
+    tables = [one._default_manager.filter(queue=engine.name) for one in (BatchMember, *_JOB_ROWS)]
+    for table in (callbacks, *tables):
+        rows = table.using(store.alias).exclude(store=None)
+        rows = rows.exclude(store__in={DATABASE_STORE, *own})
+        keys: list[str | int] = store.with_retries(partial(list, rows.values_list("pk", flat=True)))
+        for page in chunked(keys, CHUNK_SIZE):
+            store.with_retries(partial(rows.filter(pk__in=page).update, store=engine.store_id))
+    sightings = StoreSighting.objects.using(store.alias).filter(queue=engine.name)
+    store.with_retries(sightings.exclude(store__in=own).delete)
+
+
+def erase_tenant(engine: Engine, store: Store, key: str) -> None:
+    """Remove an erased tenant from the records of all stores.
+
+    Raises:
+        ConfigurationError: The tenant may still have jobs in another store.
+    """
+    sightings = StoreSighting.objects.using(store.alias).filter(queue=engine.name)
+
+    def remove(cursor: Cursor) -> None:
+        for one in sightings.select_for_update():
+            if one.inventory and one.inventory["tenants"].pop(key, None):
+                one.save(update_fields=["inventory"])
+
+    own = {"queue": engine.name, "partition_key": key}
+    has_left_database = engine.store_id not in (None, DATABASE_STORE)
+    has_jobs = has_left_database and store.with_retries(
+        Job.objects.using(store.alias).filter(**own).exists
+    )
+    if store.with_retries(sightings.exists):
+        store.transact(remove)
+        for model in _JOB_ROWS:
+            rows = model._default_manager.using(store.alias).filter(**own)
+            found: list[other_stores.StoredId]
+            found = store.with_retries(partial(list, rows.values_list("id", "store")))
+            has_jobs = has_jobs or bool(other_stores.elsewhere(engine, found))
+    if has_jobs:
+        raise ConfigurationError(
+            f"The tenant was erased from the current store of queue {engine.name!r}, but has jobs "
+            "in another. Erase it with the queue's other settings too. If that store is no longer "
+            f'needed, run "manage.py vtrr_purge --queue {engine.name} --orphaned", and erase again.'
+        )
+    if has_left_database:
+        store.with_retries(Partition.objects.using(store.alias).filter(**own).delete)
