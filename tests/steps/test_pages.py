@@ -22,6 +22,7 @@ def files(ids, version=0):
         ({"errors": files("a")}, {"errors": files("b")}, 3, ""),
         ("text", "text", 3, ""),
         ("text", "busy", 3, "could be the last page or a request to try again"),
+        ({"columns": files("a"), "rows": [1]}, {"columns": files("a"), "rows": []}, 3, "could be"),
         ({"code": 200}, {"code": 429}, 3, "could be the last page"),
         ([{"n": 1}], [{"wait": 1}], 3, "could be the last page"),
         ([{"n": 1}], [{"error": "busy"}], 102, "keeps returning the cursor"),
@@ -101,6 +102,36 @@ def test_a_source_that_returns_each_record_once_loses_none(queue, is_scroll, at)
         return page, ("scroll" if is_scroll else (cursor or 0) + 1) if left else None
 
     assert sent_pages(queue, fetch, failures=2, at=at) == [files(one) for one in "abcde"]
+
+
+@pytest.mark.parametrize("wrap", [lambda rows: (rows, 1), lambda rows: {"a": rows[0]}])
+def test_records_in_a_tuple_or_by_their_ids_get_new_urls(queue, wrap):
+    calls = itertools.count()
+    sent = sent_pages(queue, lambda cursor: (wrap(files("a", next(calls))), None))
+    assert sent == [wrap(files("a", 1))]
+
+
+@pytest.mark.parametrize(("key", "version"), [("id", "1"), ("file_id", "0")])
+def test_an_inner_loop_only_gets_new_records_that_it_can_recognize(queue, caplog, key, version):
+    calls, seen, fail = itertools.count(), [], fails()
+
+    def fetch(cursor):
+        return [{key: one["id"], "url": one["url"]} for one in files("ab", next(calls))], None
+
+    def task(self):
+        for page in self.iterate("pages", fetch):
+            self.step("log", int)
+            for file in self.iterate("files", page):
+                seen.append((seen and fail()) or file["url"][-1])
+
+    assert (run(queue, task).reason, seen) == ("", ["0", version])
+    assert ('no unique "id"' in caplog.text) == (key != "id")
+
+
+@pytest.mark.parametrize("is_ok", [False, True])
+def test_an_error_in_place_of_the_first_page_is_logged(queue, caplog, is_ok):
+    sent_pages(queue, lambda cursor: ({"ok": is_ok}, cursor), failures=0)
+    assert ("a first page that reports an error" in caplog.text) != is_ok
 
 
 def test_a_chunk_of_single_records_gets_new_urls(queue):

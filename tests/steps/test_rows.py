@@ -10,6 +10,7 @@ from django.db.models import Count, F, Prefetch
 
 from tests.contract.stores import every_store
 from tests.steps.helpers import enqueue, fails, run
+from vtrr_django.models import ScheduleState
 from vtrr_django.testing import run_jobs
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
@@ -21,6 +22,14 @@ def users(store):
     group = Group.objects.using(users.db).create(name="group")
     group.user_set.set(users.create(username=name, email=f"{name}@") for name in "ab")
     return users
+
+
+@pytest.fixture
+def permission(store):
+    """A row with a foreign key. The flush after a test leaves these two tables alone."""
+    kind = ContentType.objects.create(app_label="old", model="thing")
+    yield Permission.objects.create(content_type=kind, codename="use", name="old")
+    kind.delete()
 
 
 @pytest.mark.extended
@@ -50,9 +59,9 @@ def test_a_step_that_updates_its_items_row_does_not_change_the_item(store, queue
     assert [user.email for user in check(users.exclude(email=""))] == ["a@", "b@"]
 
 
-def test_an_inner_loop_changes_neither_annotations_nor_related_rows(queue):
-    seen, kind = [], ContentType.objects.get_for_model(Group)
-    rows = Permission.objects.filter(codename="add_group").select_related("content_type")
+def test_an_inner_loop_changes_neither_annotations_nor_related_rows(queue, permission):
+    seen, kind = [], permission.content_type
+    rows = Permission.objects.filter(pk=permission.pk).select_related("content_type")
     rows.get().group_set.set(Group.objects.create(name=name) for name in "gh")
 
     def task(self):
@@ -64,7 +73,7 @@ def test_an_inner_loop_changes_neither_annotations_nor_related_rows(queue):
 
     job_id = enqueue(queue, task)
     assert run_jobs(queue, interrupt=True).released > 2
-    assert (queue.find(job_id).reason, seen) == ("", [[2, "auth"]])
+    assert (queue.find(job_id).reason, seen) == ("", [[2, "old"]])
 
 
 def test_code_before_and_after_a_step_sees_what_that_step_has_assigned(queue, users):
@@ -146,14 +155,13 @@ def test_a_loop_gets_the_instances_that_were_prefetched(queue, users):
     assert run(queue, task, interrupt=False).result == [True, True]
 
 
-def test_loaded_rows_get_current_annotations_and_related_rows(queue, users):
-    permission = Permission.objects.get(codename="add_group")
+def test_loaded_rows_get_current_annotations_and_related_rows(queue, users, permission):
     permission.user_set.set(users.all())
     seen = []
 
     def change():
         ContentType.objects.filter(permission=permission).update(app_label="new")
-        Permission.objects.update(name="new")
+        Permission.objects.filter(pk=permission.pk).update(name="new")
         users.update(email="new")
         users.filter(username="b").delete()
 
@@ -168,7 +176,7 @@ def test_loaded_rows_get_current_annotations_and_related_rows(queue, users):
             seen.extend([row.note, row.name, row.label, row.content_type.app_label])
             seen.extend(user.email for user in (*row.user_set.all(), *row.people))
 
-    assert (run(queue, task, interrupt=False).reason, seen) == ("", ["Can add group", *["new"] * 5])
+    assert (run(queue, task, interrupt=False).reason, seen) == ("", ["old", *["new"] * 5])
 
 
 def test_a_nested_prefetch_keeps_its_selection_and_gets_current_values(queue, users):
@@ -207,6 +215,49 @@ def test_loaded_rows_keep_the_fields_that_the_task_has_assigned_and_not_saved(
     assert not run(queue, task, interrupt=interrupt).reason
     stored = set(users.values_list("email", "first_name", "last_name"))
     assert stored == {("paid", "assigned", "added")}
+
+
+def rename(rows):
+    for row in rows:
+        row.first_name = "helper"
+
+
+@pytest.mark.parametrize("has_step", [False, True])
+@pytest.mark.parametrize("source", ["helper", "condition", "none"])
+def test_a_field_that_the_task_or_a_step_may_have_changed_fails_the_job(
+    queue, users, source, has_step
+):
+    seen = []
+
+    def task(self):
+        rows = users.filter(username="a")
+        for row in rows:
+            if source == "condition":
+                row.last_name = source
+        if source == "helper":
+            rename(rows)
+        if has_step:
+            self.step("pay", users.update, email="paid")
+        for row in self.iterate("rows", rows):
+            seen.append(row.get_full_name() or "none")
+
+    reason = run(queue, task, interrupt=False).reason
+    if has_step and source != "none":
+        assert ("_name' differs from the database" in reason, seen) == (True, [])
+    else:
+        assert (reason, seen) == ("", [source])
+
+
+def test_a_change_inside_a_loaded_rows_json_is_kept(queue):
+    ScheduleState.objects.create(zones=["stored"], handled_until=0)
+
+    def task(self):
+        rows = ScheduleState.objects.all()
+        for row in rows:
+            row.zones.append("added")
+        return [row.zones for row in self.iterate("rows", rows)]
+
+    assert run(queue, task, interrupt=False).result == [["stored", "added"]]
 
 
 def test_a_new_instance_that_a_step_saves_has_its_row_in_later_runs(queue):

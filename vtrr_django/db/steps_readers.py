@@ -78,7 +78,7 @@ class _KeyedRows(ItemReader):
         if saved.details.get("begun"):
             begun = CODEC.load(saved.details["begun"])
         found, number = self._reload(begun), saved.details.get("index", 0)
-        self._loaded = LoadedRows(self._items, self._call.assigned)
+        self._loaded = LoadedRows(self._items, self._call)
         self._loaded.refresh(found.items())
         self._rows = deque(
             _ListedRow(key, found[key], number, True) for key in begun if key in found

@@ -15,18 +15,22 @@ from django.db.models import Model
 from django.utils.functional import cached_property
 
 from vtrr_django.db.querysets import Rows, prefetched, set_prefetched
-from vtrr_django.domain.steps.assignments import Assignments
+from vtrr_django.domain.steps.items import LoopCall
+from vtrr_django.domain.steps.state import refuse
 
 _CACHED = (cached_property, functools.cached_property)
 
 
 class LoadedRows:
-    """The instances in a queryset's cache. Fields that the task has ``assigned`` are kept."""
+    """The instances in a queryset's cache. They keep the fields that the task has assigned."""
 
-    def __init__(self, rows: Rows, assigned: Assignments) -> None:
-        self._instances = rows.cached
-        own = set(map(id, rows.cached.values()))
-        self._kept = {name for owner, name in assigned if owner in own}
+    def __init__(self, rows: Rows, call: LoopCall) -> None:
+        self._instances, self._loop = rows.cached, call.name
+        self._follows_work = call.job.has_progressed
+        owners = {None, *map(id, rows.cached.values())}
+        assigned = [one for one in call.assigned if one.owner in owners]
+        self._certain = {one.name for one in assigned if one.is_certain}
+        self._possible = {one.name for one in assigned}
 
     def refresh(self, rows: Iterable[tuple[Any, Any]]) -> None:
         """Copy rows that were just read, each after its key, to the loaded instances."""
@@ -35,8 +39,27 @@ class LoadedRows:
         refresh = _Refresh()
         for key, row in rows:
             if key in self._instances:
-                refresh.copy(row, self._instances[key], self._kept)
+                refresh.copy(row, old := self._instances[key], self._kept(row, old))
         refresh.finish()
+
+    def _kept(self, new: Any, old: Any) -> set[str]:
+        """Return the fields that the task has changed. Fail if a step may have changed them too."""
+        kept = set(self._certain)
+        for field in old._meta.concrete_fields if self._possible else ():
+            names, value = {field.name, field.attname}, vars(old).get(field.attname)
+            if isinstance(value, (dict, list)):
+                names.add(f"{field.name}[]")
+            is_unclear = names & self._possible and not names & kept
+            if is_unclear and vars(new).get(field.attname, value) != value:
+                if self._follows_work:
+                    refuse(
+                        self._loop,
+                        f"The loaded rows' {field.name!r} differs from the database. Either the "
+                        "task has not saved it, or a step has updated it. Pass rows.all() for the "
+                        "database's values, or list(rows) for those in memory.",
+                    )
+                kept.add(field.name)
+        return kept
 
     def get(self, key: object, row: object) -> object:
         return self._instances.get(key, row)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
 
-from vtrr_django.domain.steps.identity import contents, digest
+from vtrr_django.domain.steps.identity import contents, digest, identity
 from vtrr_django.domain.steps.page_records import fields_of, id_of, is_error, lists_in, top_lists
 from vtrr_django.domain.steps.state import refuse
 
@@ -44,7 +44,7 @@ class CursorHistory:
             details["landmark"] = digest(cursor)
         details.update(stalls=0, repeats=0, page=None)
         if lists := _describe_lists(page):
-            details["shape"] = {"lists": lists, "is_error": is_error(page)}
+            details["shape"] = {"lists": lists, "heads": _heads(page), "is_error": is_error(page)}
         elif "lists" not in details.get("shape", ()):
             details["shape"] = {"kind": _kind_of(page), "page": _hash(page)}
 
@@ -79,7 +79,11 @@ class CursorHistory:
         """Return whether a reply is a page like the earlier ones, or None if that is unclear."""
         shape, lists = self.details.get("shape", {}), _describe_lists(page)
         known = shape.get("lists", {})
-        has_same_records = any(known.get(path) == kind == _HAS_ID for path, kind in lists.items())
+        # A list that every reply has, such as a report's columns, proves nothing.
+        new = [
+            path for path, head in _heads(page).items() if head != shape.get("heads", {}).get(path)
+        ]
+        has_same_records = any(known.get(path) == lists[path] == _HAS_ID for path in new)
         if is_error(page) and not shape.get("is_error"):
             return None if has_same_records or (known and lists.items() > known.items()) else False
         if known:
@@ -109,6 +113,12 @@ def _describe_lists(page: object) -> dict[str, str]:
         kind, names = _kind_of(values[0]), sorted(map(str, fields_of(values[0])))
         described[str(digest(path))] = kind if kind == _HAS_ID else str(digest(f"{kind} {names}"))
     return described
+
+
+def _heads(page: object) -> dict[str, int]:
+    """Return a hash of the first element of each of those lists."""
+    lists = islice(lists_in(page), _MAX_LISTS)
+    return {str(digest(path)): digest(identity(values[0])) for path, values in lists}
 
 
 def _has_content(page: object) -> bool | None:

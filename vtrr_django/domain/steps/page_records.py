@@ -10,7 +10,9 @@ from vtrr_django.domain.steps.identity import identity
 
 _MAX_DEPTH: Final = 4
 _ID: Final = re.compile(r"_?(id|pk|uuid|guid)", re.IGNORECASE)
-_LABEL: Final = re.compile(r"(.*_)?(id|key|name|filename)|.*(Id|ID|Key|Name)")
+_LABEL: Final = re.compile(
+    r"(.*_)?([gs]?id|key|name|filename|path|number|sku|slug)|.*(Id|ID|Key|Name)"
+)
 
 
 def fields_of(value: object) -> Mapping[Any, Any]:
@@ -25,13 +27,22 @@ def top_lists(page: object) -> list[Any]:
 
 def lists_in(page: object, path: tuple[str, ...] = ()) -> Iterator[tuple[str, Any]]:
     """Yield the path and the value of each outermost list that isn't empty."""
+    if isinstance(page, tuple) and any(isinstance(one, list) for one in page):
+        page = dict(enumerate(page))  # Such as the records and their total.
     if isinstance(page, (list, tuple)):
         if page:
             yield ".".join(path), page
+    elif isinstance(page, Mapping) and page and all(map(_is_by_id, page.items())):
+        yield ".".join(path), tuple(page.values())
     elif len(path) < _MAX_DEPTH:
         for name, value in fields_of(page).items():
             if isinstance(page, Mapping) or not name.startswith("_"):
                 yield from lists_in(value, (*path, str(name)))
+
+
+def _is_by_id(entry: tuple[object, object]) -> bool:
+    key, record = entry
+    return str(fields_of(record).get("id")) == str(key)
 
 
 def id_of(record: object) -> str | None:

@@ -22,9 +22,16 @@ def may_expire(text: str) -> bool:
     return bool(_EXPIRING.search(text))
 
 
-def can_refresh(pages: list[Any], steps: Mapping[str, Saved]) -> bool:
-    """Return whether new values could be matched to these records, and to their finished steps."""
-    return bool(_records_in(pages)) and not any(map(_URL_WITH_QUERY.search, _finished(steps)))
+def obstacle(pages: list[Any], steps: Mapping[str, Saved]) -> str:
+    """Return why new values could not be matched to these records and their steps, or ""."""
+    records = [one for by_id in _records_in(pages).values() for one in by_id.values()]
+    has_inner_loop = any(one.details.get("kind") == "iterable" for one in steps.values())
+    # An inner loop compares other records by value, and would refuse their new URLs.
+    if not records or (has_inner_loop and has_url(map(identity, records))):
+        return 'its records have no unique "id". Add one in the function'
+    if any(map(_URL_WITH_QUERY.search, _finished(steps))):
+        return "a finished step is named after a signed URL. Use the record's id instead"
+    return ""
 
 
 def _finished(steps: Mapping[str, Saved]) -> Iterator[str]:

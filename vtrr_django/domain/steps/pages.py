@@ -11,7 +11,7 @@ from vtrr_django.domain.steps.codec import CODEC, Unsupported
 from vtrr_django.domain.steps.identity import digest, identity
 from vtrr_django.domain.steps.items import Awaiting, ItemReader
 from vtrr_django.domain.steps.page_cursors import CursorHistory
-from vtrr_django.domain.steps.page_records import top_lists
+from vtrr_django.domain.steps.page_records import is_error, top_lists
 from vtrr_django.domain.steps.scopes import Scope
 from vtrr_django.domain.steps.state import INTERNAL, Saved, load_value
 from vtrr_django.domain.values import describe_kind
@@ -75,6 +75,11 @@ class Pages(ItemReader):
             self._details["ahead"] = ahead[1:]
             return
         page, cursor = yield from self._fetch(self._cursor)
+        if cursor == self._cursor == "null" and is_error(page):
+            self._call.keeper.warn(
+                f"ends loop {self._call.name!r} after a first page that reports an error, because "
+                "its cursor is None. To try again, raise Snooze."
+            )
         history = CursorHistory(self._call.name, self._details, self._done())
         if cursor != self._cursor or cursor == "null":
             history.advance(page, cursor)
@@ -103,8 +108,14 @@ class Pages(ItemReader):
         is_scroll = self._details.get("stalls", 0) >= max(2, self._done() - 1)
         if is_scroll or "ahead" in self._details or begun.get("is_final"):
             return False
-        is_suspect = begun.get("was_retried") or page_refresh.may_expire(begun["pages"])
-        return bool(is_suspect) and page_refresh.can_refresh(self._current, self.position.inner)
+        may_expire = page_refresh.may_expire(begun["pages"])
+        if (obstacle := page_refresh.obstacle(self._current, self.position.inner)) and may_expire:
+            self._warn_of_saved_page(obstacle)
+        return not obstacle and (may_expire or "was_retried" in begun)
+
+    def _warn_of_saved_page(self, cause: str) -> None:
+        name = self._call.name
+        self._call.keeper.warn(f"retries with the saved page of loop {name!r}, because {cause}.")
 
     def _refresh(self) -> Awaiting[None]:
         begun, saved = self._record, self._current
@@ -130,10 +141,7 @@ class Pages(ItemReader):
         except Exception as error:
             if _ends_the_run(error):
                 raise
-            self._call.keeper.warn(
-                f"uses the saved page of loop {self._call.name!r}, because fetching it again "
-                f"raised {type(error).__name__}."
-            )
+            self._warn_of_saved_page(f"fetching it again raised {type(error).__name__}")
         return pages, cursor
 
     def _keep_if_consumed(self, pages: list[Any], cursor: str) -> Awaiting[None]:
