@@ -12,6 +12,7 @@ from vtrr_django.health import check_health
 from vtrr_django.models import (
     Batch,
     BatchMember,
+    Job,
     JobProgress,
     JobStep,
     LockRequest,
@@ -177,20 +178,25 @@ def test_what_is_left_behind_is_named_until_it_is_copied_or_purged(site, old, ne
 
     site.note.using(lock="x", partition_key="a").enqueue("third")
     site.rows(StoreSighting).update(seen_at=0)
+    site.rows(Job).update(created_at=0)
     command("vtrr_purge", "--orphaned", "--no-input")
     assert (site.work(new), site.warning()) == (["summary 0 0 2", "third"], "")
     assert not site.rows(JobStep).exists()
 
 
 @every_move
-def test_a_store_that_workers_are_using_is_not_purged(site, old, new):
-    site.begin(old)
-    site.note.enqueue("running", partition_key="a")
-    site.queue.lease()
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_store_that_is_in_use_is_not_purged(site, old, new, is_running):
+    assert site.work(old) == []  # Its last count is 0.
+    with site.queue.batch(partition_key="a") as batch:
+        site.note.enqueue("new")
+    if is_running:
+        site.queue.lease()
+        site.rows(Job).update(created_at=0)
     site.use(new)
     with pytest.raises(CommandError, match="workers"):
         command("vtrr_purge", "--orphaned", "--no-input")
-    assert site.queue.find_batch(site.batch.id).pending == 2
+    assert site.queue.find_batch(batch.id).pending == 1
 
 
 @every_move

@@ -57,6 +57,11 @@ class LeftBehind:
     seen_at: datetime | None = None
 
 
+def place(store_id: str | None, alias: str) -> str:
+    """Describe one of the stores of a queue whose ``DATABASE`` is ``alias``."""
+    return f"database {alias!r}" if store_id == DATABASE_STORE else f"Redis at {store_id}"
+
+
 def find(engines: Sequence[Engine]) -> list[LeftBehind]:
     """Return what these queues, which share a ``DATABASE``, have in other stores."""
     if not (engines := [engine for engine in engines if engine.store_id is not None]):
@@ -108,18 +113,25 @@ def purge(queue: BaseQueue) -> int:
     engine, store = queue.engine, Store(queue.config.database)
     if engine.store_id is None:
         raise ConfigurationError(f"Queue {queue.name!r} has a custom ENGINE.")
-    recently = from_microseconds(store.now()) - _IN_USE
-    for one in find([engine]):
-        if one.seen_at and one.seen_at > recently and (not one.inventory or one.inventory.jobs):
-            raise ConfigurationError(
-                f"Queue {queue.name!r} has just used Redis at {one.store}, which had jobs. Let its "
-                f"workers finish them, or stop those and wait {_IN_USE.seconds} seconds."
-            )
+    _check_unused(engine, store)
     count = 0 if engine.store_id == DATABASE_STORE else _purge_database(queue, store)
     _forget_redis(engine, store)
     queue.locks.purged(None)
     Batches(queue).finish_all()
     return count
+
+
+def _check_unused(engine: Engine, store: Store) -> None:
+    """Refuse a store that is in use, as the new one is if the caller has the old settings."""
+    recently = from_microseconds(store.now()) - _IN_USE
+    jobs = Job.objects.using(store.alias).filter(queue=engine.name, created_at__gt=recently)
+    for one in find([engine]):
+        if one.seen_at > recently if one.seen_at else store.with_retries(jobs.exists):
+            raise ConfigurationError(
+                f"Queue {engine.name!r} has just used {place(one.store, store.alias)}. If that is "
+                "the store to keep, run this command with its settings. Otherwise, stop its "
+                f"workers, and wait {_IN_USE.seconds} seconds."
+            )
 
 
 def _purge_database(queue: BaseQueue, store: Store) -> int:

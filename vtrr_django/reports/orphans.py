@@ -136,13 +136,13 @@ def describe(left: LeftBehind) -> str:
     """Name the jobs and settings that a queue has in another store."""
     inventory = left.inventory or Inventory()
     values = {"queue": left.queue, "jobs": _counts(inventory), "settings": _settings(inventory)}
+    values["place"] = left_behind.place(left.store, left.database)
     sentences = []
     if left.seen_at is None:
-        values["place"] = f"database {left.database!r}"
         if inventory.jobs:
             sentences.append(gettext("Queue %(queue)s has orphaned jobs in %(place)s: %(jobs)s."))
     else:
-        values |= {"place": f"Redis at {left.store}", "time": f"{left.seen_at:%Y-%m-%d %H:%M} UTC"}
+        values["time"] = f"{left.seen_at:%Y-%m-%d %H:%M} UTC"
         sentences.append(gettext("Queue %(queue)s may have orphaned jobs in %(place)s."))
         if inventory.jobs:
             sentences.append(gettext("The last count there, at %(time)s, found %(jobs)s."))
@@ -169,15 +169,9 @@ def _settings(inventory: Inventory) -> str:
 
 
 def _left_behind(left: LeftBehind) -> str:
-    inventory, advice = left.inventory or Inventory(), []
-    if inventory.paused or inventory.tenants:
-        advice.append(gettext("Set those again if you still need them."))
-    if inventory.jobs or left.seen_at:
-        advice.append(
-            gettext(
-                "The queue now stores its jobs elsewhere, so keep a worker with the previous "
-                "settings of VTRR['QUEUES']['%(queue)s'] until they have run."
-            )
-        )
-    advice.append(gettext('Then run "manage.py vtrr_purge --queue %(queue)s --orphaned".'))
-    return f"{describe(left)} {' '.join(advice) % {'queue': left.queue}}"
+    advice = gettext(
+        "If that is the queue's old store, set any pauses and limits again, and keep a worker with "
+        "the previous settings of VTRR['QUEUES']['%(queue)s'] until its jobs have run. Then run "
+        '"manage.py vtrr_purge --queue %(queue)s --orphaned" with the new settings.'
+    )
+    return f"{describe(left)} {advice % {'queue': left.queue}}"

@@ -58,11 +58,13 @@ class Command(TenantCommand):
         )
 
     def _purge_orphaned(self, queue: Queue, options: dict[str, Any]) -> None:
+        kept = left_behind.place(queue.engine.store_id, queue.config.database)
         if options["interactive"] and (found := left_behind.find([queue.engine])):
             self.confirm(
                 "purge",
                 f"{' '.join(map(orphans.describe, found))} This will permanently give up all of "
-                "that. Any such jobs count as cancelled, and lose their saved steps and locks.",
+                f"that, and keep only {kept}. The other jobs count as cancelled, and lose their "
+                "saved steps and locks.",
             )
         jobs = pluralize(left_behind.purge(queue), "orphaned job")
-        self.info(f"Deleted {jobs}. Queue {queue.name} now has only its current store.", options)
+        self.info(f"Deleted {jobs}. Queue {queue.name} now uses only {kept}.", options)
