@@ -60,7 +60,7 @@ def test_jobs_of_a_queue_that_moved_to_another_store(configure, disposable_redis
     [warning] = warnings(root)
 
     assert "legacy" in warning
-    assert "vtrr_purge" not in warning, "That would purge the new store."
+    assert "--queue legacy --orphaned" in warning, "A plain purge would empty the new store."
 
 
 def test_only_ten_queues_are_listed(configure, root):

@@ -17,8 +17,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, BatchStatus
 from vtrr_django.domain.payloads.payload import change_options, load_payload, with_arguments
 from vtrr_django.domain.values import MAX_PRIORITY, describe
-from vtrr_django.engines.sql import other_stores
-from vtrr_django.exceptions import UnknownQueueError, ValidationError
+from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.using import TaskWithOptions
 
 _IGNORED = ("id", "msg_id", "parent_id", "priority", *options_with(Trait.UNIQUE))
@@ -82,10 +81,6 @@ def callback_kwargs(stored: str) -> dict[str, Any]:
     return load_payload(json.loads(stored)["payload"])[1]
 
 
-def callback_is_live(queue: BaseQueue, stored: str, batch_id: str, store_id: str | None) -> bool:
-    """Return whether a batch's callback may be waiting or running."""
-    try:
-        engine = queue.sibling(json.loads(stored)["queue"]).engine
-    except UnknownQueueError:
-        return False
-    return not other_stores.gone(engine, [(batch_id, store_id)])
+def callback_queue(stored: str) -> str:
+    """Return the name of a callback's queue."""
+    return str(json.loads(stored)["queue"])

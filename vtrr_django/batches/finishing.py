@@ -17,7 +17,7 @@ from functools import partial
 from django.db.models import OuterRef, QuerySet, Subquery, Value
 from django.db.models.functions import Coalesce
 
-from vtrr_django.batches.callback import callback_is_live, load_callback
+from vtrr_django.batches.callback import callback_queue, load_callback
 from vtrr_django.batches.cancelling import cancel_members
 from vtrr_django.batches.reading import PAGE_SIZE, BatchReader
 from vtrr_django.core.base import BaseQueue, logger
@@ -31,7 +31,12 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql import other_stores
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
+from vtrr_django.exceptions import (
+    ConfigurationError,
+    DuplicateJobError,
+    UnknownQueueError,
+    ValidationError,
+)
 from vtrr_django.models import tables
 from vtrr_django.models.batches import (
     CANCELLED,
@@ -203,10 +208,16 @@ class Batches(BatchReader):
         expired = self.own.filter(finished_at__lt=self.store.now() - round(ttl * 1_000_000))
         rows = self.read(expired.values_list("id", "callback_job", "store"))
         for batch_id, stored, store_id in rows:
-            if not (stored and callback_is_live(self.queue, stored, batch_id, store_id)):
+            if not stored or self._is_gone(callback_queue(stored), batch_id, store_id):
                 for _ in self.delete(batch_id):
                     if time.monotonic() > self._deadline:
                         return
+
+    def _is_gone(self, queue: str, job_id: str, store_id: str | None) -> bool:
+        try:
+            return bool(other_stores.gone(self.queue.sibling(queue).engine, [(job_id, store_id)]))
+        except UnknownQueueError:
+            return True
 
     def erase(self, key: str) -> Iterator[dict[str, int]]:
         """Delete a tenant's batches without calling back, and yield after each step."""

@@ -157,9 +157,8 @@ class StepRows:
         for page in chunked(ids, CHUNK_SIZE):
             if ended := set(page) - self.queue.engine.live_ids(page):
                 rows = self._rows().filter(id__in=ended)
-                ended = self._gone(rows) | {
-                    one for one, _ in self._jobs(rows.filter(Exists(failed)))
-                }
+                ended = self._gone(rows)
+                ended.update(job_id for job_id, _ in self._jobs(rows.filter(Exists(failed))))
                 self._store.with_retries(self._rows().filter(id__in=ended).delete)
 
     def _jobs(self, rows: QuerySet[JobStep]) -> list[other_stores.StoredId]:
