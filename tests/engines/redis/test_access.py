@@ -52,6 +52,7 @@ def live(engine: RedisEngine) -> None:
             dead += [one for one in more if one.dead]
     assert dead
     engine.set_partition("a", share=2.0, limit=5)
+    engine.add_store_alias()
     engine.pause("a")
     engine.resume("a")
     engine.pause()
