@@ -241,9 +241,11 @@ def _fork_on_request() -> list[int]:
     channels = {}
 
     def report_exits(*_):
-        while channels and (ended := os.waitpid(-1, os.WNOHANG))[0]:
-            with channels.pop(ended[0]) as channel, suppress(OSError):
-                channel.send(os.waitstatus_to_exitcode(ended[1]))
+        # This handler can interrupt itself, so a channel doesn't prove that a child is left.
+        with suppress(ChildProcessError):
+            while channels and (ended := os.waitpid(-1, os.WNOHANG))[0]:
+                with channels.pop(ended[0]) as channel, suppress(OSError):
+                    channel.send(os.waitstatus_to_exitcode(ended[1]))
 
     signal.signal(signal.SIGCHLD, report_exits)
     with socket.socket(fileno=os.dup(0)) as requests:

@@ -1,0 +1,23 @@
+"""The server that starts the processes of other tests."""
+
+import os
+import signal
+
+from tests import launcher
+
+
+def test_it_survives_a_second_signal_while_it_reports_an_exit(monkeypatch):
+    monkeypatch.setattr(launcher, "_serve", serve_with_extra_signals)
+    assert launcher.run("-c", "raise SystemExit(3)", preload=__name__).status == 3
+
+
+def serve_with_extra_signals(preload):
+    wait = os.waitpid
+
+    def wait_and_signal(*args):
+        if (ended := wait(*args))[0]:
+            signal.raise_signal(signal.SIGCHLD)
+        return ended
+
+    os.waitpid = wait_and_signal
+    launcher._serve(preload)
