@@ -18,6 +18,7 @@ from benchmarks import (
     chart,
     databases,
     erase,
+    fleet,
     latency,
     locks,
     neighbors,
@@ -46,6 +47,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "replay": (replay.measure, STORES),
     "simulate": (simulate.measure, ["redis"]),
     "shares": (shares.measure, STORES),
+    "fleet": (fleet.measure, ["postgres", "mariadb", "redis"]),
     "slots": (workers.slots, STORES),
     "neighbors": (neighbors.measure, STORES),
     "rates": (rates.measure, STORES),
@@ -135,12 +137,14 @@ def _parse() -> argparse.Namespace:
         "--only",
         default="",
         help="use only the parts of pages, rates, tokens, neighbors, batches, latency, replay, "
-        "shares or "
+        "shares, fleet or "
         "snapshot, or the peers of throughput, with this in their names; "
         "make_fair limits waits to Celery with and without make_fair()",
     )
     parser.add_argument(
-        "--baseline", type=Path, help="another checkout to compare with in throughput and simulate"
+        "--baseline",
+        type=Path,
+        help="another checkout to compare with in throughput, fleet and simulate",
     )
     parser.add_argument(
         "--chart",

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import heapq
 import math
+import sys
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.leasing.fairness import (
     FIRST_TAG,
+    FRONT_SIZE,
     QUICK_SECONDS,
     after_charge,
     after_lease,
@@ -78,7 +80,9 @@ class FairQueue:
         default_rate: tuple[float, int] | None = None,
         max_concurrency: int = 8,
         reserve: int = 0,
+        limit: int | None = None,
     ) -> None:
+        self.limit = limit or sys.maxsize
         self.max_concurrency, self.reserve = max_concurrency, reserve
         self.default_rate = default_rate
         self.now = self.throttled_until = 0.0
@@ -121,10 +125,11 @@ class FairQueue:
         for key in self._partitions:
             self._update(key)
         busy = len({self._jobs[job_id].slot for job_id in self.leased()})
-        free = capacity - busy if capacity and self.reserve else math.inf
+        free = min(capacity, self.limit) - busy if capacity and self.reserve else math.inf
         slots = [(object(), free - number <= self.reserve) for number in range(len(sizes))]
         turns = sorted((turn, n) for n, size in enumerate(sizes) for turn in range(size))
-        crowded = sum(part.candidate for part in self._partitions.values()) > sum(sizes)
+        turns = turns[: self.limit - len(self.leased())]
+        crowded = sum(part.candidate for part in self._partitions.values()) > len(turns)
         jobs = []
         for _, number in turns:
             if (job := self._lease(*slots[number], crowded)) is None:
@@ -336,7 +341,13 @@ class FairQueue:
     def _choose(self, waiting: list[_Partition], slot: object, reserved: bool) -> _Partition | None:
         """Return the first partition that may have a slot."""
         held = [len({self._jobs[one].slot for one in part.leased} - {slot}) for part in waiting]
-        rivals = list(zip(waiting, held, strict=True))[: held.index(0) + 1 if 0 in held else None]
+        everyone = list(zip(waiting, held, strict=True))
+        by_load = sorted(everyone, key=lambda one: one[1] / one[0].share or math.inf)
+        rivals = [
+            one
+            for one in everyone[: held.index(0) + 1 if 0 in held else None]
+            if one in everyone[:FRONT_SIZE] or one is by_load[0] or not one[1]
+        ]
         for part, own in rivals:
             has_more = any(
                 (its + 1) / rival.share <= (own - bool(part.quick and its)) / part.share

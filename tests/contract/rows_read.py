@@ -42,6 +42,20 @@ def rows_read(alias: str) -> Iterator[list[tuple[int, str]]]:
 
 
 @contextlib.contextmanager
+def work_of(store, engine) -> Iterator[list[int]]:
+    """Collect numbers of rows read, or of Redis commands. That needs a server of the test's own."""
+    found: list[int] = []
+    if store.name == "redis":
+        before = engine.commands.client.info("stats")["total_commands_processed"] + 1
+        yield found
+        found.append(engine.commands.client.info("stats")["total_commands_processed"] - before)
+    else:
+        with rows_read(store.alias) as statements:
+            yield found
+        found += [rows for rows, _ in statements]
+
+
+@contextlib.contextmanager
 def _sqlite_counter(driver):
     """SQLite doesn't count rows, but reading one takes a few steps of its virtual machine."""
     steps = []

@@ -75,6 +75,7 @@ class Machine(RuleBasedStateMachine):
             default_rate=rate and RATES[rate.text],
             max_concurrency=self.engine.config.max_concurrency,
             reserve=self.engine.config.reserve,
+            limit=self.engine.config.limit,
         )
         self.clock = 0.0
         self.turn = 0
@@ -402,6 +403,7 @@ class Machine(RuleBasedStateMachine):
 CONFIGS: dict[str, Callable[[], dict[str, Any]]] = {
     "weights": dict,
     "limited": lambda: {"partition_limit": 2},
+    "queue limit": lambda: {"limit": 6, "max_concurrency": 7, "reserve": 1},
     "measured": lambda: {"cost": "runtime"},
     "reserve": lambda: {"max_concurrency": 7, "reserve": 2},
     "measured reserve": lambda: {"cost": "runtime", "max_concurrency": 7, "reserve": 2},

@@ -179,6 +179,7 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
     "MAX_TIMEOUTS": parsers.integer(1, optional=True),
     "RECLAIM_INTERVAL": parsers.seconds(0.1),
     "RECLAIM_QUEUE": parsers.text(optional=True),
+    "LIMIT": parsers.integer(1, MAX_INT32, optional=True),
     "PARTITION_LIMIT": parsers.per_tenant(parsers.integer(1, MAX_INT32, optional=True), "limit"),
     "PARTITION_RATE": parsers.per_tenant(parsers.tenant_rate, "rate"),
     "PARTITION_BACKLOG": parsers.per_tenant(parsers.integer(0, MAX_INT32, optional=True), "limit"),
@@ -304,6 +305,10 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Error
         errors.add(
             f"{path}['RESERVE']: Must be less than MAX_CONCURRENCY ({config.max_concurrency}), "
             f"not {config.reserve}."
+        )
+    if config.limit is not None and config.reserve >= config.limit:
+        errors.add(
+            f"{path}['RESERVE']: Must be less than LIMIT ({config.limit}), not {config.reserve}."
         )
     if config.completed_retention == 0 and parsed.get("PARTITION_RETENTION"):
         errors.add(

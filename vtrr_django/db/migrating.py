@@ -1,4 +1,4 @@
-"""Add a column to a table while workers use it."""
+"""Add a column or an index to a table while workers use it."""
 
 import itertools
 import logging
@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from django.db import OperationalError, migrations, transaction
+from django.db.migrations.operations.base import Operation
 
 from vtrr_django.db.timeouts import is_lock_timeout
 
@@ -24,12 +25,18 @@ _READ_TIMEOUT = {
 }
 
 
-class AddFieldBetweenTransactions(migrations.AddField):
+class _BetweenTransactions(Operation):
     """Wait for the table in short attempts, because every query queues behind a waiting ALTER.
 
     A migration for several tables must not be atomic, or it would lock one while it waits for the
     next. It can be repeated after an interruption, because finished changes are skipped.
     """
+
+    model_name: str
+
+    def exists(self, introspection: Any, cursor: Any, table: str) -> bool:
+        """Return whether the table has what this operation adds."""
+        raise NotImplementedError
 
     def database_forwards(
         self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any
@@ -49,10 +56,24 @@ class AddFieldBetweenTransactions(migrations.AddField):
             return
         if not editor.collect_sql:
             with connection.cursor() as cursor:
-                columns = connection.introspection.get_table_description(cursor, table)
-            if any(column.name == self.name for column in columns) == is_wanted:
-                return
+                if self.exists(connection.introspection, cursor, table) == is_wanted:
+                    return
         _in_short_attempts(editor, table, alter)
+
+
+class AddFieldBetweenTransactions(_BetweenTransactions, migrations.AddField):
+    """Add a column that is nullable."""
+
+    def exists(self, introspection: Any, cursor: Any, table: str) -> bool:
+        columns = introspection.get_table_description(cursor, table)
+        return any(column.name == self.name for column in columns)
+
+
+class AddIndexBetweenTransactions(_BetweenTransactions, migrations.AddIndex):
+    """Add an index to a small table. On PostgreSQL and SQLite, writes wait while it is built."""
+
+    def exists(self, introspection: Any, cursor: Any, table: str) -> bool:
+        return self.index.name in introspection.get_constraints(cursor, table)
 
 
 def _in_short_attempts(editor: Any, table: str, alter: Callable[[], None]) -> None:

@@ -77,6 +77,9 @@ class Engine(ABC):
     limits_rates: bool = False
     """Whether :meth:`set_rate`, :meth:`declare` and :meth:`throttle` are implemented."""
 
+    limits_queue: bool = False
+    """Whether a lease keeps the queue's leased jobs within ``LIMIT``."""
+
     has_unique_jobs: bool = False
     """Whether :meth:`take_msg_id` works, and a unique job's ``msg_id`` matches only live jobs."""
 
@@ -125,6 +128,8 @@ class Engine(ABC):
         self.on_unknown_plans = lambda partition_keys: None
         if not self.limits_rates and (config.partition_rate or config.has_plans):
             self._unsupported("PARTITION_RATE or a PARTITION_LIMIT for each tenant")
+        if not self.limits_queue and config.limit is not None:
+            self._unsupported("LIMIT")
 
     def _unsupported(self, feature: str) -> NoReturn:
         raise ConfigurationError(f"The ENGINE of queue {self.name!r} doesn't support {feature}.")
@@ -440,6 +445,10 @@ class Engine(ABC):
     def stuck_partitions(self, partition_keys: Sequence[str]) -> list[str]:
         """Return the given partitions that get no turn because a transaction keeps them locked."""
         return []
+
+    def is_at_limit(self) -> bool:
+        """Return whether the queue has as many leased jobs as its ``LIMIT`` allows."""
+        return self.config.limit is not None and self.depth().leased >= self.config.limit
 
     def partition_limit(self, partition_key: str) -> int | None:
         """Return the most jobs that a tenant may run at once, or None if it has no limit."""

@@ -14,7 +14,8 @@ from vtrr_django.engines.base import Engine
 class BuiltinEngine(Engine):
     """The base of the SQL and Redis engines. A subclass may override ``lease()`` and the like."""
 
-    limits_rates = has_unique_jobs = merges_jobs = has_batches = resumes_jobs = has_locks = True
+    limits_rates = limits_queue = True
+    has_unique_jobs = merges_jobs = has_batches = resumes_jobs = has_locks = True
 
     @abstractmethod
     def _exchange(self, request: LeaseRequest) -> LeaseReply:

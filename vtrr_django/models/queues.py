@@ -64,6 +64,10 @@ class Partition(models.Model):
     quick = models.BooleanField(
         null=True, blank=True, help_text="Whether the last job that was charged was short."
     )
+    held_slots = models.IntegerField(
+        null=True, blank=True, db_default=0, help_text="Its busy worker slots, when last saved."
+    )
+    slots_per_share = models.FloatField(null=True, blank=True, db_default=0.0)
 
     class Meta:
         constraints: ClassVar = [
@@ -75,6 +79,10 @@ class Partition(models.Model):
             ),
             models.Index(fields=["queue", "period", "leased_tag"], name="vtrr_partition_tag"),
             models.Index(fields=["queue", "blocked_until"], name="vtrr_partition_blocked"),
+            models.Index(
+                fields=["queue", "eligible", "slots_per_share", "virtual_time", "head_id"],
+                name="vtrr_partition_load",
+            ),
         ]
 
     def __str__(self) -> str:

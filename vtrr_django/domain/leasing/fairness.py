@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from itertools import chain
 from typing import NamedTuple
 
 FIRST_TAG = 1.0
@@ -38,6 +39,9 @@ MAX_LEAD_RUNS, MAX_LEAD_SECONDS = 4, 60.0
 MAX_OWED_JOBS = 10
 """How many jobs a tenant can stay behind the queue's virtual time, with ``COST="weight"``."""
 
+FRONT_SIZE = 4
+"""How many of the tenants with the lowest virtual times compete for each slot."""
+
 
 class Contender(NamedTuple):
     """A tenant competing for a slot. It has ``held`` slots. ``quick``: its last job was short."""
@@ -47,29 +51,49 @@ class Contender(NamedTuple):
     quick: bool
 
 
+def contenders(waiting: Iterable[Contender]) -> dict[int, Contender]:
+    """Return the tenants that compete for a slot, by their index in the order of virtual times.
+
+    They are the first ``FRONT_SIZE``, the one with the fewest slots per share of all that hold any,
+    and the first that holds none. No tenant behind that one competes. An engine finds them all in
+    its indexes, however many tenants have running jobs.
+    """
+    front, rest = {}, enumerate(waiting)
+    for index, one in rest:
+        front[index] = one
+        if not one.held:
+            break
+    if len(front) <= FRONT_SIZE:
+        return front
+    _, least_loaded = min(
+        (one.held / one.share, index) for index, one in chain(front.items(), rest) if one.held
+    )
+    return {
+        index: one
+        for index, one in front.items()
+        if index < FRONT_SIZE or index == least_loaded or not one.held
+    }
+
+
 def choose(waiting: Iterable[Contender], *, reserved: bool) -> int | None:
     """Return the index of the tenant that gets a free slot, or None to keep it free.
 
-    ``waiting`` is sorted by virtual time. A tenant is skipped if another, even with this slot,
-    would hold no more slots per share. The first without a slot is never skipped, so later ones are
-    not read. A ``reserved`` slot (see ``RESERVE``) only goes to a tenant without a slot.
+    ``waiting`` is sorted by virtual time. One of its :func:`contenders` is skipped if another, even
+    with this slot, would hold no more slots per share. A ``reserved`` slot (see ``RESERVE``) only
+    goes to a tenant without a slot.
 
     Short jobs spend much of a slot's time on being leased, and soon free it. Their tenant may
     therefore hold one extra slot, but not at the expense of a tenant that has none.
     """
-    front = []
-    for one in waiting:
-        front.append(one)
-        if not one.held:
-            break
-    last = front[-1]
+    front = contenders(waiting)
+    last = front[max(front)]
     if reserved:
-        return None if last.held else len(front) - 1
-    least = min((one.held + 1) / one.share for one in front)
+        return None if last.held else max(front)
+    least = min((one.held + 1) / one.share for one in front.values())
     idle = math.inf if last.held else 1 / last.share
     return next(
         index
-        for index, (held, share, quick) in enumerate(front)
+        for index, (held, share, quick) in front.items()
         if (held - quick) / share < least and held / share < idle
     )
 

@@ -53,7 +53,9 @@ class LeaseRequest:
 
     def unreserved(self, config: QueueConfig) -> int | None:
         """Return how many slots may be busy before ``RESERVE`` applies. None means all."""
-        return self.capacity - config.reserve if self.capacity and config.reserve else None
+        if not (self.capacity and config.reserve):
+            return None
+        return min(self.capacity, config.limit or self.capacity) - config.reserve
 
     def new_token(self) -> str:
         """Return an unguessable token, with room for a 20-character suffix in the limit of 64."""

@@ -63,6 +63,7 @@ class QueueConfig:
     max_timeouts: int | None = 5
     reclaim_interval: float = 10.0
     reclaim_queue: str | None = None
+    limit: int | None = None
     partition_limit: PerTenant[int] = None
     partition_rate: PerTenant[Rate] = None
     partition_backlog: PerTenant[int] = None

@@ -284,4 +284,4 @@ def _rules(config: QueueConfig) -> str:
     if config.spared_completed:
         spared = f"{min(config.spared_completed, MAX_SPARED)},{PARTITION_RETENTION_SECONDS}"
     rules = (limit, config.partition_cap, measured, config.max_timeouts, outbox_size, rate, spared)
-    return " ".join("-" if rule is None else str(rule) for rule in rules)
+    return " ".join("-" if rule is None else str(rule) for rule in (*rules, config.limit))

@@ -430,6 +430,10 @@ class RedisEngine(BuiltinEngine):
     def is_limited(self, partition_key: str) -> bool:
         return inspect.is_limited(self.commands, self.config, partition_key)
 
+    def is_at_limit(self) -> bool:
+        limit, inflight = self.config.limit, self.commands.keys["inflight"]
+        return limit is not None and self.commands.call("ZCARD", inflight) >= limit
+
     def count_waiting(self, partition_keys: Sequence[str], most: int) -> dict[str, int]:
         return inspect.count_waiting(self.commands, partition_keys)
 

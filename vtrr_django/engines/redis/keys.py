@@ -31,6 +31,8 @@ KEYS: Final = {
     "lease_info": "hash",
     "lease_marks": "hash",
     "prefetched": "hash",
+    "load": "zset",
+    "load_member": "hash",
     "attempts": "hash",
     "average": "hash",
     "state": "hash",

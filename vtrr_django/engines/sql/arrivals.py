@@ -8,10 +8,10 @@ chunks, each just before its turn.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.dialect import Dialect
@@ -46,6 +46,7 @@ class Arrivals:
 
     Attributes:
         paused: Whether the queue is paused or throttled.
+        is_empty: Whether no job can be leased, and nothing needs to be updated first.
         has_due, has_expired: Whether a scheduled job is due, and whether a lease has expired.
         jobs: The partition key of each new job, by its primary key.
         outdated: Those jobs' partitions whose rows don't show that job as ready or next.
@@ -57,6 +58,7 @@ class Arrivals:
     """
 
     paused: bool = False
+    is_empty: bool = False
     has_due: bool = False
     has_expired: bool = False
     jobs: dict[int, str] = field(default_factory=dict)
@@ -116,7 +118,11 @@ def _statements(dialect: Dialect, limit: int) -> _Statements:
         f"(SELECT lease_expires_at FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
         f"AND lease_expires_at > {NOT_ACTIVATED} ORDER BY lease_expires_at LIMIT 1)"
     )
-    columns = (closed, due, expires, blocked, dialect.clock)  # The arguments of _queue_state().
+    eligible = (
+        f"(SELECT 1 FROM {PARTITION}{dialect.using('vtrr_partition_next')} "
+        "WHERE queue = %s AND eligible = %s ORDER BY virtual_time LIMIT 1)"
+    )
+    columns = (closed, due, expires, blocked, eligible, dialect.clock)  # See _queue_state().
     state = ", ".join(columns)
     marked = (
         f"FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
@@ -139,7 +145,7 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
     """
     dialect = store.dialect
     statements = _statements(dialect, MAX_ARRIVALS)
-    params = [queue, queue, queue, queue, *dialect.clock_params()]
+    params = [queue, queue, queue, queue, queue, True, *dialect.clock_params()]
     if unless_behind:
         # A new job's tag is at least the queue's virtual time, and the older id wins a tie.
         [(*values, can_wait)] = store.read(
@@ -153,21 +159,21 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
             [*params, queue, queue, queue, True],
         )
         if can_wait:
-            return replace(_queue_state(*values), can_wait=True)
+            return replace(_queue_state(values), can_wait=True)
     rows = store.read(statements.arrivals, [*params, queue, queue])
-    arrivals = next(_queue_state(*values) for key, *values in rows if key is None)
+    arrivals = next(_queue_state(values) for key, *values in rows if key is None)
     for key, up_to_date, seq, *_ in rows:
         if key is not None:
-            arrivals.jobs[seq] = key
+            arrivals.jobs[seq], arrivals.is_empty = key, False
             if not up_to_date:
                 (arrivals.missing if up_to_date is None else arrivals.outdated).add(key)
     return arrivals
 
 
-def _queue_state(
-    closed: int | None, due: int | None, expires: int | None, blocked: int | None, now: int
-) -> Arrivals:
+def _queue_state(values: Sequence[Any]) -> Arrivals:
+    closed, due, expires, blocked, eligible, now = values
     return Arrivals(
+        is_empty=not eligible and all(at is None or at > now for at in (due, expires, blocked)),
         paused=closed == _PAUSED or (closed or 0) > now,
         has_due=due is not None and due <= now,
         has_expired=expires is not None and expires <= now,

@@ -6,12 +6,14 @@ import math
 from collections import deque
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
+from itertools import starmap
 from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor, Row, placeholders
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partition_rows import (
+    BY_KEY,
     PARTITION_COLUMNS,
     PartitionRow,
     current_virtual_time,
@@ -27,6 +29,9 @@ _KEY = 3 + _COLUMNS.split(", ").index("partition_key")  # Its index in a row of 
 _MAX_LOCK_WAITS = 5
 _LOCKED_BY_OTHERS = 200
 """How many locked partitions a lease can skip on MariaDB and MySQL, before it waits for one."""
+
+_LOCKED_BY_PRODUCERS = 20
+"""The same while the queue's leases take turns. Each costs a read, even if it is not locked."""
 
 
 class ReadyJob(NamedTuple):
@@ -68,62 +73,74 @@ class Candidate(PartitionRow):
     taken: int = 0
 
 
-def lock_candidates(
-    cursor: Cursor,
-    queue: str,
-    n: int,
-    outdated: set[str],
-    stuck: StuckPartitions,
-    *,
-    busy: Collection[str] = (),
-) -> tuple[list[Candidate], int, QueueTime]:
-    """Lock the next ``n`` partitions that can run a job, and ``outdated`` ones, to update them.
+class Candidates:
+    """The partitions that one lease has locked, and the queue's ``period`` and virtual ``time``.
 
-    Also return the counter of virtual time resets, and the queue's virtual time. This waits for a
-    lock only if all are locked. ``busy`` partitions have running jobs and may be passed over, so
-    they don't count in ``n``.
+    ``displaced`` counts those that have an outdated place in the indexes. A search for the next
+    partitions must read that many more.
     """
-    by_id: dict[int, Candidate] = {}
-    period, tag, members = 0, None, 0
-    has_eligible = True
-    for row in _lock_outdated(cursor, queue, outdated) if outdated else ():
-        period, tag, members, has_eligible, eligible, *values = row
-        candidate = Candidate(*values)
-        candidate.eligible, candidate.outdated = eligible, True
-        by_id[candidate.id] = candidate
-    # An outdated partition has its old place in the index, and must not displace another.
-    count = n + sum(bool(one.eligible) for one in by_id.values())
-    rows = _front(cursor, queue, count, busy) if has_eligible else []
-    if not rows and not by_id:
-        rows = _wait_for_eligible(cursor, queue, n, stuck)
-    for row in rows:
-        period, tag, members, *values = row
-        candidate = Candidate(*values)
-        by_id.setdefault(candidate.id, candidate)
-    time = QueueTime(max(FIRST_TAG, tag or 0.0), members)
-    # A new period may have begun while this transaction waited for a lock.
-    if (latest := max([period, *(one.period for one in by_id.values())])) != period:
-        period = latest
-        time = QueueTime(current_virtual_time(cursor, queue, period))
-    for candidate in by_id.values():
-        stuck.keys.discard(candidate.partition_key)
-        if candidate.period != period:
-            candidate.virtual_time = candidate.leased_tag = 0.0
+
+    def __init__(
+        self, cursor: Cursor, queue: str, stuck: StuckPartitions, *, takes_turns: bool
+    ) -> None:
+        self._skippable = _LOCKED_BY_PRODUCERS if takes_turns else _LOCKED_BY_OTHERS
+        self._cursor, self._queue, self._stuck = cursor, queue, stuck
+        self.by_key: dict[str, Candidate] = {}
+        self.period, self.time = 0, QueueTime()
+        self.displaced = 0
+
+    def lock_front(self, n: int, outdated: set[str], *, may_wait: bool) -> list[Candidate]:
+        """Lock and return the next ``n`` partitions that can run a job, and ``outdated`` ones.
+
+        With ``may_wait``, this waits for a lock if other transactions have locked all of them.
+        """
+        cursor, queue = self._cursor, self._queue
+        period, tag, members = 0, None, 0
+        has_eligible = True
+        for row in _lock_outdated(cursor, queue, outdated) if outdated else ():
+            period, tag, members, has_eligible, eligible, *values = row
+            candidate = Candidate(*values)
+            candidate.eligible, candidate.outdated = eligible, True
+            self.by_key[candidate.partition_key] = candidate
+            self.displaced += bool(eligible)
+        count = n + self.displaced
+        rows = []
+        if has_eligible:
+            rows = _eligible(cursor, queue, count, cursor.dialect.lock_skip, skips=self._skippable)
+        if may_wait and not rows and not self.by_key:
+            rows = _wait_for_eligible(cursor, queue, n, self._stuck)
+        for row in rows:
+            period, tag, members, *values = row
+            self.by_key.setdefault(row[_KEY], Candidate(*values))
+        self.time = QueueTime(max(FIRST_TAG, tag or 0.0), members)
+        # A new period may have begun while this transaction waited for a lock.
+        self.period = max([period, *(one.period for one in self.by_key.values())])
+        if self.period != period:
+            self.time = QueueTime(current_virtual_time(cursor, queue, self.period))
+        return [self._catch_up(one) for one in self.by_key.values()]
+
+    def lock_more(self, keys: Collection[str]) -> list[Candidate]:
+        """Lock and return those of these eligible partitions that are not locked yet."""
+        lookup = BY_KEY._replace(lock=self._cursor.dialect.lock_skip)
+        rows = lookup.rows(self._cursor, self._queue, set(keys) - self.by_key.keys())
+        more = [self._catch_up(one) for one in starmap(Candidate, rows) if one.eligible]
+        self.by_key.update((one.partition_key, one) for one in more)
+        return more
+
+    def are_contended(self) -> bool:
+        """Return whether other transactions have locked all partitions that can run a job."""
+        if self.by_key or self._cursor.dialect.serial:
+            return False
+        return bool(_eligible(self._cursor, self._queue, 1, ""))
+
+    def _catch_up(self, candidate: Candidate) -> Candidate:
+        self._stuck.keys.discard(candidate.partition_key)
+        if candidate.period != self.period:
+            candidate.virtual_time, candidate.leased_tag = self.time.current, 0.0
             candidate.outdated = True
-        elif candidate.eligible:
-            continue
-        candidate.virtual_time = max(candidate.virtual_time, time.current)
-    return list(by_id.values()), period, time
-
-
-def _front(cursor: Cursor, queue: str, n: int, busy: Collection[str]) -> list[Row]:
-    """Lock runnable partitions in fair order, until ``n`` are not ``busy`` (holding slots)."""
-    rows = _eligible(cursor, queue, n, cursor.dialect.lock_skip)
-    if not busy or len(rows) < n or not any(row[_KEY] in busy for row in rows):
-        return rows
-    rows = _eligible(cursor, queue, n + len(busy), cursor.dialect.lock_skip)
-    ends = [end for end, row in enumerate(rows, 1) if row[_KEY] not in busy]
-    return rows[: ends[n - 1]] if len(ends) >= n else rows
+        elif not candidate.eligible:
+            candidate.virtual_time = max(candidate.virtual_time, self.time.current)
+        return candidate
 
 
 def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
@@ -164,7 +181,13 @@ def _wait_for_eligible(cursor: Cursor, queue: str, n: int, stuck: StuckPartition
 
 
 def _eligible(
-    cursor: Cursor, queue: str, n: int, lock: str, excluded: Sequence[str] = ()
+    cursor: Cursor,
+    queue: str,
+    n: int,
+    lock: str,
+    excluded: Sequence[str] = (),
+    *,
+    skips: int = _LOCKED_BY_OTHERS,
 ) -> list[Row]:
     where = f" AND partition_key NOT IN {placeholders(excluded)}" if excluded else ""
     select = f"SELECT {time_columns(cursor.dialect)}, {_COLUMNS} FROM"
@@ -179,5 +202,5 @@ def _eligible(
     return cursor.rows(
         f"{select} (SELECT id AS chosen FROM {front}) front STRAIGHT_JOIN {PARTITION} "
         f"FORCE INDEX (PRIMARY) ON id = chosen WHERE eligible LIMIT %s{lock}",
-        [*params, n + _LOCKED_BY_OTHERS, n],
+        [*params, n + skips, n],
     )

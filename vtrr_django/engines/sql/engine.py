@@ -55,8 +55,8 @@ from vtrr_django.engines.sql.lookups import update_by_id
 from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.orphans import inventories
 from vtrr_django.engines.sql.partitions import Partitions
+from vtrr_django.engines.sql.queue_lock import QueueLock
 from vtrr_django.engines.sql.reclaim import Reclaimer
-from vtrr_django.engines.sql.slots import QueueLock
 from vtrr_django.engines.sql.standings import advance, read_standings
 from vtrr_django.engines.sql.stuck import StuckPartitions, find_stuck
 from vtrr_django.exceptions import VTRRError, count_progress
@@ -272,6 +272,8 @@ class SQLEngine(BuiltinEngine):
     def prune(self, batch: int = 1000) -> dict[str, int]:
         while self.store.transact(partial(self._partitions.prune, chunk=batch)) >= batch:
             pass
+        if self.config.cost == "runtime":
+            self._exchanger.slot_repair.run()
         return self._history.prune(batch)
 
     def _set_paused(
@@ -410,6 +412,9 @@ class SQLEngine(BuiltinEngine):
         until, now = inspect.throttle(self.store, self.name)
         row = self._partitions.get(partition_key)
         return until > now or bool(row.paused) or row.is_limited(self.config, now)
+
+    def is_at_limit(self) -> bool:
+        return self._exchanger.is_at_limit()
 
     def stuck_partitions(self, partition_keys: Sequence[str]) -> list[str]:
         if self.store.dialect.serial or self.store.in_transaction:

@@ -25,7 +25,9 @@ from vtrr_django.engines.sql.lease import Leaser, LeaseResult
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.procedures import calls
 from vtrr_django.engines.sql.procedures.positions import Positions
+from vtrr_django.engines.sql.queue_lock import room_in_queue
 from vtrr_django.engines.sql.reclaim import Reclaimer
+from vtrr_django.engines.sql.slots import SlotRepair
 
 _RECLAIMS_PER_LEASE = 200
 """The number of due jobs to promote, and of expired leases to reclaim, before a lease."""
@@ -63,6 +65,7 @@ class Exchange:
     def __post_init__(self) -> None:
         self.name, self.config = self.partitions.name, self.partitions.config
         self.store = self.partitions.store
+        self.slot_repair = SlotRepair(self.name, self.store, self.partitions.stuck)
 
     def run(self, request: LeaseRequest) -> LeaseReply:
         if not request.outcomes and not request.count:
@@ -80,6 +83,11 @@ class Exchange:
                 self._retry_lease(leased, arrivals, replace(request, outcomes=()))
         if request.passes_lock and request.count and not leased.jobs:
             self.partitions.end_busy_period()
+        if leased.compared_loads and not self.store.in_transaction:
+            with self.report_errors(True):
+                self.slot_repair.after_lease(len(leased.jobs))
+        if self.config.limit is not None and sum(done) > request.count:
+            self.partitions.notifier.send()  # Another worker can use the room.
         wait = arrivals.wait(leased.waits, has_jobs=bool(leased.jobs))
         return LeaseReply(done, leased.jobs, wait, leased.busy_slots, self._positions.are_needed)
 
@@ -124,23 +132,19 @@ class Exchange:
         reply = self.partitions.procedures.call("finish_and_lease", data, gives_up=True)
         if reply is None:
             return None
-        accepted, leased = set(reply["done"] or ()), LeaseResult()
-        if result := reply["leased"]:
+        accepted, result = set(reply["done"] or ()), reply["leased"]
+        leased = LeaseResult(**result or {})
+        if result is not None:
             if jobs := list(map(ReadyJob._make, reply["jobs"] or ())):
                 leased.jobs = self.leaser.leased_jobs(jobs, data["prefix"], request, jobs[0].now)
-            leased.kept_reserve, leased.waits = result["kept_reserve"], result["waits"]
-            leased.deactivated = result["deactivated"] or []
-            leased.unknown_plans = result["unknown_plans"] or []
-            leased.contended = reply["has_eligible"] and not leased.kept_reserve
+            leased.contended = reply["has_eligible"] and not leased.kept_free
             self._update_positions(positions, reply["positions"], leased)
-            if data["unreserved"] is not None:
-                leased.busy_slots = result["busy"]
         if reply["batches"]:
             self.finisher.history.members.report(set(reply["batches"]))
         with self.report_errors(bool(accepted or leased.jobs)):
             unsure = [*(reply["outdated"] or ()), *(reply["unknown_plans"] or ())]
             self.partitions.refresh([*unsure, *leased.unknown_plans])
-            if reply["wakes"] and not result:
+            if reply["wakes"] and result is None:
                 self.partitions.notifier.send()
             if accepted and not (reply["has_eligible"] or request.passes_lock):
                 self.partitions.end_busy_period()
@@ -161,21 +165,13 @@ class Exchange:
     def _transact(
         self, request: LeaseRequest, arrivals: Arrivals, has_waited: bool
     ) -> _Transaction:
-        finisher, partitions, outcomes = self.finisher, self.partitions, request.outcomes
-        leasing = request.count > 0 and not arrivals.paused
-        if not outcomes and not leasing:
-            return _Transaction([], LeaseResult(), arrivals)
-
-        def work(cursor: Cursor) -> tuple[FinishResult, LeaseResult]:
-            finished = finisher.finish(cursor, outcomes) if outcomes else FinishResult()
-            if not leasing:
-                finisher.settle(cursor, finished)
-                return finished, LeaseResult()
-            charges = finisher.settle_for_lease(cursor, finished)
-            if outcomes:
-                partitions.before_lease(cursor, finished)
-            return finished, self.leaser.lease(cursor, request, arrivals, charges)
-
+        partitions, leasing = self.partitions, request.count > 0 and not arrivals.paused
+        if not request.outcomes:  # An empty lease takes no lock, because that is a write.
+            if not leasing or arrivals.is_empty:
+                return _Transaction([], LeaseResult(), arrivals)
+            if self.is_at_limit():
+                return _Transaction([], LeaseResult(kept_free=True), arrivals)
+        work = partial(self._finish_and_lease, request=request, arrivals=arrivals)
         finished, leased = self.store.transact(work, has_waited=has_waited)
         partitions.stuck.log()
         partitions.seen_limit |= leased.has_limits
@@ -192,12 +188,37 @@ class Exchange:
             )
         return _Transaction(finished.done, leased, arrivals)
 
+    def _finish_and_lease(
+        self, cursor: Cursor, request: LeaseRequest, arrivals: Arrivals
+    ) -> tuple[FinishResult, LeaseResult]:
+        finisher, outcomes = self.finisher, request.outcomes
+        finished = finisher.finish(cursor, outcomes) if outcomes else FinishResult()
+        if not request.count or arrivals.paused:
+            finisher.settle(cursor, finished)
+            return finished, LeaseResult()
+        if self.config.limit is not None:
+            room = finisher.queue_lock.acquire_for_limit(cursor, self.config.limit)
+            request = replace(request, count=min(request.count, room))
+        finisher.settle(cursor, finished, will_lease=True)
+        if outcomes:
+            self.partitions.before_lease(cursor, finished)
+        if not request.count:
+            return finished, LeaseResult(kept_free=True)
+        has_charged = finished.ended and self.config.cost == "runtime"
+        return finished, self.leaser.lease(cursor, request, arrivals, may_wait=not has_charged)
+
+    def is_at_limit(self) -> bool:
+        """Return whether the queue has as many leased jobs as its ``LIMIT`` allows."""
+        if (limit := self.config.limit) is None:
+            return False
+        return not self.store.call(partial(room_in_queue, queue=self.name, limit=limit))
+
     def _retry_lease(self, first: LeaseResult, arrivals: Arrivals, request: LeaseRequest) -> None:
         """Retry an empty lease with the next partitions, and add the results to ``first``."""
         # A rate makes most leases empty, and a sweep (a search for wrongly inactive partitions)
         # would read every blocked one each time. In a test's transaction, only sweeps activate.
         leased, swept = first, False
-        held_back = leased.waits or arrivals.blocked_for is not None or leased.kept_reserve
+        held_back = leased.waits or arrivals.blocked_for is not None or leased.kept_free
         may_sweep = self.store.in_transaction or not held_back
         for _ in range(_EMPTY_ROUNDS):
             if not (leased.deactivated or leased.waits or leased.contended):

@@ -13,7 +13,7 @@ from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.postponement import encode_postponement
 from vtrr_django.domain.leasing.fairness import UNCONTESTED
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql.cost import Charges, is_contested
+from vtrr_django.engines.sql.cost import charge, free_slots, is_contested
 from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, Failure, History
 from vtrr_django.engines.sql.lookups import (
     Lookup,
@@ -23,7 +23,7 @@ from vtrr_django.engines.sql.lookups import (
     update_by_id,
     update_each,
 )
-from vtrr_django.engines.sql.slots import Front, QueueLock
+from vtrr_django.engines.sql.queue_lock import QueueLock
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import CLEAR_LEASE, JOB, LEASED, PARTITION, READY, SCHEDULED
 
@@ -84,23 +84,17 @@ class Finisher:
                     result.refunds[job.partition_key] += job.weight
         return result
 
-    def settle(self, cursor: Cursor, finished: FinishResult) -> None:
+    def settle(self, cursor: Cursor, finished: FinishResult, *, will_lease: bool = False) -> None:
         """Add run times to virtual times, and stop counting unstarted jobs against rates."""
         if finished.ended and self.config.cost == "runtime":
-            self.settle_for_lease(cursor, finished).apply(cursor, self.stuck)
-        elif finished.unstarted:
-            finished.returned |= self._refund(cursor, finished.unstarted)
-
-    def settle_for_lease(self, cursor: Cursor, finished: FinishResult) -> Charges:
-        """Stop counting unstarted jobs against rates. Return run times to add to virtual times."""
-        charges = Charges(Front(), ())
-        if finished.ended and self.config.cost == "runtime":
-            charges = Charges(self.queue_lock.acquire_for_charge(cursor), finished.ended)
-        elif self.config.counts_slots:
+            front = self.queue_lock.acquire_for_charge(cursor)
+            rows, _ = self.stuck.lock(cursor, [job.partition_key for job in finished.ended])
+            free_slots(cursor, self.name, rows, finished.ended)
+            charge(cursor, front, rows, finished.ended)
+        elif will_lease and self.config.counts_slots:
             self.queue_lock.acquire(cursor)
         if finished.unstarted:
             finished.returned |= self._refund(cursor, finished.unstarted)
-        return charges
 
     def move_to_history(self, cursor: Cursor, outcomes: dict[int, Outcome]) -> dict[int, EndedJob]:
         """Complete or fail jobs. Return the accepted ones by the index of their outcome."""
@@ -262,7 +256,8 @@ class Finisher:
         if owing := [job for job in jobs if UNCONTESTED < job.charged < job.runtime]:
             front = self.queue_lock.acquire_for_charge(cursor)
             contested = [job for job in owing if is_contested(job, front)]
-            Charges(front, contested).apply(cursor, self.stuck)
+            rows, _ = self.stuck.lock(cursor, [job.partition_key for job in contested])
+            charge(cursor, front, rows, contested)
             for job in owing:
                 job.charged = job.runtime if is_contested(job, front) else UNCONTESTED
 

@@ -4,7 +4,7 @@ One transaction leases up to ``n`` jobs in the same order as ``n`` single leases
 ``n`` eligible partitions with the lowest virtual times and chooses among their jobs in memory. No
 other partition can be among the first ``n``, because each locked one has a job that goes earlier.
 It also locks and activates partitions with new jobs. If the queue counts slots, partitions that
-hold some may be passed over, so it locks more.
+hold some may be passed over, so it also locks those that could go before them.
 """
 
 from __future__ import annotations
@@ -24,18 +24,24 @@ from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.leasing.fairness import UNCONTESTED
-from vtrr_django.domain.leasing.request import PREFETCH_BYTES, LeaseRequest
+from vtrr_django.domain.leasing.fairness import FRONT_SIZE, UNCONTESTED
+from vtrr_django.domain.leasing.request import PREFETCH_BYTES, LeaseRequest, assign_slots
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
-from vtrr_django.engines.sql.candidates import Candidate, ReadyJob, lock_candidates
-from vtrr_django.engines.sql.cost import Charges
+from vtrr_django.engines.sql.candidates import Candidate, Candidates, ReadyJob
 from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import select_jobs, update_all
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
 from vtrr_django.engines.sql.picking import Pick, Picker
 from vtrr_django.engines.sql.queue_time import last_tag
-from vtrr_django.engines.sql.slots import read_held
+from vtrr_django.engines.sql.slots import (
+    Held,
+    for_reserve,
+    least_loaded,
+    may_pass_front,
+    read_held,
+    recount,
+)
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import JOB, JOB_ORDER, LEASED, READY
 
@@ -65,14 +71,16 @@ class LeaseResult:
     Partitions are *active* if they can run a job. ``waits`` has the microseconds for which a rate
     or throttle blocks each, and ``unknown_plans`` those whose rate and limit must be looked up.
     ``period`` counts the resets of virtual time. ``contended`` means that other transactions had
-    locked the active partitions, and ``kept_reserve`` that ``RESERVE`` kept a slot free.
+    locked the active partitions, and ``kept_free`` that ``RESERVE`` or ``LIMIT`` kept a slot free.
+    ``compared_loads`` means that it relied on the partitions' stored numbers of slots.
     """
 
     jobs: list[LeasedJob] = field(default_factory=list)
     period: int = 0
     busy_slots: int = 0
     has_limits: bool = False
-    kept_reserve: bool = False
+    kept_free: bool = False
+    compared_loads: bool = False
     contended: bool = False
     activated: list[str] = field(default_factory=list)
     deactivated: list[str] = field(default_factory=list)
@@ -90,53 +98,82 @@ class Leaser:
     stuck: StuckPartitions
 
     def lease(
-        self, cursor: Cursor, request: LeaseRequest, arrivals: Arrivals, charges: Charges
+        self, cursor: Cursor, request: LeaseRequest, arrivals: Arrivals, *, may_wait: bool
     ) -> LeaseResult:
-        """Add ended jobs' run times to virtual times, lease jobs, and update the partition rows."""
-        n, measured = request.count, self.config.cost == "runtime"
-        reserves = request.unreserved(self.config) is not None
-        held = read_held(cursor, self.name) if measured or reserves else None
-        candidates, period, time = lock_candidates(
-            cursor,
-            self.name,
-            n + measured,  # One more shows whether a partition is left waiting.
-            arrivals.outdated,
-            self.stuck,
-            busy=held.by_key.keys() | charges.keys if held else (),
-        )
-        charges.apply(cursor, self.stuck, candidates, time)
-        for candidate in candidates:
-            candidate.outdated |= candidate.partition_key in charges.keys
-        result = LeaseResult(period=period)
-        picks: list[Pick] = []
-        if candidates:
-            self._apply_limits(cursor, candidates)
-            result.has_limits = any(one.capacity < math.inf for one in candidates)
-            now = self._fetch_jobs(cursor, candidates, math.ceil(n / len(candidates)) + 1)
-            for candidate in candidates:
-                if candidate.is_timed(self.config):
-                    tokens = candidate.tokens(self.config, now)
-                    candidate.capacity = min(candidate.capacity, tokens)
-            picker = Picker(
-                self.config,
-                request,
-                time,
-                held,
-                fetch_more=partial(self._fetch_more, cursor),
-                fetch_payload=partial(self._fetch_payload, cursor),
-                fetch_last_tag=partial(last_tag, cursor, self.name),
-            )
-            picker.pick(candidates, n)
-            picks, result.kept_reserve = picker.picks, picker.kept_reserve
-            if held and reserves and (picks or picker.kept_reserve):
-                result.busy_slots = held.total
-            result.jobs = self._mark_leased(cursor, picker, now, request)
-            self._save_partitions(cursor, candidates, now, result)
+        """Lease jobs, and update the partition rows.
+
+        Pass ``may_wait=False`` if the transaction has locked partitions, to avoid a deadlock.
+        """
+        locked = Candidates(cursor, self.name, self.stuck, takes_turns=self.config.counts_slots)
+        extra = FRONT_SIZE - 1 if self.config.cost == "runtime" else 0
+        front = locked.lock_front(request.count + extra, arrivals.outdated, may_wait=may_wait)
+        result = LeaseResult(period=locked.period)
+        result.contended = not may_wait and locked.are_contended()
+        picks = self._lease_from(cursor, locked, request, result) if front else []
         if arrivals.jobs:
-            skipped = arrivals.outdated - {candidate.partition_key for candidate in candidates}
+            skipped = arrivals.outdated - locked.by_key.keys()
             handled = {seq for seq, key in arrivals.jobs.items() if key not in skipped}
             clear_marks(cursor, handled - {job.seq for job, _ in picks})
         return result
+
+    def _lease_from(
+        self, cursor: Cursor, locked: Candidates, request: LeaseRequest, result: LeaseResult
+    ) -> list[Pick]:
+        if self.config.counts_slots:
+            self._lock_contenders(cursor, locked, request, result)
+        candidates = list(locked.by_key.values())
+        self._apply_limits(cursor, candidates)
+        result.has_limits = any(one.capacity < math.inf for one in candidates)
+        now = self._fetch_jobs(cursor, candidates, math.ceil(request.count / len(candidates)) + 1)
+        for candidate in candidates:
+            if candidate.is_timed(self.config):
+                candidate.capacity = min(candidate.capacity, candidate.tokens(self.config, now))
+        picker = Picker(
+            self.config,
+            request,
+            locked.time,
+            result.busy_slots,
+            fetch_more=partial(self._fetch_more, cursor),
+            fetch_payload=partial(self._fetch_payload, cursor),
+            fetch_last_tag=partial(last_tag, cursor, self.name),
+        )
+        picker.pick(candidates, request.count)
+        result.kept_free = picker.kept_reserve
+        result.jobs = self._mark_leased(cursor, picker, now, request)
+        self._save_partitions(cursor, candidates, now, result)
+        return picker.picks
+
+    def _lock_contenders(
+        self, cursor: Cursor, locked: Candidates, request: LeaseRequest, result: LeaseResult
+    ) -> None:
+        """Count the locked partitions' slots, and lock those that could go before them."""
+        measured, unreserved = self.config.cost == "runtime", request.unreserved(self.config)
+        slots = assign_slots(request.prefetches, request.count)
+        front, n = list(locked.by_key.values()), request.count + locked.displaced
+        has_arrivals = any(one.outdated for one in front)
+        held, others = None, []
+        if unreserved is not None:
+            held = read_held(cursor, self.name)
+            result.busy_slots = held.total
+            if held.total + max(slots) >= unreserved:
+                others, skipped = for_reserve(cursor, self.name, n, held)
+                if not measured and (others or has_arrivals):
+                    others += skipped  # They lose their turns.
+        self._count_slots(cursor, front, held)
+        result.compared_loads = measured and may_pass_front(front, slots)
+        if result.compared_loads:
+            others += least_loaded(cursor, self.name, n)
+        self._count_slots(cursor, locked.lock_more(others), held)
+
+    def _count_slots(self, cursor: Cursor, rows: Sequence[Candidate], held: Held | None) -> None:
+        stored = [row.held_slots for row in rows]
+        if held is not None:
+            for row in rows:
+                row.held_slots = held.by_key[row.partition_key]
+        elif self.config.cost == "runtime":
+            recount(cursor, self.name, rows)
+        for row, slots in zip(rows, stored, strict=True):
+            row.outdated |= row.held_slots != slots
 
     def _apply_limits(self, cursor: Cursor, candidates: Sequence[Candidate]) -> None:
         limited = {}

@@ -36,6 +36,8 @@ class PartitionUpdate(NamedTuple):
     empty_at: int | None
     blocked_until: int | None
     quick: bool | None
+    held_slots: int
+    slots_per_share: float
     id: int  # It is last, because it is the parameter of the WHERE clause.
 
 
@@ -56,12 +58,17 @@ class PartitionRow(TenantLimits):
     virtual_time: float = 0.0
     leased_tag: float = 0.0
     quick: bool | None = None
+    held_slots: int = 0
     paused: bool = False
     eligible: bool = False
 
     @property
     def effective_share(self) -> float:
         return self.declared_share if self.share is None else self.share
+
+    @property
+    def slots_per_share(self) -> float:
+        return self.held_slots / self.effective_share
 
     def update(
         self, head: tuple[str, int] | None, full: bool, period: int, blocked: int | None = None
@@ -84,6 +91,8 @@ class PartitionRow(TenantLimits):
             empty_at=self.empty_at,
             blocked_until=None if head is None else blocked,
             quick=self.quick,
+            held_slots=self.held_slots,
+            slots_per_share=self.slots_per_share,
             id=self.id,
         )
 

@@ -42,6 +42,7 @@ from vtrr_django.engines.sql.partition_rows import (
     save_or_create,
 )
 from vtrr_django.engines.sql.procedures.calls import queue_procedures
+from vtrr_django.engines.sql.slots import recount
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.exceptions import count_progress
 from vtrr_django.models.tables import (
@@ -250,6 +251,8 @@ class Partitions:
         blocked = self._blocked(
             cursor, [row for row in rows if row.partition_key in heads], changes
         )
+        if self.config.cost == "runtime":
+            recount(cursor, self.name, [row for row in rows if row.held_slots])
         current: float | None = None
         updates = []
         for row in rows:
@@ -306,11 +309,11 @@ class Partitions:
         else:
             rows, stuck = self.stuck.lock(cursor, keys)
         record_partition_locks(self.store.connection)
-        new_shares = [
-            (shares[row.partition_key], row.id)
-            for row in rows
-            if shares.get(row.partition_key, row.declared_share) != row.declared_share
-        ]
+        new_shares = []
+        for row in rows:
+            if shares.get(row.partition_key, row.declared_share) != row.declared_share:
+                row.declared_share = shares[row.partition_key]
+                new_shares.append((row.declared_share, row.id))
         cursor.run_each(f"UPDATE {PARTITION} SET declared_share = %s WHERE id = %s", new_shares)
         # A new period may have begun while this transaction waited for the locks.
         changes.period = max([changes.period, *(row.period for row in rows)])

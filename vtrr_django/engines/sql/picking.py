@@ -20,7 +20,6 @@ from vtrr_django.domain.leasing.request import PREFETCH_BYTES, LeaseRequest, ass
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.candidates import Candidate, ReadyJob
 from vtrr_django.engines.sql.queue_time import QueueTime
-from vtrr_django.engines.sql.slots import Held
 
 
 class Pick(NamedTuple):
@@ -52,7 +51,7 @@ class Picker:
 
     Attributes:
         time: The queue's virtual time.
-        held: The slots that were busy before this lease, if the queue counts them.
+        busy_slots: The queue's busy slots before this lease, if it has a ``RESERVE``.
         fetch_more: Reads up to this many further jobs of a partition.
         fetch_payload: Reads a payload that was too large to read with its job.
         fetch_last_tag: Reads the highest virtual time of all waiting partitions.
@@ -64,14 +63,14 @@ class Picker:
     config: QueueConfig
     request: LeaseRequest
     time: QueueTime
-    held: Held | None
+    busy_slots: int
     fetch_more: Callable[[Candidate, int], None]
     fetch_payload: Callable[[ReadyJob], str]
     fetch_last_tag: Callable[[], float]
     picks: list[Pick] = field(default_factory=list)
     waiting: list[Candidate] = field(default_factory=list)
     kept_reserve: bool = False
-    _slots_of: defaultdict[str, set[int]] = field(default_factory=lambda: defaultdict(set))
+    _partitions_in: defaultdict[int, set[int]] = field(default_factory=lambda: defaultdict(set))
 
     def pick(self, candidates: Sequence[Candidate], n: int) -> None:
         """Take up to ``n`` jobs from the candidates, and advance their virtual times."""
@@ -99,20 +98,22 @@ class Picker:
                 self.fetch_more(candidate, n - len(self.picks) + 1)
             if candidate.jobs and candidate.taken < candidate.capacity:
                 bisect.insort(waiting, candidate, key=_order)
-            if self.held is not None:
-                self._slots_of[candidate.partition_key].add(slot)
+            if self.config.counts_slots and candidate.id not in self._partitions_in[slot]:
+                self._partitions_in[slot].add(candidate.id)
+                candidate.held_slots += 1
+                candidate.outdated = True
 
     def _choose(self, slot: int) -> int | None:
-        if (held := self.held) is None:
+        if not self.config.counts_slots:
             return 0
         unreserved = self.request.unreserved(self.config)
-        reserved = unreserved is not None and held.total + slot >= unreserved
+        reserved = unreserved is not None and self.busy_slots + slot >= unreserved
         if not (reserved or self.config.cost == "runtime"):
             return 0
 
         def contender(one: Candidate) -> Contender:
             """Don't count the slot being filled, so all its jobs are chosen like its first."""
-            count = held.by_key[one.partition_key] + len(self._slots_of[one.partition_key] - {slot})
+            count = one.held_slots - (one.id in self._partitions_in[slot])
             return Contender(count, one.effective_share, bool(one.quick))
 
         index = choose(map(contender, self.waiting), reserved=reserved)

@@ -49,11 +49,12 @@ def time_columns(dialect: Dialect) -> str:
         f"WHERE queue = %s AND period = {_PERIOD}"
     )
     current = f"({tags} ORDER BY leased_tag DESC LIMIT 1)"
+    # With the condition inside the subquery, MariaDB would read every partition.
     members = (
-        f"{tags} AND leased_tag >= NULLIF({current}, 0) * {round_start(1.0)!r} "
-        f"ORDER BY leased_tag DESC LIMIT {2 * ROUND_SIZE}"
+        f"SELECT COUNT(*) FROM ({tags} ORDER BY leased_tag DESC LIMIT {2 * ROUND_SIZE}) latest "
+        f"WHERE leased_tag >= NULLIF({current}, 0) * {round_start(1.0)!r}"
     )
-    return f"{_PERIOD}, {current}, (SELECT COUNT(*) FROM ({members}) members)"
+    return f"{_PERIOD}, {current}, ({members})"
 
 
 def last_tag(cursor: Cursor, queue: str) -> float:

@@ -1,22 +1,39 @@
 """Count the worker slots that partitions hold, for ``COST="runtime"`` and ``RESERVE``.
 
-Jobs prefetched for one slot have the same ``claimed_at``. Two leases that read the counts at once
-would give the same partition a slot each, so these queues' leases and charges take turns.
+Jobs prefetched for one slot have the same ``claimed_at``. ``RESERVE`` needs the queue's exact
+total, so it reads every lease. ``COST="runtime"`` instead stores each partition's number in its
+row, where an index finds the least loaded.
+
+Older workers don't update that number, so a lease recounts the partitions that it compares. One
+that is too low is therefore soon corrected. :class:`SlotRepair` finds those that are too high.
 """
 
 from __future__ import annotations
 
+import random
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 
-from django.db import OperationalError
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Store
+from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.leasing.fairness import FRONT_SIZE
+from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.sql.partition_rows import PartitionRow, save_partitions
+from vtrr_django.engines.sql.stuck import StuckPartitions
+from vtrr_django.models.tables import JOB, LEASED, NOT_ACTIVATED, PARTITION
 
-from vtrr_django.db.cursor import Cursor, Row
-from vtrr_django.db.timeouts import is_lock_timeout
-from vtrr_django.domain.leasing.fairness import FIRST_TAG
-from vtrr_django.engines.sql.arrivals import marked_keys
-from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE
+COUNTED_SLOTS = 32
+"""A partition with up to this many slots is recounted each time."""
+
+MIN_JOBS_PER_REPAIR = 20
+_REPAIR_CHUNK = 100
+
+_CLAIMS = Lookup(JOB, "partition_key", "claimed_at, partition_key", f" AND state = {LEASED}")
+_random = random.SystemRandom()  # A project may have seeded the shared generator.
 
 
 class Held(NamedTuple):
@@ -36,56 +53,101 @@ def read_held(cursor: Cursor, queue: str) -> Held:
     return Held(len({at for at, _ in rows}), Counter(key for _, key in set(rows)))
 
 
-class Front(NamedTuple):
-    """The queue's virtual time, and its waiting partitions' keys. It may list only two of them."""
+def recount(cursor: Cursor, queue: str, rows: Iterable[PartitionRow]) -> None:
+    """Correct the ``held_slots`` of these rows, without saving them.
 
-    virtual_time: float = FIRST_TAG
-    waiting: frozenset[str] = frozenset()
-
-
-class QueueLock:
-    """Locks a queue's row until the commit. Lock job rows before it, and partition rows after.
-
-    Only fairness depends on the lock. After a wait for it times out, for example because an open
-    transaction has paused the queue, this process continues without it until it is free.
+    A large number is only checked by chance, so that on average no row costs more than
+    ``COUNTED_SLOTS`` reads. In between, adding and subtracting slots keeps it close.
     """
+    chosen = [row for row in rows if _random.random() * row.held_slots <= COUNTED_SLOTS]
+    _count(cursor, queue, chosen)
 
-    def __init__(self, queue: str, outdated: Callable[[Cursor, set[str]], list[str]]) -> None:
-        self._queue = queue
-        self._outdated = outdated
-        self.is_stuck = False
 
-    def acquire(self, cursor: Cursor) -> None:
-        if not cursor.dialect.serial:
-            self._select(cursor, "period", [])
+def _count(cursor: Cursor, queue: str, rows: Sequence[PartitionRow]) -> None:
+    claims = set(_CLAIMS.rows(cursor, queue, [row.partition_key for row in rows]))
+    counts = Counter(key for _, key in claims)
+    for row in rows:
+        row.held_slots = counts[row.partition_key]
 
-    def acquire_for_charge(self, cursor: Cursor) -> Front:
-        """Take the lock, and return the queue's virtual time and some waiting partitions."""
-        using = cursor.dialect.using
-        waiting = (
-            f"(SELECT partition_key FROM {PARTITION}{using('vtrr_partition_next')} "
-            "WHERE queue = %s AND eligible = %s ORDER BY virtual_time, head_id LIMIT 1 OFFSET {})"
+
+def may_pass_front(front: Sequence[PartitionRow], slots: Sequence[int]) -> bool:
+    """Return whether a lease might find that the first ``FRONT_SIZE`` partitions all hold slots."""
+    if len(front) < len(slots) + FRONT_SIZE - 1:
+        return False  # No other partition is waiting.
+    served_meanwhile = len(slots) - 1 if any(slots) else 0
+    return sum(row.held_slots > 0 for row in front) + served_meanwhile >= FRONT_SIZE
+
+
+def least_loaded(cursor: Cursor, queue: str, n: int) -> list[str]:
+    """Return the first ``n`` waiting partitions without a slot, and the least loaded ``n`` with."""
+    parts = [
+        cursor.dialect.union_part.format(f"{_by_load(cursor, condition)} LIMIT {n:d}")
+        for condition in ("<= 0", "> 0")
+    ]
+    return [key for key, _ in cursor.rows(" UNION ALL ".join(parts), [queue, True] * 2)]
+
+
+def _by_load(cursor: Cursor, condition: str) -> str:
+    return (
+        "SELECT partition_key, held_slots "
+        f"FROM {PARTITION}{cursor.dialect.using('vtrr_partition_load')} "
+        f"WHERE queue = %s AND eligible = %s AND slots_per_share {condition} "
+        "ORDER BY slots_per_share, virtual_time, head_id"
+    )
+
+
+def for_reserve(cursor: Cursor, queue: str, n: int, held: Held) -> tuple[list[str], list[str]]:
+    """Return the first ``n`` waiting partitions without a slot, and the others before them."""
+    rows = cursor.rows(
+        f"SELECT partition_key FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} "
+        "WHERE queue = %s AND eligible = %s ORDER BY virtual_time, head_id LIMIT %s",
+        [queue, True, n + len(held.by_key)],
+    )
+    idle: list[str] = []
+    skipped: list[str] = []
+    for (key,) in rows:
+        (skipped if key in held.by_key else idle).append(key)
+        if len(idle) == n:
+            break
+    return idle, skipped
+
+
+class _Slots(NamedTuple):
+    held_slots: int
+    slots_per_share: float
+    id: int
+
+
+@dataclass
+class SlotRepair:
+    """Corrects the stored slots that are too high, which would hide a partition from leases."""
+
+    queue: str
+    store: Store
+    stuck: StuckPartitions
+    _jobs_left: int = MIN_JOBS_PER_REPAIR
+
+    def after_lease(self, jobs: int) -> None:
+        """Repair after leasing as many jobs as are running, so that each costs about one read."""
+        self._jobs_left -= jobs
+        if self._jobs_left <= 0:
+            self.run()
+
+    def run(self) -> None:
+        self._jobs_left = MIN_JOBS_PER_REPAIR
+        for keys in chunked(self.store.call(self._too_high), _REPAIR_CHUNK):
+            self.store.transact(partial(self._correct, keys=keys), durable=False)
+
+    def _too_high(self, cursor: Cursor) -> list[str]:
+        if not (stored := cursor.rows(_by_load(cursor, "> 0"), [self.queue, True])):
+            return []
+        held = read_held(cursor, self.queue)
+        self._jobs_left = max(MIN_JOBS_PER_REPAIR, held.by_key.total())
+        return sorted(key for key, slots in stored if slots > held.by_key[key])
+
+    def _correct(self, cursor: Cursor, keys: Sequence[str]) -> None:
+        rows, _ = self.stuck.lock(cursor, keys)
+        _count(cursor, self.queue, rows)
+        save_partitions(
+            cursor, [_Slots(row.held_slots, row.slots_per_share, row.id) for row in rows]
         )
-        columns = (
-            f"(SELECT leased_tag FROM {PARTITION}{using('vtrr_partition_tag')} "
-            "WHERE queue = %s AND period = q.period ORDER BY leased_tag DESC LIMIT 1), "
-            f"{waiting.format(0)}, {waiting.format(1)}"
-        )
-        tag, *found = self._select(cursor, columns, [self._queue, *[self._queue, True] * 2]) or [0]
-        keys = {str(key) for key in found if key is not None}
-        if len(keys) < 2:  # A partition with a new job is waiting too, unless something limits it.
-            keys.update(self._outdated(cursor, marked_keys(cursor, self._queue) - keys))
-        return Front(max(FIRST_TAG, tag or 0.0), frozenset(keys))
-
-    def _select(self, cursor: Cursor, columns: str, params: Sequence[object]) -> Row:
-        sql, params = f"SELECT {columns} FROM {QUEUE} q WHERE queue = %s", [*params, self._queue]
-        lock = cursor.dialect.lock_skip if self.is_stuck else cursor.dialect.lock_wait
-        rows = []
-        if not cursor.in_callers_transaction:  # That could hold the lock for hours.
-            try:
-                rows = cursor.rows(sql + lock, params)
-            except OperationalError as error:
-                self.is_stuck |= is_lock_timeout(error)  # The store repeats the transaction.
-                raise
-            self.is_stuck &= not rows
-        return next(iter(rows or cursor.rows(sql, params)), ())

@@ -18,7 +18,7 @@ from vtrr_django.engines.sql.partition_rows import (
 )
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.reclaim import Reclaimer
-from vtrr_django.engines.sql.slots import read_held
+from vtrr_django.engines.sql.slots import recount
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import JOB, PARTITION
 
@@ -42,11 +42,14 @@ def read_standings(
         reclaimer.sweep()
     if arrivals.has_due:
         reclaimer.promote(_PROMOTIONS)
-    standings = store.call(partial(_read, queue=queue, keys=keys, job=job))
+    standings = store.call(partial(_read, partitions=partitions, keys=keys, job=job))
     return standings._replace(waiting=()) if arrivals.paused else standings
 
 
-def _read(cursor: Cursor, queue: str, keys: Collection[str], job: LeasedJob | None) -> Standings:
+def _read(
+    cursor: Cursor, partitions: Partitions, keys: Collection[str], job: LeasedJob | None
+) -> Standings:
+    queue = partitions.name
     rows = [PartitionRow(*row) for row in BY_KEY.rows(cursor, queue, keys)]
     front = cursor.rows(
         f"SELECT head_id, {PARTITION_COLUMNS} "
@@ -54,15 +57,17 @@ def _read(cursor: Cursor, queue: str, keys: Collection[str], job: LeasedJob | No
         f"WHERE queue = %s AND eligible = %s ORDER BY virtual_time, head_id LIMIT {MAX_WAITING:d}",
         [queue, True],
     )
-    held = read_held(cursor, queue).by_key if job else {}
+    waiting = {head_id: PartitionRow(*values) for head_id, *values in front}
+    if job is not None and partitions.config.cost == "runtime":
+        recount(cursor, queue, [*rows, *waiting.values()])
 
     def standing(row: PartitionRow, head_id: str = "") -> Standing:
         key, share = row.partition_key, row.effective_share
-        return Standing(key, row.virtual_time, share, held.get(key, 0), bool(row.quick), head_id)
+        return Standing(key, row.virtual_time, share, row.held_slots, bool(row.quick), head_id)
 
     standings = Standings(
         paused={row.partition_key for row in rows if row.paused},
-        waiting=[standing(PartitionRow(*values), head_id) for head_id, *values in front],
+        waiting=[standing(row, head_id) for head_id, row in waiting.items()],
     )
     if job is not None:
         leases: dict[str, float] = dict(

@@ -2,7 +2,7 @@
 --
 -- NEEDS    partitions
 -- KEYS     partition settings partition_virtual_time average limits blocked due due_groups
---          prefetched outbox_spared round
+--          prefetched outbox_spared round load load_member
 -- ARGV     2 partition key
 
 local name = ARGV[2]
@@ -20,7 +20,9 @@ call('HDEL', key.average, name .. NUL)
 call('HDEL', key.outbox_spared, ':' .. name)
 call('ZREM', key.blocked, name)
 
--- Older workers leave entries behind. See delays.lua.
+-- Older workers leave entries behind. See loads.lua and delays.lua.
+call('ZREM', key.load, call('HGET', key.load_member, name) or '')
+call('HDEL', key.load_member, name)
 call('ZREMRANGEBYLEX', key.due, range_of(name))
 for precedence = 0, 200 do
   call('ZREM', key.due_groups, name .. NUL .. string.format('%02x', precedence))

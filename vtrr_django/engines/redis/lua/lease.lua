@@ -15,6 +15,12 @@
 --          throttle holds jobs back: 6 when to lease again, 7 "1" for the queue's throttle, 8 keys
 --          with unknown plans
 
+local queue_limit = tonumber(rule_queue_limit)
+local function room()
+  return queue_limit and queue_limit - call('ZCARD', key.inflight) or math.huge
+end
+
+local was_full = room() <= 0
 local done = finish_all(10, tonumber(ARGV[2]))
 local reclaimed, leased, busy, again_at, throttled, unknown = {}, {}, nil, nil, false, {}
 if ARGV[3] ~= '0' then
@@ -33,7 +39,8 @@ if ARGV[3] ~= '0' then
   elseif not paused then
     again_at = next_unblock()
     if again_at and again_at <= now then unblock() end
-    leased, busy = lease(tonumber(ARGV[3]), ARGV[6], tonumber(ARGV[4]), ARGV[5], ARGV[9])
+    local n = math.min(tonumber(ARGV[3]), room())
+    leased, busy = lease(n, ARGV[6], tonumber(ARGV[4]), ARGV[5], ARGV[9])
     if again_at or newly_blocked then again_at = next_unblock() end
     for _, name in ipairs(has_plans and again_at and due_partitions() or {}) do
       local part = touched[name]
@@ -42,6 +49,7 @@ if ARGV[3] ~= '0' then
     newly_blocked = false -- The caller learns how long to wait.
   end
 end
+if was_full and room() > 0 then was_empty = true end -- Wake the other workers.
 save()
 local reply = { done, text(now), leased, reclaimed, busy and text(busy) or '' }
 if again_at then reply[6], reply[7], reply[8] = text(again_at), throttled and '1' or '0', unknown end

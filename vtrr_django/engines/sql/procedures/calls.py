@@ -25,6 +25,7 @@ def queue_procedures(store: Store, name: str, config: QueueConfig) -> Procedures
         "queue": name,
         "measured": config.cost == "runtime",
         "counts_slots": config.counts_slots,
+        "locks_queue": config.counts_slots or config.limit is not None,
         "has_limits": any(one is not None for one in (limit, rate, config.partition_cap)),
         "has_plans": config.has_plans,
         "limit": limit if isinstance(limit, int) else None,
@@ -35,6 +36,8 @@ def queue_procedures(store: Store, name: str, config: QueueConfig) -> Procedures
         "keeps_completed": config.completed_retention != 0,
         "reruns": config.rerun_finished_ids,
     }
+    if config.limit is not None:
+        settings["queue_limit"] = config.limit
     return Procedures(store, prefix, settings)
 
 

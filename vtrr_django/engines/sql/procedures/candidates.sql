@@ -68,65 +68,125 @@ BEGIN
         || jsonb_build_object('jobs', marked.keys, 'outdated', unblocked || marked.outdated);
 END $$;
 
--- Lock eligible partitions and add them to "tenants" until n are not "busy". Skip locked ones.
-CREATE FUNCTION vtrr_v_add_front(INOUT tenants anyarray, name text, n int, busy text[])
+-- Lock more partitions and add them to "tenants". Skip paused and locked ones.
+CREATE FUNCTION vtrr_v_add_keys(INOUT tenants anyarray, name text, keys text[])
+LANGUAGE plpgsql AS $$
+BEGIN
+    tenants := tenants || ARRAY(
+        SELECT tenant FROM (
+            SELECT DISTINCT key FROM unnest(keys) key
+            WHERE key <> ALL(ARRAY(SELECT partition_key FROM unnest(tenants)))
+        ) wanted, LATERAL (
+            SELECT p AS tenant FROM vtrr_django_partition p
+            WHERE queue = name AND partition_key BETWEEN key AND key AND NOT paused
+            ORDER BY partition_key FOR NO KEY UPDATE SKIP LOCKED
+        ) locked
+    );
+END $$;
+
+-- Lock the next n eligible partitions and add them to "tenants". Skip locked ones.
+--
+-- If other transactions have locked all of them, wait for one if "may_wait". That could deadlock if
+-- this transaction has locked any, so the worker then calls again.
+CREATE FUNCTION vtrr_v_add_front(INOUT tenants anyarray, name text, n int, may_wait boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
     tenant vtrr_django_partition;
     known bigint[] := '{}';
-    wanted int := n;
-    seen int;
-    free int;
+    first_id bigint;
 BEGIN
     FOREACH tenant IN ARRAY tenants LOOP
         known := known || tenant.id;
-        n := n + tenant.eligible::int;  -- Already listed, so it must not use up one of n.
     END LOOP;
-    FOREACH wanted IN ARRAY ARRAY[n, n + cardinality(busy)] LOOP
-        seen := 0;
-        free := 0;
-        FOR tenant IN
-            SELECT * FROM vtrr_django_partition WHERE queue = name AND eligible
-            ORDER BY virtual_time, head_id LIMIT wanted FOR NO KEY UPDATE SKIP LOCKED
-        LOOP
-            IF tenant.id <> ALL(known) THEN
-                known := known || tenant.id;
-                tenants := array_append(tenants, tenant);
-            END IF;
-            seen := seen + 1;
-            free := free + (tenant.partition_key <> ALL(busy))::int;
-            EXIT WHEN free = n;
-        END LOOP;
-        EXIT WHEN free = n OR seen < wanted;
+    FOR tenant IN
+        SELECT * FROM vtrr_django_partition WHERE queue = name AND eligible
+        ORDER BY virtual_time, head_id LIMIT n FOR NO KEY UPDATE SKIP LOCKED
+    LOOP
+        IF tenant.id <> ALL(known) THEN
+            tenants := array_append(tenants, tenant);
+        END IF;
     END LOOP;
-END $$;
-
--- Lock the outdated partitions and the next n eligible ones, and add them to an empty array.
---
--- If other transactions have locked all eligible partitions, wait for one if "may_wait". That could
--- deadlock if this transaction has locked any, so the worker then calls again.
-CREATE FUNCTION vtrr_v_lock_candidates(
-    INOUT tenants anyarray, name text, n int, outdated text[], busy text[], may_wait boolean
-) LANGUAGE plpgsql AS $$
-DECLARE
-    first_id bigint;
-BEGIN
-    IF outdated <> '{}' THEN
-        tenants := ARRAY(
-            SELECT tenant FROM (SELECT DISTINCT unnest(outdated) AS key) keys, LATERAL (
-                SELECT p AS tenant FROM vtrr_django_partition p
-                WHERE queue = name AND partition_key BETWEEN key AND key AND NOT paused
-                ORDER BY partition_key FOR NO KEY UPDATE SKIP LOCKED
-            ) locked
-        );
-    END IF;
-    tenants := vtrr_v_add_front(tenants, name, n, busy);
     IF cardinality(tenants) = 0 AND may_wait THEN
         SELECT id INTO first_id FROM vtrr_django_partition WHERE queue = name AND eligible
         ORDER BY virtual_time, head_id LIMIT 1;
         IF FOUND THEN
             PERFORM FROM vtrr_django_partition WHERE id = first_id FOR NO KEY UPDATE;
-            tenants := vtrr_v_add_front(tenants, name, n, busy);
+            tenants := vtrr_v_add_front(tenants, name, n, false);
         END IF;
+    END IF;
+END $$;
+
+-- Bring the virtual times and slots of locked rows up to date. "holders" has the slots, if known.
+CREATE FUNCTION vtrr_v_catch_up(
+    INOUT tenants anyarray, config jsonb, current_period bigint, current_tag float8, holders jsonb
+) LANGUAGE plpgsql AS $$
+DECLARE
+    measured boolean := (config -> 'measured')::boolean;
+    tenant vtrr_django_partition;
+BEGIN
+    FOR own IN 1..cardinality(tenants) LOOP
+        tenant := tenants[own];
+        IF tenant.period <> current_period THEN
+            tenant.period := current_period;
+            tenant.virtual_time := current_tag;
+            tenant.leased_tag := 0;
+        ELSIF NOT tenant.eligible THEN
+            tenant.virtual_time := GREATEST(tenant.virtual_time, current_tag);
+        END IF;
+        IF holders IS NOT NULL THEN
+            tenant.held_slots := COALESCE((holders -> tenant.partition_key)::int, 0);
+        ELSIF measured THEN
+            tenant.held_slots := vtrr_v_recount(config, tenant.partition_key, tenant.held_slots);
+        END IF;
+        tenants[own] := tenant;
+    END LOOP;
+END $$;
+
+-- Lock the outdated partitions, and all that could get one of "slots". Add their rows to the empty
+-- array "locked", and return them after vtrr_v_catch_up() as "tenants".
+--
+-- With a RESERVE, "busy" counts the queue's slots, and those from "first_reserved" are reserved.
+CREATE FUNCTION vtrr_v_candidates(
+    INOUT locked anyarray, config jsonb, slots int[], unreserved int, outdated text[],
+    may_wait boolean,
+    OUT tenants anyarray, OUT current_period bigint, OUT current_tag float8,
+    OUT busy int, OUT first_reserved int, OUT compared_loads boolean
+) LANGUAGE plpgsql AS $$
+DECLARE
+    name text := config ->> 'queue';
+    measured boolean := (config -> 'measured')::boolean;
+    n int := cardinality(slots);
+    holders jsonb;
+    others text[];
+BEGIN
+    IF outdated <> '{}' THEN
+        locked := vtrr_v_add_keys(locked, name, outdated);
+        -- They have their old places in the indexes, and must not displace other partitions.
+        n := n + (SELECT count(*) FROM unnest(locked) WHERE eligible);
+    END IF;
+    locked := vtrr_v_add_front(locked, name, n + measured::int * (:FRONT_SIZE - 1), may_wait);
+    IF cardinality(locked) = 0 THEN
+        RETURN;
+    END IF;
+    IF unreserved IS NOT NULL THEN
+        SELECT * INTO busy, holders FROM vtrr_v_read_held(config);
+        first_reserved := unreserved - busy;
+    END IF;
+    SELECT period INTO current_period FROM vtrr_django_queuestate WHERE queue = name;
+    current_tag := vtrr_v_virtual_time(name);
+    tenants := vtrr_v_catch_up(locked, config, current_period, current_tag, holders);
+
+    compared_loads := measured AND vtrr_v_may_pass_front(tenants, slots);
+    IF compared_loads THEN
+        others := vtrr_v_least_loaded(name, n);
+    END IF;
+    IF first_reserved <= ANY(slots) THEN
+        others := others || vtrr_v_for_reserve(config, n, holders, outdated <> '{}');
+    END IF;
+    IF others IS NOT NULL THEN
+        locked := vtrr_v_add_keys(locked, name, others);
+        tenants := tenants || vtrr_v_catch_up(
+            locked[cardinality(tenants) + 1:], config, current_period, current_tag, holders
+        );
     END IF;
 END $$;

@@ -9,6 +9,26 @@ EXCEPTION WHEN query_canceled OR OTHERS THEN  -- See vtrr_v_recheck().
     RETURN false;
 END $$;
 
+-- Return the "result" of vtrr_v_lease() if it could lease nothing, or else NULL. This locks no row,
+-- because a lock is a write.
+CREATE FUNCTION vtrr_v_empty_result(config jsonb, arrivals jsonb)
+RETURNS jsonb LANGUAGE plpgsql :SETTINGS AS $$
+DECLARE
+    name text := config ->> 'queue';
+BEGIN
+    IF arrivals -> 'jobs' = '{}' AND arrivals -> 'outdated' = '[]' THEN
+        PERFORM FROM vtrr_django_partition WHERE queue = name AND eligible
+        ORDER BY virtual_time LIMIT 1;
+        IF NOT FOUND THEN
+            RETURN '{}';
+        END IF;
+    END IF;
+    IF config ? 'queue_limit' AND vtrr_v_queue_room(config) = 0 THEN
+        RETURN '{"kept_free": true}';
+    END IF;
+    RETURN NULL;
+END $$;
+
 CREATE PROCEDURE vtrr_v_finish_and_lease(config jsonb, request jsonb, INOUT reply text)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -18,7 +38,7 @@ DECLARE
     finished record;
     leased record;
     jobs json;
-    result json;
+    result jsonb;
     unsure text[];
     entries bigint;
     positions json;
@@ -37,16 +57,17 @@ BEGIN
         END IF;
     END IF;
     leases := n > 0 AND arrivals -> 'paused' IS DISTINCT FROM 'true';
+    IF leases AND request -> 'outcomes' = '[]' AND (config -> 'locks_queue')::boolean THEN
+        result := vtrr_v_empty_result(config, arrivals);
+        leases := result IS NULL;
+    END IF;
     finished := vtrr_v_finish(config, request -> 'outcomes', leases);
     unsure := finished.freed;
     IF leases THEN
         leased := vtrr_v_lease(config, request, arrivals, NOT finished.locks_partitions);
         jobs := leased.jobs;
-        result := json_build_object(
-            'busy', leased.busy, 'kept_reserve', leased.kept_reserve, 'waits', leased.waits,
-            'deactivated', leased.deactivated, 'unknown_plans', leased.unknown_plans
-        );
-        unsure := leased.activated || leased.deactivated
+        result := leased.result;
+        unsure := leased.changed
             || ARRAY(SELECT unnest(unsure) EXCEPT SELECT unnest(leased.still_active));
         IF jobs IS NOT NULL AND vtrr_v_entries_skipped() - entries > :MANY_ENTRIES THEN
             positions := vtrr_v_new_positions(config, request ? 'arrivals');

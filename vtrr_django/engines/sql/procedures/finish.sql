@@ -132,7 +132,7 @@ BEGIN
 END $$;
 
 -- Save the outcomes whose tokens are valid, and update their partitions. Rows are locked in this
--- order: jobs by id, the queue if it counts slots, and partitions by key.
+-- order: jobs by id, the queue if it counts slots or has a LIMIT, and partitions by key.
 --
 -- "done" has the indexes of those outcomes, and "freed" their partitions. "changed",
 -- "unknown_plans" and "wakes" come from vtrr_v_refresh().
@@ -150,11 +150,12 @@ DECLARE
     runtime float8;
     runtimes float8[];
     charged float8[];
+    claims bigint[];
     ended tid[];
     ended_outcomes jsonb[];
     ended_runtimes float8[];
     unstarted text[];
-    claims bigint[];
+    unstarted_claims bigint[];
     released text[];
     weights int[];
     returned text[] := '{}';
@@ -176,8 +177,11 @@ BEGIN
         );
         done := done || (job.outcome -> 'index')::int;
         freed := freed || job.key;
-        runtimes := runtimes || runtime;
-        charged := charged || job.charged;
+        IF measured THEN
+            runtimes := array_append(runtimes, runtime);
+            charged := array_append(charged, job.charged);
+            claims := array_append(claims, job.claimed_at);
+        END IF;
         IF job.outcome ->> 'kind' IN ('ack', 'fail') THEN
             ended := ended || job.address;
             ended_outcomes := array_append(ended_outcomes, job.outcome);
@@ -194,7 +198,7 @@ BEGIN
         END IF;
         IF job.outcome ? 'unstarted' THEN
             unstarted := unstarted || job.key;
-            claims := claims || job.claimed_at;
+            unstarted_claims := unstarted_claims || job.claimed_at;
             IF job.outcome ->> 'kind' = 'release' AND runtime = 0 AND NOT measured THEN
                 released := released || job.key;
                 weights := weights || job.weight;
@@ -205,26 +209,28 @@ BEGIN
         PERFORM vtrr_v_archive(config, ended, ended_outcomes, ended_runtimes, now);
     END IF;
 
-    IF (measured AND done IS NOT NULL) OR (leases AND (config -> 'counts_slots')::boolean) THEN
+    IF (measured AND done IS NOT NULL) OR (leases AND (config -> 'locks_queue')::boolean) THEN
         PERFORM FROM vtrr_django_queuestate WHERE queue = name FOR NO KEY UPDATE;
     END IF;
     locks_partitions := false;
     IF done IS NULL THEN
         RETURN;
     END IF;
-    IF measured OR unstarted IS NOT NULL THEN
-        PERFORM vtrr_v_lock_partitions(name, freed);
-        locks_partitions := true;
-    END IF;
+    locks_partitions := measured OR unstarted IS NOT NULL;
     IF measured THEN
-        PERFORM vtrr_v_charge(config, array_agg(key), array_agg(seconds), array_agg(paid))
+        PERFORM vtrr_v_charge(
+            config, array_agg(key), array_agg(seconds), array_agg(paid), array_agg(claim)
+        )
         FROM (
-            SELECT * FROM unnest(done, freed, runtimes, charged) u (index, key, seconds, paid)
+            SELECT * FROM unnest(done, freed, runtimes, charged, claims)
+                jobs (index, key, seconds, paid, claim)
             ORDER BY index
-        ) jobs;
+        ) sorted;
+    ELSIF locks_partitions THEN
+        PERFORM vtrr_v_lock_partitions(name, freed);
     END IF;
     IF unstarted IS NOT NULL THEN
-        returned := returned || vtrr_v_refund_tokens(config, unstarted, claims, now);
+        returned := returned || vtrr_v_refund_tokens(config, unstarted, unstarted_claims, now);
     END IF;
     returned := returned || ARRAY(
         SELECT key FROM (SELECT DISTINCT unnest(freed) AS key) keys, LATERAL (

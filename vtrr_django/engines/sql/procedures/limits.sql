@@ -1,4 +1,4 @@
--- The clock, and a tenant's limits. This repeats domain/leasing/limits.py and settings/rates.py.
+-- The clock, and the limits. This repeats domain/leasing/limits.py and settings/rates.py.
 
 -- Return the time in microseconds. It advances during a call, which may wait for locks.
 CREATE FUNCTION vtrr_v_now(config jsonb) RETURNS bigint LANGUAGE sql AS $$
@@ -30,6 +30,19 @@ BEGIN
         WHERE queue = tenant.queue AND state = :LEASED
             AND partition_key BETWEEN tenant.partition_key AND tenant.partition_key
         ORDER BY partition_key
+    ) leased;
+END $$;
+
+-- Return how many more jobs the queue's LIMIT allows.
+CREATE FUNCTION vtrr_v_queue_room(config jsonb) RETURNS int LANGUAGE plpgsql AS $$
+DECLARE
+    name text := config ->> 'queue';
+    most int := (config -> 'queue_limit')::int;
+BEGIN
+    RETURN most - count(*) FROM (
+        SELECT FROM vtrr_django_job
+        WHERE queue = name AND lease_expires_at > vtrr_v_position(config, 'since')
+        ORDER BY lease_expires_at LIMIT most
     ) leased;
 END $$;
 

@@ -29,7 +29,8 @@ BEGIN
     SET eligible = t.eligible, at_limit = t.at_limit, head_id = t.head_id,
         head_precedence = t.head_precedence, virtual_time = t.virtual_time,
         leased_tag = t.leased_tag, period = t.period, empty_at = t.empty_at,
-        blocked_until = t.blocked_until, quick = t.quick
+        blocked_until = t.blocked_until, quick = t.quick, held_slots = t.held_slots,
+        slots_per_share = t.held_slots / COALESCE(p.share, p.declared_share)
     FROM unnest(tenants) t
     WHERE p.ctid = (
         SELECT ctid FROM vtrr_django_partition WHERE id BETWEEN t.id AND t.id
@@ -104,6 +105,9 @@ BEGIN
         IF tenant.period <> current_period THEN
             tenant.virtual_time := 0;
             tenant.leased_tag := 0;
+        END IF;
+        IF tenant.held_slots > 0 AND (config -> 'measured')::boolean THEN
+            tenant.held_slots := vtrr_v_recount(config, key, tenant.held_slots);
         END IF;
 
         IF tenant.eligible AND (tenant.period <> current_period OR NOT was_eligible) THEN

@@ -2,12 +2,11 @@
 
 While any session can still see a finished job, PostgreSQL keeps its index entries, and each scan
 from the start of an index visits them. If leases keep reading that many entries, they start from
-remembered positions instead: a tenant's saved head, a recent time for new and due jobs, and the
-oldest lease.
+remembered positions instead: a tenant's saved head, and a recent time for new and due jobs.
 
 A job can appear behind a position, as when its transaction commits late. Positions are therefore
 forgotten after ``KEEP_SECONDS``, and whenever a lease finds nothing.
-Until then, ``COST="runtime"`` may not count the slot of a new lease that is shorter than the rest.
+Until then, ``COST="runtime"`` relies on the partitions' stored numbers of slots.
 Concurrency limits, rates and ``RESERVE`` stay exact.
 """
 

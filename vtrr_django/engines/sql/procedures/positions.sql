@@ -1,9 +1,7 @@
 -- Skip the index entries that an old snapshot keeps alive. See positions.py.
 --
 -- A lease's config may have "positions". An earlier lease has seen the jobs that were enqueued or
--- due before "since", and no lease that expires before "oldest_lease". A newer and shorter lease can
--- expire sooner, so RESERVE doesn't rely on that. The backlogs of "keys" were read from the start
--- after "read_at".
+-- due before "since". The backlogs of "keys" were read from the start after "read_at".
 
 CREATE FUNCTION vtrr_v_position(config jsonb, name text) RETURNS bigint LANGUAGE sql AS $$
     SELECT COALESCE((config -> 'positions' ->> name)::bigint, 0)
@@ -23,18 +21,13 @@ $$;
 
 -- If the worker had to prepare the lease, it may have left some new, due or expired jobs.
 CREATE FUNCTION vtrr_v_new_positions(config jsonb, prepared boolean)
-RETURNS json LANGUAGE plpgsql :SETTINGS AS $$
+RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    name text := config ->> 'queue';
     started bigint := (config -> 'started')::bigint;
 BEGIN
     RETURN json_build_object(
         'since', CASE WHEN prepared THEN 0 ELSE started - :MARGIN END,
-        'read_at', started - :MARGIN,
-        'oldest_lease', COALESCE((
-            SELECT lease_expires_at FROM vtrr_django_job
-            WHERE queue = name AND lease_expires_at > started ORDER BY lease_expires_at LIMIT 1
-        ), started) - :MARGIN
+        'read_at', started - :MARGIN
     );
 END $$;
 

@@ -4,36 +4,36 @@ CREATE FUNCTION vtrr_v_round_start(current_tag float8) RETURNS float8 LANGUAGE s
     SELECT current_tag * (1 - :ROUND_WIDTH::float8)
 $$;
 
-CREATE FUNCTION vtrr_v_without_nudge(tag float8, previous float8)
-RETURNS float8 LANGUAGE plpgsql AS $$
+-- Count the members of the round at "tag". The locked "tenants" have unsaved "leased_tags".
+CREATE FUNCTION vtrr_v_count_round(tenants anyarray, leased_tags float8[], tag float8)
+RETURNS int LANGUAGE plpgsql AS $$
 DECLARE
-    rounded float8 := tag * 4097 - (tag * 4097 - tag);
+    first vtrr_django_partition := tenants[1];
+    start float8 := vtrr_v_round_start(tag);
 BEGIN
-    RETURN CASE WHEN rounded > previous THEN rounded ELSE tag END;
-END $$;
-
--- Count a round's members. The locked partitions, "keys", have "leased_tags" that aren't saved yet.
-CREATE FUNCTION vtrr_v_count_round(
-    name text, current_period bigint, start float8, keys text[], leased_tags float8[]
-) RETURNS int LANGUAGE plpgsql AS $$
-BEGIN
-    RETURN (SELECT count(*) FROM unnest(leased_tags) tag WHERE tag >= start) + (
+    RETURN (SELECT count(*) FROM unnest(leased_tags) one WHERE one >= start) + (
         SELECT count(*) FROM (
             SELECT FROM vtrr_django_partition
-            WHERE queue = name AND period = current_period AND leased_tag >= start
-                AND partition_key <> ALL(keys)
+            WHERE queue = first.queue AND period = first.period AND leased_tag >= start
+                AND id <> ALL(ARRAY(SELECT id FROM unnest(tenants)))
             ORDER BY leased_tag DESC LIMIT 2 * :ROUND_SIZE
         ) saved
     );
 END $$;
 
--- Return the highest virtual time of the waiting partitions. "waiting" has indexes into "tags", for
--- those that aren't saved yet.
-CREATE FUNCTION vtrr_v_last_tag(name text, waiting int[], tags float8[])
-RETURNS float8 LANGUAGE plpgsql AS $$
+-- Return the queue's virtual time after partition "own" has ended a round. It and "waiting" are
+-- indexes into "tags", which aren't saved yet.
+CREATE FUNCTION vtrr_v_next_round(
+    measured boolean, name text, waiting int[], tags float8[], own int
+) RETURNS float8 LANGUAGE plpgsql AS $$
+DECLARE
+    last_tag float8 := tags[own];
 BEGIN
-    RETURN GREATEST(tags[waiting[cardinality(waiting)]], (
-        SELECT virtual_time FROM vtrr_django_partition WHERE queue = name AND eligible
-        ORDER BY virtual_time DESC LIMIT 1
-    ));
+    IF measured THEN
+        last_tag := GREATEST(last_tag, tags[waiting[cardinality(waiting)]], (
+            SELECT virtual_time FROM vtrr_django_partition WHERE queue = name AND eligible
+            ORDER BY virtual_time DESC LIMIT 1
+        ));
+    END IF;
+    RETURN (1 + :NUDGE::float8) * last_tag;
 END $$;

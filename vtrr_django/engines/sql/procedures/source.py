@@ -23,7 +23,7 @@ from vtrr_django.domain.job.batch_status import BATCH_MARK
 from vtrr_django.domain.leasing import fairness, rate_bucket, rounds
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings import rates
-from vtrr_django.engines.sql import arrivals, history
+from vtrr_django.engines.sql import arrivals, history, slots
 from vtrr_django.engines.sql.candidates import ReadyJob
 from vtrr_django.engines.sql.notify import CHANNEL
 from vtrr_django.engines.sql.procedures import positions
@@ -32,8 +32,8 @@ from vtrr_django.models import Job, batches, tables
 logger = logging.getLogger("vtrr_django.queue")
 
 _FILES = (
-    *("limits", "fairness", "positions", "partitions", "cost", "finish", "candidates", "lease"),
-    *("rounds", "exchange", "enqueue", "buckets"),
+    *("limits", "fairness", "rounds", "positions", "partitions", "slots", "cost", "finish"),
+    *("candidates", "heads", "picking", "lease", "exchange", "enqueue", "buckets"),
 )
 _CONSTANT = re.compile(r"(?<!:):([A-Z][A-Z_]+)\b")
 _CREATE = re.compile(r"CREATE (FUNCTION|PROCEDURE) ")
@@ -60,7 +60,8 @@ def _constants() -> dict[str, object]:
     modules = {
         tables: "SCHEDULED READY LEASED NOT_ACTIVATED CLEAR_LEASE",
         fairness: "FIRST_TAG UNCONTESTED QUICK_SECONDS OVERHEAD OVERHEAD_BYTES MAX_LEAD_RUNS "
-        "MAX_LEAD_SECONDS MAX_OWED_JOBS",
+        "MAX_LEAD_SECONDS MAX_OWED_JOBS FRONT_SIZE",
+        slots: "COUNTED_SLOTS",
         rounds: "ROUND_SIZE NUDGE ROUND_WIDTH",
         rate_bucket: "RESERVATION RETRY RETRY_BY_WEIGHT MIN_HOLD MAX_HOLD CREDIT WAKEUP_PRECISION",
         rates: "MAX_WAIT MAX_REFILL",

@@ -2,16 +2,18 @@
 --
 -- KEYS     current_virtual_time
 -- ARGV     1 "partition_limit partition_cap measured max_timeouts outbox_size partition_rate
---          spared". Each is "-" if unset, and the limit and rate are "?" if they depend on the
---          tenant. `spared` is "jobs,seconds", for overflow.lua.
+--          spared queue_limit". Each is "-" if unset, and the partitions' limit and rate are "?" if
+--          they depend on the tenant. `spared` is "jobs,seconds", for overflow.lua.
 --
 -- state    hash: "sequence" (the last tick, see positions.lua), "paused" (set while paused),
---          "backlog" (the number of packed jobs), "throttled_until" (microseconds)
+--          "backlog" (the number of packed jobs), "throttled_until" (microseconds),
+--          "load_rank" (see loads.lua)
 
 local call = redis.call
 
 local rule_limit, rule_cap, rule_measured, rule_max_timeouts, rule_outbox_size, rule_rate,
-  rule_spared = string.match(ARGV[1], '^(%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+)$')
+  rule_spared, rule_queue_limit =
+  string.match(ARGV[1], '^(%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+)$')
 local limit_varies = rule_limit == '?'
 local has_plans = limit_varies or rule_rate == '?'
 rule_limit, rule_cap = tonumber(rule_limit), tonumber(rule_cap)

@@ -1,9 +1,9 @@
 -- Shared: partitions' settings, eligibility and virtual times, and the busy period.
 --
 -- NEEDS    ready
--- USES     rates
+-- USES     rates loads
 -- KEYS     queue current_virtual_time partition_virtual_time partition settings waiting inflight
---          line backlog state limits prefetched round
+--          line backlog state limits prefetched round load load_member
 --
 -- partition  hash: key -> "leased ready scheduled packed first_packed head". `packed` counts the
 --            ready jobs in blocks, and `first_packed` is the first one's position or "-". `head` is
@@ -118,7 +118,8 @@ end
 local function end_busy_period()
   if call('EXISTS', key.line, key.backlog, key.inflight, key.queue) == 0 then
     -- UNLINK frees a large hash without blocking Redis.
-    call('UNLINK', key.partition_virtual_time, key.current_virtual_time, key.prefetched, key.round)
+    call('UNLINK', key.partition_virtual_time, key.current_virtual_time, key.prefetched, key.round,
+      key.load, key.load_member)
     virtual_time = 1
     save_round = nil
     for _, part in pairs(touched) do part.virtual_time, part.time_changed = 0, false end
@@ -154,6 +155,7 @@ local function save()
   call_with_pairs('HSET', key.partition_virtual_time, times)
   call_with_pairs('ZADD', key.waiting, waiting)
   if save_round then save_round() end
+  if measured and records[1] and call('EXISTS', key.load) == 1 then loads().save() end
   if sequence then call('HSET', key.state, 'sequence', text(sequence)) end
   -- An ACL may forbid PUBLISH. Workers then find the jobs by polling.
   if newly_blocked or (was_empty and call('EXISTS', key.queue) == 1) then

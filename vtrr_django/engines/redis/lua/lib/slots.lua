@@ -1,7 +1,7 @@
 -- Module: count the worker slots that partitions hold, for COST="runtime" and RESERVE.
 --
 -- NEEDS    meta
--- USES     cost
+-- USES     cost loads
 -- KEYS     prefetched inflight queue
 --
 -- A leased job holds one slot, except that the jobs of a prefetch share one. They have the same
@@ -10,6 +10,7 @@
 -- prefetched  hash: partition key -> "claimed count ..." for each prefetch with 2+ of its jobs.
 --             The field NUL has the totals for all partitions together.
 
+local FRONT_SIZE = 4
 local ALL, loaded, changed, heads, expected = NUL, {}, {}, {}, 1
 
 local function prefetches_of(name)
@@ -82,33 +83,48 @@ local function fill(part, slot)
   part.slots[slot] = true
 end
 
--- Return the eligible partitions' next jobs in the order of their tags, up to the first partition
--- that holds no slot. An entry that the scheduler must repair first ends the list.
-local function read_front(slot)
+-- Describe a member of `queue`. It has no `part` if the scheduler must repair it first.
+local function read_entry(id, tag, slot)
+  heads[id] = heads[id] or read_meta(id)
+  local part = heads[id] and partition_of(heads[id].name)
+  local entry = { id = id, tag = tag, job = heads[id], held = 0 }
+  if part and part.head == id then
+    entry.part, entry.held, entry.share = part, held_by(part, slot), share_of(part)
+  else
+    heads[id] = nil
+  end
+  return entry
+end
+
+-- Return at most `most` entries in the order of their tags, up to the first that holds no slot.
+local function read_front(slot, most)
   local front = {}
   while true do
     local count = math.max(expected, 2 * #front) -- A prefetch's next job usually needs as many.
     local entries = call('ZRANGE', key.queue, #front, #front + count - 1, 'WITHSCORES')
     for index = 1, #entries, 2 do
-      local id = entries[index]
-      heads[id] = heads[id] or read_meta(id)
-      local part = heads[id] and partition_of(heads[id].name)
-      local entry = { id = id, tag = tonumber(entries[index + 1]), job = heads[id], held = 0 }
-      if part and part.head == id then
-        entry.part, entry.held, entry.share = part, held_by(part, slot), share_of(part)
-      else
-        heads[id] = nil
-      end
+      local entry = read_entry(entries[index], tonumber(entries[index + 1]), slot)
       front[#front + 1] = entry
-      if entry.held == 0 then return front end
+      if entry.held == 0 or #front == most then return front end
     end
     if #entries < 2 * count then return front end
   end
 end
 
--- Return read_front()'s entries, and the index of the one to lease. See fairness.choose().
+-- See fairness.contenders().
+local function read_contenders(slot)
+  local front = read_front(slot, FRONT_SIZE + 1)
+  if #front <= FRONT_SIZE or front[#front].held == 0 then return front end
+  front[#front] = nil
+  for _, part in ipairs(loads().least_loaded(slot)) do
+    front[#front + 1] = read_entry(part.head, virtual_time_of(part), slot)
+  end
+  return front
+end
+
+-- Return the entries that compete, and the index of the one to lease. See fairness.choose().
 local function choose(slot, reserved)
-  local front = read_front(slot)
+  local front = reserved and read_front(slot, math.huge) or read_contenders(slot)
   local last = front[#front]
   expected = #front + 1
   if not last then return front, nil end
@@ -123,4 +139,4 @@ local function choose(slot, reserved)
 end
 
 return { record = record, count_slots = count_slots, count_busy = count_busy, fill = fill,
-         choose = choose }
+         held_by = held_by, choose = choose }

@@ -1,0 +1,81 @@
+"""Measure one queue with thousands of slots and hundreds of tenants."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterator, Sequence
+from functools import partial
+from statistics import median
+
+from benchmarks import traces
+from benchmarks.harness import Bench, Deployment, Library, Measurements
+from benchmarks.results import Result, compare, milliseconds
+from benchmarks.stage import Stage
+from benchmarks.traces import Job
+
+WORKERS, SLOTS_EACH, TENANTS = 8, 250, 600
+JOB_SECONDS, MEASURED_SECONDS, NEW_TENANTS = 8, 32, 20
+
+
+def _jain(values: Sequence[float]) -> float:
+    """Return Jain's fairness index, which is 1 if all values are equal."""
+    return sum(values) ** 2 / (len(values) * sum(value**2 for value in values))
+
+
+def _run(bench: Bench, deployment: Deployment) -> Measurements:
+    each, tenants, stage = bench.size(SLOTS_EACH), bench.size(TENANTS), Stage(deployment)
+    slots, seconds = WORKERS * each, min(MEASURED_SECONDS, bench.size(MEASURED_SECONDS, least=4))
+    jobs = math.ceil(slots / tenants * (seconds / JOB_SECONDS + 5))
+    stage.call("send_backlogs", tenants=tenants, jobs=jobs, seconds=JOB_SECONDS)
+    deadlocks = stage.call("count_deadlocks")
+    with deployment.worker(count=WORKERS, concurrency=each):
+        stage.played(slots, 120)
+        time.sleep(JOB_SECONDS)
+        start = time.time()
+        stage.send([Job(seconds * n / NEW_TENANTS, f"new {n}", 0) for n in range(NEW_TENANTS)])
+        time.sleep(max(1.0, start + seconds - time.time()))
+        played = stage.played()
+        warnings = len((deployment.logs / "warnings").read_text().splitlines())
+        stage.call("pause")  # The workers are stopped one after another.
+    used = traces.seconds_by_tenant(played, start, start + seconds)
+    waits = [job.started - job.sent for job in played if job.tenant.startswith("new")]
+    return {
+        "used": sum(used.values()) / (slots * seconds),
+        "jain": _jain([used.get(str(tenant), 0.0) for tenant in range(tenants)]),
+        "wait": max(waits) if len(waits) == NEW_TENANTS else math.inf,
+        "deadlocks": stage.call("count_deadlocks") - deadlocks,
+        "warnings": warnings,
+    }
+
+
+def measure(bench: Bench) -> Iterator[Result]:
+    """Run 8 s jobs of 600 tenants on eight workers of 250 slots, with each COST."""
+    slots, runtime = WORKERS * bench.size(SLOTS_EACH), {"COST": "runtime"}
+    variants = {
+        '"runtime"': runtime,
+        "RESERVE": runtime | {"RESERVE": 1, "MAX_CONCURRENCY": slots},
+        "LIMIT": runtime | {"LIMIT": slots},
+    }
+    weight = Library('"weight"', "fleet")
+    sides = [
+        Library(name, "fleet", {"default": queue})
+        for name, queue in variants.items()
+        if bench.only in name
+    ]
+    if bench.baseline:
+        checkout = str(bench.baseline.resolve())
+        sides.append(Library("baseline", "fleet", {"default": runtime}, checkout=checkout))
+    runs = bench.measure([weight, *sides], partial(_run, bench))
+    for side in sides:
+        ours, theirs = runs[side]["used"], runs[weight]["used"]
+        yield compare(f"{side.name}: slots in use", "{:.1%}".format, ours, weight.name, theirs)
+    for side, found in runs.items():
+        wait = max(found["wait"])
+        yield Result(f"{side.name}: Jain's index of worker time", f"{median(found['jain']):.3f}")
+        yield Result(
+            f"{side.name}: longest wait of a new tenant",
+            milliseconds(wait) if wait < math.inf else "past the end",
+        )
+        counts = f"{sum(found['deadlocks']):.0f}, {sum(found['warnings']):.0f}"
+        yield Result(f"{side.name}: deadlocks, warnings", counts)
