@@ -19,6 +19,7 @@ from benchmarks import (
     databases,
     erase,
     fleet,
+    idle,
     latency,
     locks,
     neighbors,
@@ -40,6 +41,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "throughput": (workers.throughput, list(workers.PEERS)),
     "latency": (latency.measure, ["postgres", "mariadb"]),
     "pickup": (workers.pickup, list(workers.PEERS)),
+    "idle": (idle.measure, ["postgres"]),
     "waits": (workers.waits, list(workers.PEERS)),
     "short-waits": (workers.short_waits, STORES),
     "snapshot": (snapshot.measure, ["postgres", "mariadb"]),
@@ -144,7 +146,7 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--baseline",
         type=Path,
-        help="another checkout to compare with in throughput, fleet and simulate",
+        help="another checkout to compare with in throughput, fleet, idle and simulate",
     )
     parser.add_argument(
         "--chart",

@@ -34,10 +34,11 @@ def _run(bench: Bench, deployment: Deployment) -> Measurements:
         time.sleep(JOB_SECONDS)
         start = time.time()
         stage.send([Job(seconds * n / NEW_TENANTS, f"new {n}", 0) for n in range(NEW_TENANTS)])
-        time.sleep(max(1.0, start + seconds - time.time()))
+        time.sleep(JOB_SECONDS / 2)
         played = stage.played()
         warnings = len((deployment.logs / "warnings").read_text().splitlines())
-        stage.call("pause")  # The workers are stopped one after another.
+        stage.call("pause")
+        time.sleep(JOB_SECONDS)  # Otherwise each worker in turn would wait for its jobs.
     used = traces.seconds_by_tenant(played, start, start + seconds)
     waits = [job.started - job.sent for job in played if job.tenant.startswith("new")]
     return {

@@ -14,6 +14,7 @@ from django.test.utils import CaptureQueriesContext
 from django.utils.translation import gettext_lazy
 
 from tests.batches.helpers import Tasks, counts, summary
+from tests.contract.rows_read import rows_read
 from tests.contract.stores import every_store, one_sql_store
 from tests.errors import invalid
 from vtrr_django import QuotaExceeded, StoreUnavailable, get_queue, signals, tenant
@@ -359,3 +360,15 @@ def test_an_argument_that_looks_like_a_members_option_is_only_an_argument(make_q
     found = queue.find(job_id)
     assert (found.result, found.batch_id) == ({"vtrr_batch": batch}, None)
     assert tasks.calls == [summary(batch, completed=1)]
+
+
+@pytest.mark.extended
+@pytest.mark.stores("sqlite", "postgres", "mariadb")
+def test_checking_an_open_batch_does_not_read_its_members(store, make_queue):
+    task = (queue := make_queue()).task(lambda self: None, name="member")
+    for _ in range(2):
+        with queue.batch(partition_key="a"):
+            task.queue("a", [{}] * 1000)
+    with rows_read(store.alias) as statements:
+        assert queue.finish_batches() == 0
+    assert sum(rows for rows, _ in statements) < 200, statements

@@ -160,6 +160,15 @@ def test_a_concurrency_limit(served):
     assert queue.explain(job_id).codes == ["next"]
 
 
+def test_a_queue_limit(served):
+    queue = served(LIMIT=1)
+    _, job_id = put(queue.engine, *"ab")
+    [job] = queue.lease(2)
+    assert blocked_by(queue, job_id, "queue_limit").hint == "Its LIMIT is 1."
+    queue.ack(job)
+    assert queue.explain(job_id).codes == ["next"]
+
+
 def test_a_reserve(served):
     queue = served(RESERVE=1, MAX_CONCURRENCY=3)
     queue.source.report_slots("worker", 4)

@@ -225,8 +225,9 @@ def test_only_the_stalled_worker_is_named(queue, no_grace_period):
     assert status(queue, "workers") == "ok"
 
 
-def test_a_worker_is_not_stalled_if_others_fill_the_tenants_limit(make_queue, no_grace_period):
-    queue = make_queue(PARTITION_LIMIT=2)
+@pytest.mark.parametrize("setting", ["PARTITION_LIMIT", "LIMIT"])
+def test_a_worker_is_not_stalled_if_others_fill_a_limit(make_queue, no_grace_period, setting):
+    queue = make_queue(**{setting: 2})
     put(queue, "acme", "acme")
     queue.lease(1, "quick")
     watched(queue, "quick")

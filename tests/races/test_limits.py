@@ -1,10 +1,11 @@
-"""Tenant limits while several workers lease at once."""
+"""Limits while several workers lease at once."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
 import pytest
+from django.db import transaction
 
 from tests.contract.jobs import take_prefetches
 from tests.contract.stores import Store
@@ -28,6 +29,28 @@ def test_concurrent_leases_respect_the_limit(store, make_queue):
         jobs = [job for batch in batches for job in batch] + queue.lease(10)
         assert len(jobs) == LIMIT
         assert all(queue.ack(job) for job in jobs)
+
+
+@pytest.mark.parametrize("cost", ["weight", "runtime"])
+def test_concurrent_leases_respect_the_queues_limit(store, make_queue, cost):
+    queue = make_queue(LIMIT=LIMIT, COST=cost)
+    for key in "abcdefghijkl":
+        enqueue_notes(queue, key, 5)
+    for _ in range(6):
+        jobs = [job for batch in together(*[lambda: queue.lease(2)] * 4) for job in batch]
+        assert len(jobs) == LIMIT
+        assert all(queue.ack(job) for job in jobs)
+
+
+@pytest.mark.stores("postgres", "mariadb")
+def test_a_lease_in_an_open_transaction_counts_against_the_queues_limit(store, make_queue):
+    queue = make_queue(LIMIT=2)
+    for key in "abcd":
+        enqueue_notes(queue, key, 2)
+    with transaction.atomic(store.alias):
+        assert len(queue.lease()) == 1
+        assert list(together(lambda: queue.lease(2))) == [[]]
+    assert len(queue.lease(2)) == 1
 
 
 def _lapse(queue: Queue, store: Store, job: LeasedJob) -> bool:

@@ -1,4 +1,4 @@
-"""Every runner keeps a reserved slot free, and wakes for the tenant that may use it."""
+"""Every runner keeps slots free for ``RESERVE`` and ``LIMIT``, and wakes when it may use them."""
 
 from contextlib import ExitStack
 from types import MappingProxyType
@@ -12,10 +12,12 @@ from vtrr_django.models import WorkerSighting
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.extended]
 
-
-@pytest.mark.parametrize(
+every_runner = pytest.mark.parametrize(
     "kind", [runners.Worker, runners.OneCeleryTask, runners.MakeFair, runners.RemoteWorker]
 )
+
+
+@every_runner
 def test_two_flooding_tenants_leave_a_slot_for_newcomers(
     kind, tmp_path, django_db_setup, django_db_blocker
 ):
@@ -36,6 +38,20 @@ def test_two_flooding_tenants_leave_a_slot_for_newcomers(
         reports = WorkerSighting.objects.filter(queue=runner.queue.name)
         runner.until(lambda: reports.aggregate(sum=Sum("slots"))["sum"] == 4)
         assert "PREFETCH_MULTIPLIER" not in runner.log()
+
+
+@every_runner
+def test_a_queue_runs_no_more_jobs_than_its_limit(
+    kind, tmp_path, django_db_setup, django_db_blocker
+):
+    with django_db_blocker.unblock(), ExitStack() as stack:
+        runner = type(kind.__name__, (kind,), {"slots": 3, "plain": {"LIMIT": 2}})(tmp_path, stack)
+        with runner.running("first", partition_key="a"):
+            with runner.running("second", partition_key="b"):
+                waiting = [runner.enqueue(key, partition_key=key) for key in "cde"]
+                assert runner.run("other", kind="soft", partition_key="c").status == "completed"
+                assert all("queue_limit" in runner.queue.explain(one).codes for one in waiting)
+            assert [runner.finished(one).status for one in waiting] == ["completed"] * 3
 
 
 def test_a_celery_worker_warns_if_it_prefetches_triggers(

@@ -75,11 +75,13 @@ def test_jobs_only_yield_until_the_other_queue_has_its_part(make_queues):
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    "reason", ["empty", "delayed", "paused", "throttle", "limit", "rate", "outage", "slice", "off"]
+    "reason",
+    ["empty", "delayed", "paused", "throttle", "limit", "full", "rate", "outage", "slice", "off"],
 )
 def test_no_job_yields_unless_the_other_queue_is_owed_its_slot(make_queues, monkeypatch, reason):
     own = {"slice": {}, "off": {"TIME_SLICE": None}}.get(reason, SLICED)
-    other = {"limit": {"PARTITION_LIMIT": 1}, "rate": {"RATE": "1/h"}}.get(reason, {})
+    limits = {"limit": {"PARTITION_LIMIT": 1}, "full": {"LIMIT": 1}, "rate": {"RATE": "1/h"}}
+    other = limits.get(reason, {})
     nightly, default = make_queues(own, other)
     jobs = Jobs(nightly, default)
 

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 
-from django.db.models import OuterRef, QuerySet, Subquery, Value
+from django.db.models import QuerySet, Value
 from django.db.models.functions import Coalesce
 
 from vtrr_django.batches.callback import callback_queue, load_callback
@@ -30,7 +30,7 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql import other_stores
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.sql.lookups import Lookup, first_values
 from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,
@@ -74,9 +74,7 @@ class Batches(BatchReader):
 
     def finish_all(self) -> int:
         """Check all of the queue's batches."""
-        # Building the full query takes milliseconds, and most queues have no batches.
-        any_open = self.store.with_retries(self.own.filter(finished_at=None).exists)
-        return self._check(self.own) if any_open else 0
+        return self._check(self.own)
 
     def finish(self, ids: Collection[str]) -> int:
         """Check these batches. Return how many have finished now."""
@@ -85,16 +83,14 @@ class Batches(BatchReader):
 
     def _check(self, batches: QuerySet[Batch]) -> int:
         """Look closer only at the batches whose first or last pending member is not live."""
-        pending = self.in_state(OuterRef("id"), PENDING).values("id")
-        ends = {"first": Subquery(pending[:1]), "last": Subquery(pending.reverse()[:1])}
-        unfinished = batches.filter(finished_at=None).annotate(**ends)
-        rows = self.read(unfinished.values_list("id", "cancel_requested_at", *ends))
-        pks = {pk for _, _, *found in rows for pk in found if pk is not None}
+        rows = self.read(batches.filter(finished_at=None).values_list("id", "cancel_requested_at"))
+        ends = self.store.call(partial(_pending_ends, ids=[batch_id for batch_id, _ in rows]))
+        pks = {pk for found in ends.values() for pk in found}
         members = self.store.with_retries(lambda: self.members.in_bulk(pks)).values()
         missing = {member.batch for member in self._missing(members)}
         count = 0
-        for batch_id, cancelled, first, _ in rows:
-            if first is not None and not cancelled and batch_id not in missing:
+        for batch_id, cancelled in rows:
+            if batch_id in ends and not cancelled and batch_id not in missing:
                 continue
             try:
                 if self._settle(batch_id, cancel=bool(cancelled)):
@@ -235,3 +231,14 @@ class Batches(BatchReader):
             yield {}
         self.store.with_retries(self.batches.filter(id=batch_id).delete)
         yield {}
+
+
+def _pending_ends(cursor: Cursor, ids: list[str]) -> dict[str, tuple[int, int]]:
+    """Return the primary keys of each batch's first and last pending member, if it has any."""
+    selects = [
+        f"SELECT id FROM {MEMBER}{cursor.dialect.using('vtrr_member_state')} "  # noqa: S608
+        f"WHERE batch = %s AND state = {PENDING} ORDER BY job_id {direction}"
+        for direction in ("ASC", "DESC")
+    ]
+    rows = first_values(cursor, ids, selects)
+    return {batch_id: (first, last) for batch_id, _, first, last in rows if first is not None}

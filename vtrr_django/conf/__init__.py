@@ -299,6 +299,8 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Error
     if fields.get("celery_queue") is not None:
         # Under Celery, only Celery's retry options apply unless RETRY is set.
         fields.setdefault("retry", None)
+    if fields.get("limit") is not None:
+        fields.setdefault("prefetch", 1)  # Prefetched jobs would use up the limit without running.
     config = QueueConfig(**fields, options=options)
     comparable = "MAX_CONCURRENCY" in parsed or "MAX_CONCURRENCY" not in value
     if comparable and config.reserve >= config.max_concurrency:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import math
+import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from vtrr_django.connections.hooks import clean_up, lent_connections
+from vtrr_django.connections.hooks import clean_up, lent_connections, prepare_thread
 from vtrr_django.connections.pools import create_unpooled
 
 STALE_SECONDS: Final = 0.05
@@ -55,6 +56,38 @@ class SharedConnections:
         """Close the connections. No thread may be using them."""
         for wrapper in self._wrappers.values():
             wrapper.close()
+
+
+class ConnectionTurns:
+    """A context manager in which background threads use the same connections, one at a time."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._connections = SharedConnections()
+        self._turn = ExitStack()
+        self._is_closing = False
+
+    def __enter__(self) -> None:
+        prepare_thread()
+        with ExitStack() as turn:
+            turn.enter_context(self._lock)
+            turn.enter_context(self._connections.installed())
+            self._turn = turn.pop_all()
+
+    def __exit__(self, *exc_info: object) -> None:
+        self._turn.close()
+        if self._is_closing:
+            self.close()
+
+    def close(self) -> None:
+        """Close the connections now, or else after the current turn. The next one reconnects."""
+        self._is_closing = True
+        if self._lock.acquire(blocking=False):
+            try:
+                self._is_closing = False
+                self._connections.close()
+            finally:
+                self._lock.release()
 
 
 def _replace_connections(new: dict[str, BaseDatabaseWrapper]) -> dict[str, BaseDatabaseWrapper]:

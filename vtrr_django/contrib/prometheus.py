@@ -1,7 +1,7 @@
 """A Prometheus collector and view.
 
 Counters and histograms come from totals that are never pruned, so they never decrease. Gauges are
-read from the store on each scrape.
+read from the store on each scrape, except that those of a large queue are reused for a few seconds.
 """
 
 from __future__ import annotations
@@ -136,7 +136,7 @@ class VTRRCollector(Collector):
         """Query the stores and return all metric families."""
         tenants = get_settings().metrics_tenants if self._tenants is None else self._tenants
         families = Families(tenants, get_settings().metrics_tasks)
-        for probe in ProbeSession().probe_all(
+        for probe in ProbeSession().probe_recent(
             all_queues() if self._queues is None else self._queues
         ):
             families.add(probe)

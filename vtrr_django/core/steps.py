@@ -127,7 +127,9 @@ class StepRows:
     def next_tenant(self) -> Standing | None:
         """Return the first tenant that could start a job now, if there is one."""
         waiting = self.standings(()).waiting
-        return waiting[0] if waiting and not self._is_rate_limited() else None
+        if not waiting or self._is_rate_limited() or self.queue.engine.is_at_limit():
+            return None
+        return waiting[0]
 
     def _is_rate_limited(self) -> bool:
         limiter = self.queue.limits.limiter

@@ -237,6 +237,16 @@ class Engine(ABC):
         """Open a connection that reports these engines' new jobs. Return None to only poll."""
         return None
 
+    @classmethod
+    def idle_queues(cls, engines: Sequence[Engine]) -> set[str]:
+        """Return the names of queues that are known to have nothing to lease or to reclaim."""
+        return set()
+
+    @classmethod
+    def archived_queues(cls, engines: Sequence[Engine]) -> set[str]:
+        """Return the names of queues that are known to have nothing to :meth:`archive`."""
+        return set()
+
     @abstractmethod
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         """Extend leases to ``lease_seconds`` from now. Return False for each lost lease.

@@ -277,9 +277,13 @@ class LeaseTracker:
         if len(self._unanswered_prefixes) < MAX_UNANSWERED:
             self._unanswered_prefixes.append(prefix)
 
+    @property
+    def reported_slots(self) -> int:
+        """This worker's slots for ``RESERVE``. A stopping worker only counts busy slots."""
+        return self.slots or len(self.held())
+
     def report_slots(self) -> None:
-        """Report this worker's slots for ``RESERVE``. A stopping worker only counts busy slots."""
-        self.source.report_slots(self.worker_id, self.slots or len(self.held()))
+        self.source.report_slots(self.worker_id, self.reported_slots)
 
     def save_now(self, lease: Lease, outcome: Outcome) -> None:
         """Save one job's outcome now. If that fails, the worker's next call to the store does."""

@@ -11,7 +11,7 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
@@ -19,6 +19,7 @@ from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.leasing.request import REPORT_SECONDS
 from vtrr_django.domain.values import pluralize
+from vtrr_django.execution.groups import in_group
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.logs import Outage, logger
@@ -44,6 +45,12 @@ STEPS: Final = {
 OPTIONAL_STEPS: Final = {"fire", "unlock", "finish", "measure", "inventory"}
 """Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
 
+CLAIMED_STEPS: Final = ("inventory", "prune")
+"""These visit all of a queue's tenants, so only one process runs them in each interval."""
+
+EARLY: Final = 0.1
+"""The part of its interval by which a step may run early, to join those of other queues."""
+
 # Seconds. The RECLAIM_INTERVAL setting controls reclaiming.
 ARCHIVE_INTERVAL = 1.0
 MEASURE_INTERVAL = 10.0
@@ -67,13 +74,17 @@ BEAT_INTERVAL: Final = 60.0
 
 @dataclass
 class MaintenanceStep:
-    """A queue's periodic action, run every ``interval`` seconds and next at monotonic ``due``."""
+    """A queue's periodic action, run every ``interval`` seconds and next at monotonic ``due``.
+
+    It is skipped if ``claim`` returns False, because another process has run it.
+    """
 
     action: Callable[[], object]
     interval: float
     due: float
     outage: Outage
     hooks: WorkerHooks | None
+    claim: Callable[[], bool] | None = None
 
     @property
     def is_due(self) -> bool:
@@ -84,7 +95,8 @@ class MaintenanceStep:
         with untraced(), repeatable():
             if self.hooks is not None:
                 self.hooks.before_store()
-            return self.action()
+            is_ours = self.claim is None or self.outage.failures or self.claim()
+            return self.action() if is_ours else None
 
     def try_run(self) -> float:
         """Run the step and log any error. Return the seconds to back off, or 0 on success."""
@@ -163,7 +175,15 @@ def create_steps(
     for name, (action, first_delay, every) in actions.items():
         if action is not None:
             outage = Outage(f"{STEPS[name]} for queue {source.name}", extra, logging.WARNING)
-            steps[name] = MaintenanceStep(action, every, now + first_delay, outage, hooks)
+            claim = partial(source.claim_step, name, every * (1 - EARLY))
+            steps[name] = MaintenanceStep(
+                action,
+                every,
+                now + first_delay,
+                outage,
+                hooks,
+                claim if name in CLAIMED_STEPS else None,
+            )
     return steps
 
 
@@ -192,8 +212,9 @@ class MaintenanceThread(BackgroundThread):
         return any(tracker.held() for tracker in self._trackers)  # It may have to renew leases.
 
     def run_now(self, *names: str) -> None:
+        """Run these steps, even if another process has just done so."""
         for step in self.steps(names):
-            step.try_run()
+            (replace(step, claim=None) if step.claim else step).try_run()
 
     @property
     def is_firing(self) -> bool:
@@ -220,6 +241,7 @@ class MaintenanceThread(BackgroundThread):
 
     def tick(self) -> float:
         for name in STEPS:
+            self._run_together(name)
             for step in self.steps([name]):
                 if step.is_due and not self.stopping:
                     self.busy_since = time.monotonic()
@@ -227,6 +249,22 @@ class MaintenanceThread(BackgroundThread):
             if name == self.ready_after:
                 self.ready.set()
         return min((step.due for step in self.steps()), default=math.inf)
+
+    def _run_together(self, name: str) -> None:
+        """Run a step for several queues at once. It stays due for those that need more."""
+        now = time.monotonic()
+        soon = {
+            tracker: step
+            for tracker, steps in zip(self._trackers, self._queues, strict=True)
+            if (step := steps.get(name))
+            and step.due <= now + EARLY * step.interval
+            and not step.outage.failures
+        }
+        if self.stopping or len(soon) <= 1 or not any(step.is_due for step in soon.values()):
+            return
+        self.busy_since = now
+        for tracker in in_group(list(soon), lambda group: group.maintain(name)):
+            soon[tracker].due = now + soon[tracker].interval
 
     def finalize(self) -> None:
         self.withdraw_slots()

@@ -58,6 +58,16 @@ class Maintained(Protocol):
     def prune(self) -> object: ...
 
 
+class QueueGroup(Protocol):
+    """Polls and maintains some queues of one store, in a few queries for all of them."""
+
+    def idle(self) -> set[str]:
+        """Return the names of the queues that have nothing to lease or to reclaim."""
+
+    def maintain(self, step: str) -> set[str]:
+        """Do what can be done of a maintenance step. Return the queues that need no more."""
+
+
 class JobSource(ABC):
     """A worker's interface to a queue. The defaults suit a remote queue, which a server maintains.
 
@@ -151,6 +161,14 @@ class JobSource(ABC):
     def open_listener(self, sources: Sequence[Any]) -> Listener | None:
         """Return a listener for new jobs in ``sources``, which share this store, or else None."""
         return None
+
+    def group(self, trackers: Sequence[Any]) -> QueueGroup | None:
+        """Return a group of these trackers' queues, which share this store, if it can have one."""
+        return None
+
+    def claim_step(self, step: str, interval: float) -> bool:
+        """Return False if another process has run this maintenance step within its interval."""
+        return True
 
     def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
         """Return a unique job if it may start now, or else the outcome that postpones it."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from vtrr_django.domain.context.repeatable import repeatable
@@ -30,7 +30,6 @@ MAX_MEMORY_USE: Final = 0.9
 """A full Redis stays just below its limit while workers finish jobs, so this is a warning."""
 
 
-@repeatable()
 def check_health(queues: Iterable[Queue] | None = None) -> HealthReport:
     """Check each queue's store, workers, backlog, reclaim, schedules and Celery beat.
 
@@ -40,8 +39,20 @@ def check_health(queues: Iterable[Queue] | None = None) -> HealthReport:
     Args:
         queues: The queues to check. Defaults to all configured queues.
     """
+    return _check(ProbeSession.probe_all, queues)
+
+
+def check_recent_health() -> HealthReport:
+    """Check all queues for a view. The counts of a large queue may be a few seconds old."""
+    return _check(ProbeSession.probe_recent, None)
+
+
+@repeatable()
+def _check(
+    probe: Callable[[ProbeSession, list[Queue]], list[Probe]], queues: Iterable[Queue] | None
+) -> HealthReport:
     try:
-        probes = ProbeSession().probe_all(all_queues() if queues is None else list(queues))
+        probes = probe(ProbeSession(), all_queues() if queues is None else list(queues))
     except ConfigurationError as error:
         return HealthReport(queues=(), findings=(finding("settings", "critical", str(error)),))
     return HealthReport(queues=tuple(map(_check_queue, probes)))

@@ -19,6 +19,7 @@ from vtrr_django.domain.settings.stores import StoreKey
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
 from vtrr_django.health import beat_schedule, yields
+from vtrr_django.health.recent import RecentCounts, recent_counts, remember_if_large
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, depths, dues, store_key
 from vtrr_django.reports.activity import QueueActivity, load_activity
@@ -88,6 +89,16 @@ class ProbeSession:
     def probe_all(self, queues: Sequence[Queue]) -> list[Probe]:
         """Call :meth:`count_jobs`, but give up on a silent connection, as a health check must."""
         return self.count_jobs(queues)
+
+    @repeatable()
+    def probe_recent(self, queues: Sequence[Queue]) -> list[Probe]:
+        """Like :meth:`probe_all`, but reuse what this process has just read of large queues."""
+        small = [queue for queue in queues if recent_counts(queue) is None]
+        counted = {probe.queue: probe for probe in self.count_jobs(small)}
+        probes = [counted.get(one) or Probe(one, self, recent_counts(one)) for one in queues]
+        for probe in probes:
+            probe.recent = remember_if_large(probe.queue, probe.stats)
+        return probes
 
     def count_jobs(self, queues: Sequence[Queue]) -> list[Probe]:
         """Return a probe for each queue. Jobs in the same database are counted together."""
@@ -162,7 +173,10 @@ class Probe:
     ``activity``.
     """
 
-    def __init__(self, queue: Queue, session: ProbeSession) -> None:
+    def __init__(
+        self, queue: Queue, session: ProbeSession, recent: RecentCounts | None = None
+    ) -> None:
+        self.recent = recent
         self.queue = queue
         self.session = session
         self.store_key = store_key(queue.config)
@@ -176,6 +190,12 @@ class Probe:
         self.error = self.error or error
         return result
 
+    def _count(self, key: Hashable, query: Callable[[], T], operation: str) -> T | None:
+        """Run a query that reads all jobs or tenants, unless its result is in ``recent``."""
+        if self.recent is not None:
+            query = partial(self.recent.get, key, query)
+        return self.query_store(query, operation)
+
     def query_database(self, query: Callable[[], T], operation: str) -> T | None:
         """Run a query against the statistics database."""
         operation += f" for queue {self.queue.name}"
@@ -187,7 +207,7 @@ class Probe:
     @cached_property
     def stats(self) -> QueueStats | None:
         """The counts of unfinished jobs."""
-        return self.query_store(lambda: self.queue.engine.depth(), "counting jobs")  # noqa: PLW0108
+        return self._count("stats", lambda: self.queue.engine.depth(), "counting jobs")  # noqa: PLW0108
 
     @cached_property
     def limits(self) -> QueueStats | None:
@@ -207,7 +227,7 @@ class Probe:
         if self.stats is None or not has_waiting_jobs(self.stats):
             return Due()
         query = partial(self.queue.engine.due, self.stats)
-        return self.query_store(query, "checking waiting jobs") or Due()
+        return self._count("due", query, "checking waiting jobs") or Due()
 
     @cached_property
     def totals(self) -> Totals | None:
@@ -281,7 +301,7 @@ class Probe:
     def tenants(self, key: str | None = None, *, limit: int) -> list[PartitionStats]:
         """Return the result of ``Queue.partitions()``."""
         query = partial(self.queue.partitions, key, limit=limit)
-        return self.query_store(query, "listing tenants") or []
+        return self._count((key, limit), query, "listing tenants") or []
 
     def jobs(self, state: str, limit: int) -> list[JobInfo]:
         """Return the first page of ``Queue.jobs()``."""

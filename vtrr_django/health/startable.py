@@ -21,6 +21,8 @@ def startable_jobs(probe: Probe, depth: QueueStats) -> int:
     # The jobs of tenants beyond MAX_TENANTS are assumed to be startable.
     held = sum(tenant.ready - _of_tenant(tenant, depth.now) for tenant in probe.waiting)
     count = max(depth.ready - held, int(probe.due.overdue), 0)
+    if (limit := probe.queue.config.limit) is not None:
+        count = min(count, max(0, limit - depth.leased))
     rate, limiter = probe.queue.config.rate, probe.queue.limits.limiter
     if not count or rate is None or limiter is None:
         return count

@@ -142,6 +142,12 @@ def queue_notes(probe: Probe) -> list[str]:
                 "tenant, raise its limit, or wait for its running jobs to finish."
             )
         )
+    elif stats.ready and (limit := probe.queue.config.limit) and stats.leased >= limit:
+        note = gettext(
+            "This queue has reached its LIMIT of %(limit)s. The next job will start when a running "
+            "job finishes."
+        )
+        notes.append(note % {"limit": f"{limit:,}"})
     if is_recent(activity.unknown_task_at, activity.now):
         notes.append(
             gettext(

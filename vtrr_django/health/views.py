@@ -11,7 +11,7 @@ from django.views.decorators.cache import never_cache
 from django.views.decorators.http import require_safe
 
 from vtrr_django.connections import outside_transactions
-from vtrr_django.health.check import check_health
+from vtrr_django.health.check import check_recent_health
 
 VIEW_QUEUES: Final = "vtrr_django.view_queuestate"
 """The permission to read the findings of a report, which name queues and workers."""
@@ -34,7 +34,7 @@ def health(request: HttpRequest) -> JsonResponse:
 
 def health_response(*, detailed: bool) -> JsonResponse:
     """Run the health check and return its response, with or without the findings."""
-    report = check_health()
+    report = check_recent_health()
     data = report.as_dict() if detailed else {"status": report.status}
     return JsonResponse(data, status=503 if report.status == "critical" else 200)
 

@@ -140,7 +140,7 @@ def _stalled(
     if depth.leased or is_recent(totals.leased_at, totals.now):
         # Other workers are busy. Only a tenant without a limit certainly has a job left for an
         # idle worker, and under Celery the broker chooses the worker.
-        if celery is not None:
+        if celery is not None or probe.queue.config.limit is not None:
             return None
         ready = [(tenant, wait) for tenant, wait in ready if tenant.limit is None]
         holders = {job.worker_id for job in probe.jobs("leased", _MAX_LEASES)}

@@ -28,8 +28,11 @@ class Reserve:
 
         store = Store(engine.config.database)
         if worker_id is not None:
-            capacity.save_slots(store, engine.name, worker_id, slots)
-        self._total, self._is_too_low = capacity.read_slots(store, engine.name), False
+            capacity.save_slots(store, worker_id, {engine.name: slots})
+        self.set_total(capacity.read_slots(store, [engine.name]).total())
+
+    def set_total(self, slots: int) -> None:
+        self._total, self._is_too_low = slots, False
 
     def exchange(self, engine: Engine, send: Exchange, request: LeaseRequest) -> LeaseReply:
         """Pass ``request`` to ``send``, with all workers' slots as its ``capacity``.

@@ -1,7 +1,8 @@
-"""Store and index the slots that each tenant holds. Workers can keep running meanwhile."""
+"""Store the slots that each tenant holds, and when a queue was pruned. Workers can keep running."""
 
 from django.db import migrations, models
 
+from vtrr_django.db import fields
 from vtrr_django.db.migrating import AddFieldBetweenTransactions, AddIndexBetweenTransactions
 
 
@@ -25,6 +26,11 @@ class Migration(migrations.Migration):
             model_name="partition",
             name="slots_per_share",
             field=models.FloatField(blank=True, db_default=0.0, null=True),
+        ),
+        AddFieldBetweenTransactions(
+            model_name="queuetotals",
+            name="pruned_at",
+            field=fields.InstantField(help_text="When a worker last began to prune.", null=True),
         ),
         AddIndexBetweenTransactions(
             model_name="partition",

@@ -33,6 +33,7 @@ class QueueTotals(models.Model):
     unknown_at = InstantField(null=True, help_text="When a worker last got an unregistered task.")
     resumed_at = InstantField(null=True, help_text="When waiting jobs were last unblocked.")
     sampled_at = InstantField(null=True, help_text="The last minute that was sampled.")
+    pruned_at = InstantField(null=True, help_text="When a worker last began to prune.")
 
     class Meta:
         verbose_name_plural = "queue totals"

@@ -34,8 +34,8 @@ from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration
 from vtrr_django.exceptions import Snooze, StoreUnavailable, is_yield
-from vtrr_django.execution.leases import Lease
-from vtrr_django.execution.source import JobSource, Maintained
+from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.source import JobSource, Maintained, QueueGroup
 from vtrr_django.limits.reserve import Reserve
 from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.starting import start
@@ -58,7 +58,7 @@ class LocalSource(JobSource):
     def __init__(self, queue: BaseQueue, maintained: Maintained) -> None:
         self.queue, self.name, self.maintained = queue, queue.name, maintained
         self.contact = Contact(self._grant_grace, lambda: last_expiry(self.config.database))
-        self._reserve = Reserve()
+        self.reserve = Reserve()
 
     def _grant_grace(self, seconds: float, gap: float) -> None:
         self.queue.engine.grant_grace(seconds, gap)
@@ -79,8 +79,24 @@ class LocalSource(JobSource):
         engines = [one.queue.engine for one in sources if one.config.notify]
         return engines[0].open_listener(engines) if engines else None
 
+    def group(self, trackers: Sequence[LeaseTracker]) -> QueueGroup | None:
+        from vtrr_django.queues.group import LocalGroup  # noqa: PLC0415 - it imports models
+
+        # A project's own engine or source may do more in each call than the group would.
+        is_builtin = self.config.engine in ("orm", "redis")
+        are_local = all(type(one.source) is LocalSource for one in trackers)
+        return LocalGroup(trackers) if is_builtin and are_local else None
+
+    def claim_step(self, step: str, interval: float) -> bool:
+        from vtrr_django.engines.sql import other_stores  # noqa: PLC0415 - it imports models
+        from vtrr_django.stats.writer import Writer  # noqa: PLC0415 - it imports models
+
+        if step == "inventory":
+            return not other_stores.has_recent_inventory(self.queue.engine, interval)
+        return Writer(self.name, Store(self.config.database)).claim_pruning(interval)
+
     def report_slots(self, worker_id: str, slots: int) -> None:
-        self._reserve.report(self.queue.engine, worker_id, slots)
+        self.reserve.report(self.queue.engine, worker_id, slots)
 
     def lease(self, request: LeaseRequest) -> LeaseReply:
         """Lease jobs for a caller without a ``Runner``, and postpone those that may not start."""
@@ -99,7 +115,7 @@ class LocalSource(JobSource):
         engine = self.queue.engine
         send = ((engine.config.rate and self.queue.limits.limiter) or engine).exchange
         if engine.config.reserve:
-            return self._reserve.exchange(engine, send, request)
+            return self.reserve.exchange(engine, send, request)
         return send(request)
 
     def startable(self, jobs: list[LeasedJob]) -> list[LeasedJob]:

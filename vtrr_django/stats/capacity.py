@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from typing import Final
 
-from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.db.store import Store
 from vtrr_django.domain.leasing.request import REPORT_SECONDS
 from vtrr_django.stats.statements import WORKERS, Upsert
@@ -19,21 +21,24 @@ _SAVE: Final = Upsert(
 )
 
 
-def save_slots(store: Store, queue: str, worker_id: str, slots: int) -> None:
-    """Record how many jobs a worker can run at once."""
+def save_slots(store: Store, worker_id: str, slots: Mapping[str, int]) -> None:
+    """Record how many jobs a worker can run at once, for each of these queues."""
 
     def work(cursor: Cursor) -> None:
         now = cursor.now()
-        _SAVE.run(cursor, [(queue, worker_id, now, slots, now, 0, 0)])
+        _SAVE.run(
+            cursor, [(name, worker_id, now, slots[name], now, 0, 0) for name in sorted(slots)]
+        )
 
     store.transact(work, durable=False)
 
 
-def read_slots(store: Store, queue: str) -> int:
-    """Add up the live workers' slots. One that reports none counts with the leases it holds."""
-    [(total,)] = store.read(
-        f"SELECT SUM(COALESCE(slots, holding)) FROM {WORKERS} "
-        f"WHERE queue = %s AND seen_at > {store.dialect.clock} - {_ALIVE}",
-        [queue, *store.dialect.clock_params()],
+def read_slots(store: Store, queues: Sequence[str]) -> Counter[str]:
+    """Add up each queue's live workers' slots. One that reports none counts with its leases."""
+    rows = store.read(
+        f"SELECT queue, SUM(COALESCE(slots, holding)) FROM {WORKERS} "
+        f"WHERE queue IN {placeholders(queues)} AND seen_at > {store.dialect.clock} - {_ALIVE} "
+        "GROUP BY queue",
+        [*queues, *store.dialect.clock_params()],
     )
-    return int(total or 0)
+    return Counter({name: int(total) for name, total in rows})

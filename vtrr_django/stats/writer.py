@@ -35,7 +35,7 @@ TENANT_STEP: Final = timedelta(minutes=5)
 TOP_BACKLOGS: Final = 10
 """The number of tenants whose backlog is sampled each minute."""
 
-_RECLAIM_RESOLUTION: Final = timedelta(seconds=30)
+RECLAIM_RESOLUTION: Final = timedelta(seconds=30)
 """How often the time of the last reclaim is updated on an idle queue."""
 
 _LOCK_TIMEOUT, _MAX_POLL_INTERVAL = 5.0, 0.02
@@ -63,6 +63,15 @@ class StatsReport:
     holding: Mapping[str, int]
     worker_id: str = ""
     beat: bool = False
+
+    def worker_rows(self, queue: str, now: int) -> list[Row]:
+        """Return the values for ``SAVE_WORKERS``."""
+        leases = {self.worker_id: 0} if self.worker_id else {}
+        leases |= self.counted.workers
+        return [
+            (queue, worker_id, n, now, self.holding.get(worker_id, 0), now if n else None, now)
+            for worker_id, n in sorted(leases.items())
+        ]
 
 
 class Writer:
@@ -115,6 +124,20 @@ class Writer:
         cursor.run(f"UPDATE {TOTALS} SET resumed_at = %s WHERE queue = %s", [row[0], self.name])
         return True
 
+    def claim_pruning(self, seconds: float) -> bool:
+        """Return True to one caller in each period of ``seconds``, which should then prune."""
+
+        def claim(cursor: Cursor) -> int:
+            if (row := self._lock(cursor)) is None:
+                return 0
+            return cursor.run(
+                f"UPDATE {TOTALS} SET pruned_at = %s "
+                "WHERE queue = %s AND ABS(%s - COALESCE(pruned_at, 0)) >= %s",
+                [row[0], self.name, row[0], seconds * 1_000_000],
+            )
+
+        return bool(self.store.transact(claim, durable=False))
+
     def _add_idle(self, report: StatsReport) -> bool:
         """Record only the workers, without locking the totals. Return False if more is needed."""
         dialect = self.store.dialect
@@ -126,11 +149,11 @@ class Writer:
             return False
         now, sampled_at, reclaimed_at = rows[0]
         reclaim_is_recent = (
-            reclaimed_at is not None and now - reclaimed_at < _RECLAIM_RESOLUTION // MICROSECOND
+            reclaimed_at is not None and now - reclaimed_at < RECLAIM_RESOLUTION // MICROSECOND
         )
-        if _needs_sample(now, sampled_at) or (report.counted.reclaim_ran and not reclaim_is_recent):
+        if is_unsampled(now, sampled_at) or (report.counted.reclaim_ran and not reclaim_is_recent):
             return False
-        self.store.call(lambda cursor: self._save_workers(cursor, now, report))
+        self.store.call(lambda cursor: SAVE_WORKERS.run(cursor, report.worker_rows(self.name, now)))
         return True
 
     def _add(self, cursor: Cursor, report: StatsReport) -> tuple[int, bool] | None:
@@ -142,7 +165,7 @@ class Writer:
             return None
         now, sampled_at, waits, runs = row
         counted, minute = report.counted, _floor(now, MINUTE)
-        needs_sample = _needs_sample(now, sampled_at)
+        needs_sample = is_unsampled(now, sampled_at)
         values: dict[str, Any] = {
             "waits": merged(waits, counted.waits) if counted.waits else None,
             "runs": merged(runs, counted.runs) if counted.runs else None,
@@ -161,7 +184,7 @@ class Writer:
         if counted.tasks:
             add_tasks(cursor, self.name, _floor(now, TENANT_STEP), counted.tasks)
         self._add_attempts(cursor, now, local_now, counted)
-        self._save_workers(cursor, now, report)
+        SAVE_WORKERS.run(cursor, report.worker_rows(self.name, now))
         return minute, needs_sample
 
     def _lock(self, cursor: Cursor) -> Row | None:
@@ -212,23 +235,6 @@ class Writer:
             ],
         )
 
-    def _save_workers(self, cursor: Cursor, now: int, report: StatsReport) -> None:
-        leases = {report.worker_id: 0} if report.worker_id else {}
-        leases |= report.counted.workers
-        rows = [
-            (
-                self.name,
-                worker_id,
-                n,
-                now,
-                report.holding.get(worker_id, 0),
-                now if n else None,
-                now,
-            )
-            for worker_id, n in sorted(leases.items())
-        ]
-        SAVE_WORKERS.run(cursor, rows)
-
     def save_sample(
         self, minute: int, stats: QueueStats, busiest: Iterable[PartitionStats]
     ) -> None:
@@ -241,7 +247,7 @@ class Writer:
         self.store.transact(lambda cursor: trim(cursor, self.name), durable=False)
 
 
-def _needs_sample(now: int, sampled_at: int | None) -> bool:
+def is_unsampled(now: int, sampled_at: int | None) -> bool:
     """Return whether this minute has not been sampled yet.
 
     A sample from the next minute comes from a faster writer. A later one means the clock went back.

@@ -10,6 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext
 from typing import Protocol
 
+from vtrr_django.domain.context.repeatable import repeatable
+from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.leasing.suspects import is_suspect
 from vtrr_django.domain.settings.config import QueueConfig
@@ -117,7 +119,9 @@ class Executor(threading.Thread):
         self.busy_since = time.monotonic()
         try:
             tracker, stale = turn.queue.tracker, turn.stale or self._stale
-            if shared := self._shared_stores.get(tracker):
+            if turn.quiet and self._is_idle(turn):
+                leases = []
+            elif shared := self._shared_stores.get(tracker):
                 leases = shared.finish_and_lease(tracker, finished, turn.count)
             else:
                 leases = tracker.finish_and_lease(finished, turn.count, stale=stale)
@@ -135,6 +139,16 @@ class Executor(threading.Thread):
             self._run_prefetch(leases, turn)
         elif turn.count > (usual := int(tracker.config.prefetch)):
             self._state.prefetch_sizes[tracker] = usual  # The next jobs may be long.
+
+    def _is_idle(self, turn: Turn) -> bool:
+        """Check the quiet queues, and wake the others that have work. Return if this has none."""
+        own, trackers = turn.queue.tracker, [queue.tracker for queue in turn.quiet]
+        with untraced(), repeatable(), own.store_connections():
+            idle = group.idle() if (group := own.source.group(trackers)) else set()
+        for tracker in trackers:
+            if tracker is not own and tracker.name not in idle:
+                self._fetcher.wake(tracker)
+        return own.name in idle
 
     def _finish_batches(self, tracker: LeaseTracker) -> None:
         """Enqueue the batch callbacks that are due, so that a burst runs them before it ends."""

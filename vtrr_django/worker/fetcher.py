@@ -4,7 +4,8 @@ A queue is active while leasing finds jobs, and any executor may then lease from
 result it is idle, and only one executor polls it. An executor that saves outcomes always leases in
 the same call. When all queues are idle, one executor waits on a timer for the next poll and the
 others sleep, so adding executors doesn't add polls. If several queues are active or due for a poll,
-``domain/leasing/queue_shares.py`` decides between them.
+``domain/leasing/queue_shares.py`` decides between them. A poll that only the timer has made due
+first checks all idle queues of its store in one query, so adding queues doesn't add polls either.
 
 If the store reports new jobs, or a rate limit lets the next job start, a *wake-up* makes the next
 poll due immediately. Every idle worker wakes up, so a worker that keeps finding nothing responds to
@@ -72,6 +73,14 @@ class Fetcher:
         self.stopping = False
         for queue in self.queues:
             queue.tracker.on_wait = partial(self._on_wait, queue)
+
+    def poll_together(self, trackers: Sequence[LeaseTracker]) -> None:
+        """Check these queues of one store with one query while they are idle."""
+        queues = [queue for queue in self.queues if queue.tracker in trackers]
+        # A single queue only gains if it has a RATE, for which even an empty lease writes.
+        if len(queues) > 1 or trackers[0].config.rate:
+            for queue in queues:
+                queue.polls_with = queues
 
     def next_turn(self, executor: ExecutorState) -> Turn | None:
         """Wait until a job thread should lease jobs or save outcomes, and return what it may do.
@@ -316,6 +325,7 @@ class Fetcher:
             is_poll=is_poll,
             version=queue.version,
             epoch=self._epoch,
+            quiet=self._join_poll(queue) if is_poll and not executor.has_outcomes else (),
         )
         # A call that only saves outcomes precedes a switch, so it must not begin another turn.
         if count and (queue is not executor.queue or now - executor.since >= TURN_SECONDS):
@@ -334,6 +344,14 @@ class Fetcher:
         if len(self.queues) > 1 and self._timer is None:
             self._changed.notify()  # An idle executor must set the timer for the other queues.
         return turn
+
+    def _join_poll(self, queue: PollState) -> list[PollState]:
+        """Return the queues that this one's poll checks, and postpone the others' own polls."""
+        quiet = [one for one in queue.polls_with if one.is_quiet] if queue.is_quiet else []
+        for other in quiet:
+            if other is not queue:
+                self._back_off(other)
+        return quiet
 
     def _choose(self, executor: ExecutorState, now: float) -> PollState | None:
         """Pick a job thread's queue: its own for ``TURN_SECONDS``, then the least served one."""

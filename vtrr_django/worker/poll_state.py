@@ -29,6 +29,7 @@ class PollState:
         is_down: Its store was unavailable, so only ``Lookout`` polls it.
         fails_with: The queues that are down if this one is. It is empty if the worker has no other
             store, or if ``Lookout`` cannot poll this engine.
+        polls_with: The queues that one query can check for work, including this one, or none.
     """
 
     tracker: LeaseTracker
@@ -50,6 +51,14 @@ class PollState:
     wants_slot: bool = False
     is_down: bool = False
     fails_with: Sequence[PollState] = ()
+    polls_with: Sequence[PollState] = ()
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether only its timer is a reason to poll it."""
+        is_woken = not self.poll_at or self.wake_at < math.inf
+        is_behind = self.outage.failures or self.tracker.has_pending
+        return self.needs_executor and not (self.active or is_woken or is_behind)
 
     @property
     def needs_executor(self) -> bool:
@@ -99,6 +108,7 @@ class Turn:
         is_poll: This is the only poll of an idle queue.
         version: The queue's change counter at the start. If it changes, no backoff follows.
         epoch: The value at the start of a counter that grows whenever jobs may have been enqueued.
+        quiet: The queues to check for work first. This one needs no lease if it has none.
     """
 
     queue: PollState
@@ -108,3 +118,4 @@ class Turn:
     is_poll: bool
     version: int
     epoch: int
+    quiet: Sequence[PollState] = ()

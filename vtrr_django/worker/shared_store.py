@@ -15,7 +15,7 @@ from queue import SimpleQueue
 from typing import cast
 
 from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
-from vtrr_django.connections.shared import SharedConnections
+from vtrr_django.connections.shared import ConnectionTurns, SharedConnections
 from vtrr_django.domain.leasing.request import assign_slots
 from vtrr_django.execution.leases import Lease, LeaseTracker
 
@@ -43,6 +43,7 @@ class SharedStore:
         self._free = [SharedConnections() for _ in range(CONNECTIONS)]
         self._waiting: list[_ExecutorCall] = []
         self._closed = False
+        self.for_monitors = ConnectionTurns()
 
     def finish_and_lease(
         self, tracker: LeaseTracker, finished: list[Lease], count: int
@@ -74,6 +75,7 @@ class SharedStore:
     @contextmanager
     def borrow(self, tracker: LeaseTracker) -> Iterator[None]:
         """Use the shared connections for a call that cannot be combined with others."""
+        prepare_thread()
         shared = cast("SharedConnections", self._acquire(_ExecutorCall()))
         try:
             with shared.installed() as stale:
@@ -89,6 +91,7 @@ class SharedStore:
             self._closed = True
             for shared in self._free:
                 shared.close()
+        self.for_monitors.close()
 
     def _acquire(self, request: _ExecutorCall) -> SharedConnections | None:
         with self._lock:
@@ -130,4 +133,5 @@ def share_stores(stores: Iterable[Sequence[LeaseTracker]]) -> dict[LeaseTracker,
             for tracker in trackers:
                 found[tracker] = shared
                 tracker.store_connections = partial(shared.borrow, tracker)
+                tracker.monitor.guard = shared.for_monitors
     return found

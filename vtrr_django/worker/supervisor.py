@@ -81,6 +81,9 @@ class Supervisor:
         runner = Runner(watchdog) if parent is None else parent.start(trackers, watchdog)
         self._stores = group_by_store(trackers)
         self._shared_stores = share_stores(self._stores)
+        for store in self._stores:
+            if store[0] in self._shared_stores and not burst:
+                fetcher.poll_together(store)
         self._executors = [
             Executor(
                 number,

@@ -73,6 +73,10 @@ class Commands:
     def client(self) -> Client | None:
         return self._router.client
 
+    @property
+    def has_hash_tag(self) -> bool:
+        return self._router.hash_tag
+
     def run(self, name: str, *args: Any) -> Any:
         by_digest, by_source = self._script(name)
         replicated = self._is_replicated(name)

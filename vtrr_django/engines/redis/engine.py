@@ -41,7 +41,7 @@ from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.builtin import BuiltinEngine
-from vtrr_django.engines.redis import codec, inspect, unique
+from vtrr_django.engines.redis import codec, idle, inspect, unique
 from vtrr_django.engines.redis.browse import Browser
 from vtrr_django.engines.redis.client import Client
 from vtrr_django.engines.redis.commands import Commands
@@ -156,8 +156,16 @@ class RedisEngine(BuiltinEngine):
 
     @classmethod
     def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
-        queues = [engine.commands for engine in engines if isinstance(engine, RedisEngine)]
+        queues = _commands_of(engines)
         return queues[0].subscribe({queue.keys["queue"]: queue.queue for queue in queues})
+
+    @classmethod
+    def idle_queues(cls, engines: Sequence[Engine]) -> set[str]:
+        return idle.idle_queues(_commands_of(engines))
+
+    @classmethod
+    def archived_queues(cls, engines: Sequence[Engine]) -> set[str]:
+        return idle.archived_queues(_commands_of(engines))
 
     def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
         return bool(int(self.commands.run("take_msg_id", job_id, token, msg_id, spare)))
@@ -417,9 +425,7 @@ class RedisEngine(BuiltinEngine):
 
     @classmethod
     def strays(cls, engines: Sequence[Engine]) -> list[OrphanedJobs]:
-        return find_orphans(
-            [engine.commands for engine in engines if isinstance(engine, RedisEngine)]
-        )
+        return find_orphans(_commands_of(engines))
 
     def replication_problem(self) -> str:
         return self.commands.replication_problem()
@@ -487,6 +493,10 @@ class RedisEngine(BuiltinEngine):
     def failed_job_ids(self, partition_key: str) -> list[str]:
         self._outbox.archive()
         return self._history.failed_job_ids(partition_key)
+
+
+def _commands_of(engines: Sequence[Engine]) -> list[Commands]:
+    return [engine.commands for engine in engines if isinstance(engine, RedisEngine)]
 
 
 def _setting(value: float | Unset | None) -> str:

@@ -40,7 +40,7 @@ from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.builtin import BuiltinEngine
-from vtrr_django.engines.sql import holds, inspect, unique
+from vtrr_django.engines.sql import holds, idle, inspect, unique
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
 from vtrr_django.engines.sql.controls import Controls
@@ -150,6 +150,11 @@ class SQLEngine(BuiltinEngine):
     @classmethod
     def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
         return open_listener(engines[0].config.database, [engine.name for engine in engines])
+
+    @classmethod
+    def idle_queues(cls, engines: Sequence[Engine]) -> set[str]:
+        names = [engine.name for engine in engines]
+        return Store(engines[0].config.database).call(partial(idle.idle_queues, names=names))
 
     def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
         take = partial(unique.take_msg_id, job_id=job_id, token=token, msg_id=msg_id, spare=spare)

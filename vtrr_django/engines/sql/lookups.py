@@ -13,6 +13,7 @@ from vtrr_django.models.batches import MEMBER
 from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, LOCK, PARTITION, RESULT
 
 _MAX_VALUES = 500
+_MAX_UNION_PARTS = 100
 
 _INDEXES = {
     (JOB, "id"): "vtrr_job_id",
@@ -98,6 +99,24 @@ def for_each(values: Sequence[str], select: str, params: Sequence[Any]) -> tuple
     source = "json_array_elements_text(%s::json) listed (wanted)"
     sql = f"SELECT found.* FROM {source}, LATERAL ({select}) found"
     return sql, [json.dumps(values, ensure_ascii=False), *params]  # psycopg adapts lists slowly.
+
+
+def first_values(cursor: Cursor, keys: Sequence[str], selects: Sequence[str]) -> list[Row]:
+    """Return rows with a key, the time, and each query's first value for that key, or None.
+
+    The key is each query's only parameter. In a correlated subquery, MySQL would sort all matches.
+    """
+    dialect = cursor.dialect
+    select = f"SELECT %s, {dialect.clock}, " + ", ".join(f"({one} LIMIT 1)" for one in selects)
+    if dialect.lateral and keys:
+        return cursor.rows(*for_each(keys, select.replace("%s", "wanted"), []))
+    rows = []
+    for chunk in chunked(keys, _MAX_UNION_PARTS):
+        params: list[object] = []
+        for key in chunk:
+            params += [key, *dialect.clock_params(), *[key] * len(selects)]
+        rows += cursor.rows(" UNION ALL ".join([select] * len(chunk)), params)
+    return rows
 
 
 def select_jobs(dialect: Dialect, columns: str, listed: str, where: str = "") -> str:

@@ -104,6 +104,19 @@ def record_inventory(engine: Engine) -> None:
         _save(engine, engine.inventory())
 
 
+def has_recent_inventory(engine: Engine, seconds: float) -> bool:
+    """Return whether any process has recorded this store's contents in the last ``seconds``."""
+    if not _is_separate(engine):
+        return False
+    store = Store(engine.config.database)
+    sql = (
+        f"SELECT 1 FROM {StoreSighting._meta.db_table} WHERE queue = %s AND store = %s "
+        f"AND inventory IS NOT NULL AND ABS({store.dialect.clock} - seen_at) < %s"
+    )
+    params = [engine.name, engine.store_id, *store.dialect.clock_params(), seconds * 1_000_000]
+    return bool(store.read(sql, params))
+
+
 def _is_separate(engine: Engine) -> bool:
     return engine.store_id not in (None, DATABASE_STORE)
 

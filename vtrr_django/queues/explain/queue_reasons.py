@@ -73,8 +73,14 @@ def _plan_error(queue: BaseQueue, tenant: PartitionStats) -> str:
 
 
 def slot_limits(snapshot: Snapshot, tenant: PartitionStats) -> Iterator[Reason]:
-    """Yield the limit that keeps a tenant from running more jobs at once."""
+    """Yield the limits that keep a tenant from running more jobs at once."""
     config = snapshot.queue.config
+    if config.limit is not None and snapshot.depth.leased >= config.limit:
+        yield Reason(
+            code="queue_limit",
+            message=gettext("The queue has reached its limit of running jobs."),
+            hint=gettext("Its LIMIT is %(limit)s.") % {"limit": f"{config.limit:,}"},
+        )
     is_at_limit = tenant.limit is not None and tenant.leased >= tenant.limit
     if is_at_limit and tenant.limit != config.partition_cap:  # That cap comes from RESERVE.
         message = ngettext(

@@ -59,5 +59,7 @@ class Snapshot:
         from vtrr_django.stats.capacity import read_slots  # noqa: PLC0415 - it imports models
 
         queue = self.queue
-        slots = max(read_slots(queue.figures.store, queue.name), queue.config.max_concurrency)
+        reported = read_slots(queue.figures.store, [queue.name]).total()
+        slots = max(reported, queue.config.max_concurrency)
+        slots = min(slots, queue.config.limit or slots)
         return slots - len({job.leased_at for job in self.leases})

@@ -13,7 +13,13 @@ from typing import Any, Final
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.delivery import Delivery
-from vtrr_django.contrib.celery.fair.feeds import POLL_SECONDS, Feed, consumed_queues, start_threads
+from vtrr_django.contrib.celery.fair.feeds import (
+    POLL_SECONDS,
+    Feed,
+    consumed_queues,
+    skip_idle,
+    start_threads,
+)
 from vtrr_django.contrib.celery.fair.leftovers import Leftovers
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import FairOptions
@@ -53,6 +59,7 @@ class Feeder(BackgroundThread):
         self._has_processes = False
         self._suspect: Delivery | None = None
         self._feeds: dict[str, Feed] = {}
+        self._idle: list[Feed] = []  # The feeds that this tick has found empty.
         self._leftovers = Leftovers(fair, self.hooks)
         self._threads: list[StoreThreads] = []
 
@@ -76,6 +83,7 @@ class Feeder(BackgroundThread):
             self._held = self.slots.held(self._prefetch_count)
             self._room = max(Fraction(), self.slots.size - sum(self._held.values(), Fraction()))
         now = time.monotonic()
+        self._idle = self._skip_idle(list(consumed.values())) if self._room else []
         turns = consumed.values() if order is None else order.serve(consumed, self)
         self._level([feed for feed in turns if feed.is_busy], now)
         self._take_turns([feed for feed in turns if max(feed.poll_at, feed.paused_until) <= now])
@@ -90,6 +98,10 @@ class Feeder(BackgroundThread):
         if not self.slots.is_stopped:
             due.append(self._leftovers.forward(consumed_queues(consumer)))
         return min([now + POLL_SECONDS, *due])
+
+    def _skip_idle(self, feeds: list[Feed]) -> list[Feed]:
+        stores = ([one for one in feeds if one.tracker in own.trackers] for own in self._threads)
+        return [feed for store in stores for feed in skip_idle(store)]
 
     def _level(self, busy: list[Feed], now: float) -> None:
         level((feed.share for feed in self._feeds.values()), (feed.share for feed in busy))
@@ -138,7 +150,7 @@ class Feeder(BackgroundThread):
 
     def empty(self, feed: Feed) -> bool:
         """Give a feed all of the pool's room. Return whether it has no more jobs to offer."""
-        if feed.paused_until > time.monotonic():
+        if feed.paused_until > time.monotonic() or (feed in self._idle and feed.poll_at):
             return True
         if not self._room:
             return False

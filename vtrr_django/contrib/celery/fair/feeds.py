@@ -16,6 +16,7 @@ from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.domain.job import Renewal
 from vtrr_django.domain.leasing.queue_shares import QueueShare
 from vtrr_django.domain.leasing.request import Wait, assign_slots
+from vtrr_django.execution.groups import in_group
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
@@ -93,6 +94,24 @@ class Feed:
         if count and len(leases) == count:
             self.poll_at = 0.0
         return leases
+
+
+def skip_idle(feeds: Sequence[Feed]) -> list[Feed]:
+    """If a poll is due, check one store's quiet feeds together. Return those that need none."""
+    now = time.monotonic()
+    quiet = {
+        feed.tracker: feed
+        for feed in feeds
+        if feed.poll_at and not (feed.is_busy or feed.tracker.outage.failures)
+    }
+    is_cheaper = len(quiet) > 1 or any(tracker.config.rate for tracker in quiet)
+    if not (is_cheaper and any(feed.poll_at <= now for feed in quiet.values())):
+        return []
+    checked = (quiet[tracker] for tracker in in_group(list(quiet), lambda group: group.idle()))
+    idle = [feed for feed in checked if feed.poll_at]  # The store may have reported a job since.
+    for feed in idle:
+        feed.poll_at = now + POLL_SECONDS
+    return idle
 
 
 def consumed_queues(consumer: Any) -> list[str]:

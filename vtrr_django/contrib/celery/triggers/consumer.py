@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import os
 import signal
-import threading
 import time
 from collections.abc import Hashable
 from dataclasses import replace
@@ -16,8 +15,7 @@ from celery import signals
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.connections.hooks import prepare_thread
-from vtrr_django.connections.shared import SharedConnections
+from vtrr_django.connections.shared import ConnectionTurns
 from vtrr_django.contrib.celery.internals import (
     current_app,
     pool_size,
@@ -46,17 +44,11 @@ from vtrr_django.queues.queue import Queue
 
 
 class CeleryMaintenanceThread(MaintenanceThread):
-    """Maintains the queue, in case beat is not running, and resends triggers that failed.
-
-    The threads of one store take turns, so that a process doesn't need a connection per queue.
-    """
+    """Maintains the queue, in case beat is not running, and resends triggers that failed."""
 
     def __init__(self, queue: Queue, tracker: LeaseTracker) -> None:
         super().__init__([tracker])
         self._queue = queue
-        self._turn, self._connections = _shared.setdefault(
-            (queue.config.place, queue.config.database), (threading.Lock(), SharedConnections())
-        )
         self._unsent = 0
         self._resend_at = 0.0
         # Pool processes can be short-lived, so these steps first wait for a full interval.
@@ -75,16 +67,6 @@ class CeleryMaintenanceThread(MaintenanceThread):
             replace(step, action=finish).try_run()
 
     def tick(self) -> float:
-        prepare_thread()
-        with self._turn, self._connections.installed():
-            return self._tick()
-
-    def finalize(self) -> None:
-        super().finalize()
-        with self._turn:
-            self._connections.close()  # The other queues' threads reconnect.
-
-    def _tick(self) -> float:
         if self._unsent and self._resend_at <= time.monotonic():
             self._resend_at = time.monotonic() + RETRY_SECONDS
             while self._unsent and cast("TriggerSender", self._queue.dispatcher).send_next():
@@ -112,6 +94,12 @@ class Consumer:
             [self.tracker], maintenance=self.maintenance, is_shutting_down=is_shutting_down
         )
         self.renewer = self._threads.renewer
+        # Threads of one kind take turns, so that a process doesn't need connections for each queue.
+        self._turns = []
+        for thread in (self.maintenance, self.renewer, self.tracker.monitor):
+            key = queue.config.place, queue.config.database, type(thread)
+            thread.guard = turns = _shared.setdefault(key, ConnectionTurns())
+            self._turns.append(turns)
 
     def start(self) -> None:
         """Start the lease renewal and maintenance threads if they are not running."""
@@ -126,6 +114,8 @@ class Consumer:
         """Save what is pending and stop the threads."""
         self.flush()
         self._threads.stop()
+        for turns in self._turns:
+            turns.close()
 
     def flush(self) -> None:
         """Save pending outcomes and statistics."""
@@ -159,7 +149,7 @@ def _on_overdue(lease: Lease) -> None:
 
 
 _consumers: dict[Queue, Consumer] = {}
-_shared: dict[Hashable, tuple[threading.Lock, SharedConnections]] = {}
+_shared: dict[Hashable, ConnectionTurns] = {}
 _lock = fork_safe_lock()
 _slots = 1
 """How many triggers this process can run at once."""

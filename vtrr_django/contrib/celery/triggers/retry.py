@@ -197,7 +197,7 @@ def _has_limit(attempt: CeleryAttempt) -> bool:
     """Return whether a message would bypass a rate or pause, or seem to occupy a worker."""
     queue = attempt.task.vtrr_queue
     config = queue.config
-    if config.counts_slots or config.effective_limit(None) is not None or config.rate is not None:
+    if config.counts_slots or config.limit or config.effective_limit(None) or config.rate:
         return True
     try:
         attempt.lease.tracker.hooks.before_store()

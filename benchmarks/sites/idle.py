@@ -1,0 +1,37 @@
+"""vtrr-django with many queues, on PostgreSQL."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.conf import settings
+from django.db import connection
+
+from benchmarks.sites import jobs, vtrr
+from vtrr_django import get_queue
+
+send_timed, work = vtrr.send_timed, vtrr.work
+
+
+def report_progress(self: Any) -> None:
+    self.progress(1, 2)
+    jobs.stamp()
+
+
+_tasks = [get_queue(name).task(report_progress) for name in settings.VTRR["QUEUES"]]
+
+
+def send_to_each_queue() -> None:
+    for task in _tasks:
+        task.enqueue(partition_key="small")
+    connection.close()  # This makes the server count its transactions now.
+
+
+def read_counters() -> list[int]:
+    """Return the database's transactions so far, and the connections of other processes."""
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "SELECT xact_commit + xact_rollback, numbackends - 1 FROM pg_stat_database "
+            "WHERE datname = current_database()"
+        )
+        return list(cursor.fetchone())
