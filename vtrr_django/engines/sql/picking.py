@@ -104,7 +104,8 @@ class Picker:
                 candidate.outdated = True
 
     def _choose(self, slot: int) -> int | None:
-        if not self.config.counts_slots:
+        first, in_slot = self.waiting[0], self._partitions_in[slot]
+        if not self.config.counts_slots or first.held_slots == (first.id in in_slot):
             return 0
         unreserved = self.request.unreserved(self.config)
         reserved = unreserved is not None and self.busy_slots + slot >= unreserved
@@ -113,7 +114,7 @@ class Picker:
 
         def contender(one: Candidate) -> Contender:
             """Don't count the slot being filled, so all its jobs are chosen like its first."""
-            count = one.held_slots - (one.id in self._partitions_in[slot])
+            count = one.held_slots - (one.id in in_slot)
             return Contender(count, one.effective_share, bool(one.quick))
 
         index = choose(map(contender, self.waiting), reserved=reserved)
