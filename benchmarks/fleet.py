@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from statistics import median
+from typing import Any
 
 from benchmarks import traces
 from benchmarks.harness import Bench, Deployment, Library, Measurements
@@ -53,7 +54,7 @@ def _run(bench: Bench, deployment: Deployment) -> Measurements:
 def measure(bench: Bench) -> Iterator[Result]:
     """Run 8 s jobs of 600 tenants on eight workers of 250 slots, with each COST."""
     slots, runtime = WORKERS * bench.size(SLOTS_EACH), {"COST": "runtime"}
-    variants = {
+    variants: dict[str, dict[str, Any]] = {
         '"runtime"': runtime,
         "RESERVE": runtime | {"RESERVE": 1, "MAX_CONCURRENCY": slots},
         "LIMIT": runtime | {"LIMIT": slots},

@@ -83,9 +83,9 @@ class Exchange:
                 self._retry_lease(leased, arrivals, replace(request, outcomes=()))
         if request.passes_lock and request.count and not leased.jobs:
             self.partitions.end_busy_period()
-        if leased.compared_loads and not self.store.in_transaction:
+        if leased.compared_loads and not (self.store.in_transaction or self._positions.are_needed):
             with self.report_errors(True):
-                self.slot_repair.after_lease(len(leased.jobs))
+                self.slot_repair.after_lease(len(request.prefetches or leased.jobs))
         if self.config.limit is not None and sum(done) > request.count:
             self.partitions.notifier.send()  # Another worker can use the room.
         wait = arrivals.wait(leased.waits, has_jobs=bool(leased.jobs))

@@ -151,7 +151,8 @@ class Leaser:
         slots = assign_slots(request.prefetches, request.count)
         front, n = list(locked.by_key.values()), request.count + locked.displaced
         has_arrivals = any(one.outdated for one in front)
-        held, others = None, []
+        held = None
+        others: list[str] = []
         if unreserved is not None:
             held = read_held(cursor, self.name)
             result.busy_slots = held.total

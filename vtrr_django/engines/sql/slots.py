@@ -29,7 +29,7 @@ from vtrr_django.models.tables import JOB, LEASED, NOT_ACTIVATED, PARTITION
 COUNTED_SLOTS = 32
 """A partition with up to this many slots is recounted each time."""
 
-MIN_JOBS_PER_REPAIR = 20
+MIN_SLOTS_PER_REPAIR = 20
 _REPAIR_CHUNK = 100
 
 _CLAIMS = Lookup(JOB, "partition_key", "claimed_at, partition_key", f" AND state = {LEASED}")
@@ -125,16 +125,16 @@ class SlotRepair:
     queue: str
     store: Store
     stuck: StuckPartitions
-    _jobs_left: int = MIN_JOBS_PER_REPAIR
+    _slots_left: int = MIN_SLOTS_PER_REPAIR
 
-    def after_lease(self, jobs: int) -> None:
-        """Repair after leasing as many jobs as are running, so that each costs about one read."""
-        self._jobs_left -= jobs
-        if self._jobs_left <= 0:
+    def after_lease(self, slots: int) -> None:
+        """Repair after filling as many slots as are busy, so that each costs about one read."""
+        self._slots_left -= slots
+        if self._slots_left <= 0:
             self.run()
 
     def run(self) -> None:
-        self._jobs_left = MIN_JOBS_PER_REPAIR
+        self._slots_left = MIN_SLOTS_PER_REPAIR
         for keys in chunked(self.store.call(self._too_high), _REPAIR_CHUNK):
             self.store.transact(partial(self._correct, keys=keys), durable=False)
 
@@ -142,7 +142,7 @@ class SlotRepair:
         if not (stored := cursor.rows(_by_load(cursor, "> 0"), [self.queue, True])):
             return []
         held = read_held(cursor, self.queue)
-        self._jobs_left = max(MIN_JOBS_PER_REPAIR, held.by_key.total())
+        self._slots_left = max(MIN_SLOTS_PER_REPAIR, held.by_key.total())
         return sorted(key for key, slots in stored if slots > held.by_key[key])
 
     def _correct(self, cursor: Cursor, keys: Sequence[str]) -> None:
