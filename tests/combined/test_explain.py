@@ -169,6 +169,13 @@ def test_a_queue_limit(served):
     assert queue.explain(job_id).codes == ["next"]
 
 
+def test_a_reserve_within_a_queue_limit(served):
+    queue = served(LIMIT=3, RESERVE=1)
+    *_, job_id = put(queue.engine, *"aaa")
+    queue.lease(2)
+    assert "Raise LIMIT" in queue.explain(job_id).reasons[0].hint
+
+
 def test_a_reserve(served):
     queue = served(RESERVE=1, MAX_CONCURRENCY=3)
     queue.source.report_slots("worker", 4)

@@ -75,7 +75,7 @@ def insert_copies(store, row, unique):
     values = {
         field.column: field.get_db_prep_save(getattr(row, field.attname), connection)
         for field in row._meta.concrete_fields
-        if not field.primary_key
+        if not (field.primary_key or field.has_db_default())
     }
     rows = [list((values | {unique: f"idle {n}"}).values()) for n in range(FLOOD)]
     table = Table(row._meta.db_table, list(values), key=", ".join(row._meta.constraints[0].fields))
@@ -115,6 +115,13 @@ def take_turns(engine, leased):
     engine.advance(leased.partition_key, 0.001)
     engine.reset_timeouts(leased.id, leased.token)
     assert engine.fail_ready(put(engine, "c")[0], "reason", "error")
+
+
+def use_many_slots(engine):
+    put(engine, *"defghijk" * 3)
+    leased = [take(engine)[0] for _ in range(30)]
+    assert all(end(engine, one) for one in leased)
+    assert engine.idle_queues([engine]) == set()
 
 
 def use(store, engine):
@@ -161,6 +168,7 @@ def use(store, engine):
     put(measured, "large", payload=json.dumps({"args": ["x" * 99_000], "kwargs": {}}), priority=9)
     for _ in range(6):  # The other tenants run out of jobs.
         assert all(ack_all(measured, take_prefetches(measured, 2, 1, capacity=8)))
+    use_many_slots(store.engine_named(engine.name, cost="runtime", limit=100))
     limited = store.engine_named(engine.name, partition_rate={})
     limited.on_unknown_plans = lambda keys: limited.declare(dict.fromkeys(keys, Plan(RATE)))
     put(limited, "a", "a")

@@ -5,6 +5,7 @@ import threading
 import pytest
 
 from tests.contract.jobs import put
+from tests.health.conftest import findings
 from tests.races.waiting import until
 from tests.starvation.workers import working
 from tests.worker.fakes import running
@@ -15,7 +16,7 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.health.probe import overviews
 from vtrr_django.health.startable import startable_jobs
-from vtrr_django.health.status import queue_notes
+from vtrr_django.health.status import queue_notes, state_summary
 
 
 @pytest.mark.parametrize(
@@ -26,6 +27,14 @@ def test_invalid_settings_are_refused(queue):
         parse({"QUEUES": {"nightly": queue}})
 
 
+@pytest.mark.parametrize(
+    ("more", "slots"),
+    [({"RESERVE": 9}, 12), ({"CELERY_QUEUE": "q"}, 12), ({"RESERVE": 1, "MAX_CONCURRENCY": 4}, 4)],
+)
+def test_the_default_max_concurrency_does_not_lower_it(more, slots):
+    assert parse({"QUEUES": {"q": {"LIMIT": 12, **more}}}).queues["q"].max_concurrency == slots
+
+
 def test_an_engine_that_would_ignore_it_is_refused():
     with pytest.raises(ConfigurationError, match="doesn't support LIMIT"):
         type("Custom", (SQLEngine,), {"limits_queue": False})("q", QueueConfig(limit=3))
@@ -33,11 +42,13 @@ def test_an_engine_that_would_ignore_it_is_refused():
 
 @pytest.mark.stores("sqlite")
 def test_monitoring_does_not_ask_for_workers_beyond_it(make_queue):
-    put((queue := make_queue(LIMIT=3)).engine, *"abcdefg")
+    put((queue := make_queue(LIMIT=3, HEALTH_MAX_WAIT=60)).engine, *"abcdefg")
+    queue.measure("worker")
     for startable in (3, 1, 0):
         [probe] = overviews([queue])
         assert startable_jobs(probe, probe.stats) == startable
-        assert ("its LIMIT of 3" in " ".join(queue_notes(probe))) == (not startable)
+        for text in (queue_notes(probe), state_summary(probe), findings(queue)["age"].sentence):
+            assert ("its LIMIT of 3" in str(text)) == (not startable)
         queue.lease(2)
 
 

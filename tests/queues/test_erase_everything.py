@@ -113,6 +113,7 @@ def use_everything(store, queue, key, admin):
     if store.name == "redis":
         engine.commands.call("HSET", engine.commands.keys["average"], key, "")
         engine.commands.call("HSET", engine.commands.keys["outbox_spared"], f":{key}", "1-0 ")
+        engine.commands.call("ZADD", engine.commands.keys["load"], 9, "So that it is kept up")
     else:
         RuntimeAverage.objects.using(store.alias).create(
             queue=queue.name, partition_key=key, seconds=1
@@ -156,7 +157,7 @@ def test_no_model_or_redis_key_holds_the_tenant(store, make_queue, monkeypatch, 
     queue.measure("worker")
     queue.source.record_inventory()
     runnable = holding(TENANT, dump(store, queue))
-    queue.throttle(3600, TENANT)
+    store.engine_named(queue.name).throttle(TENANT, 3600)  # An old worker leaves entries behind.
     if store.name == "redis":
         interrupt_bulk_enqueue(queue, TENANT, monkeypatch)
 

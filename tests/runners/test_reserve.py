@@ -54,6 +54,22 @@ def test_a_queue_runs_no_more_jobs_than_its_limit(
             assert [runner.finished(one).status for one in waiting] == ["completed"] * 3
 
 
+@pytest.mark.parametrize(
+    "kind", [runners.Worker, runners.OneCeleryTask, runners.SeveralCeleryTasks]
+)
+def test_a_crash_frees_the_limit_before_its_lease_expires(
+    kind, tmp_path, django_db_setup, django_db_blocker
+):
+    plain = {"LIMIT": 2, "LEASE_SECONDS": 600}
+    with django_db_blocker.unblock(), ExitStack() as stack:
+        runner = type(kind.__name__, (kind,), {"slots": 3, "plain": plain})(tmp_path, stack)
+        with runner.running("healthy", partition_key="a"):
+            assert runner.run("bad", ["crash"], partition_key="b").status == "completed"
+            assert [one["timeouts"] for one in runner.attempts("bad")] == [0, 1]
+            if kind.uses_triggers:  # Its own process has survived.
+                assert len(runner.attempts("healthy")) == 1
+
+
 def test_a_celery_worker_warns_if_it_prefetches_triggers(
     tmp_path, django_db_setup, django_db_blocker
 ):

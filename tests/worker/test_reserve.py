@@ -81,7 +81,7 @@ def test_more_busy_slots_than_are_known_make_a_worker_check_for_new_ones(
     tracker.report_slots()
     assert len(tracker.finish_and_lease([], 1, 1, 1, 1)) == 3
     if reported:
-        save_slots(Store(queue.config.database), "new", {queue.name: 4})
+        save_slots(Store(queue.config.database), {(queue.name, "new"): 4})
     assert len(queue.lease(4, "new")) == 4
     assert len(tracker.finish_and_lease([], 1)) == leased
 
@@ -107,7 +107,7 @@ def test_the_sum_has_live_workers_slots_and_the_leases_of_those_that_report_none
     queue = make_queue()
     store = Store(queue.config.database)
     for worker, slots in {"live": 4, "dead": 8, "old release": 16}.items():
-        save_slots(store, worker, {queue.name: slots})
+        save_slots(store, {(queue.name, worker): slots})
     rows = WorkerSighting.objects.using(store.alias).filter(queue=queue.name)
     rows.filter(worker_id="dead").update(seen_at=timezone.now() - timedelta(seconds=16))
     rows.filter(worker_id="old release").update(slots=None, holding=2)

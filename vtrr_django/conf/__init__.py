@@ -296,12 +296,7 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Error
     parsed = {**common, **_parse_keys(value, {**_QUEUE_KEYS, **_ENGINE_OPTIONS}, path, errors)}
     fields = {key.lower(): one for key, one in parsed.items() if key in _QUEUE_KEYS}
     options = {key: one for key, one in parsed.items() if key in _ENGINE_OPTIONS}
-    if fields.get("celery_queue") is not None:
-        # Under Celery, only Celery's retry options apply unless RETRY is set.
-        fields.setdefault("retry", None)
-    if fields.get("limit") is not None:
-        fields.setdefault("prefetch", 1)  # Prefetched jobs would use up the limit without running.
-    config = QueueConfig(**fields, options=options)
+    config = QueueConfig(**_implied_defaults(fields) | fields, options=options)
     comparable = "MAX_CONCURRENCY" in parsed or "MAX_CONCURRENCY" not in value
     if comparable and config.reserve >= config.max_concurrency:
         errors.add(
@@ -323,6 +318,18 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Error
             f"{path}['SOFT_TIME_LIMIT']: Must be less than TIME_LIMIT ({hard:g}), not {soft:g}."
         )
     return config
+
+
+def _implied_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the defaults that depend on a queue's other settings."""
+    defaults: dict[str, Any] = {}
+    if has_triggers := fields.get("celery_queue") is not None:
+        defaults["retry"] = None  # Only Celery's retry options apply.
+    if (limit := fields.get("limit")) is not None:
+        defaults["prefetch"] = 1  # Prefetched jobs would use up the limit without running.
+        if has_triggers or fields.get("reserve"):
+            defaults["max_concurrency"] = max(limit, QueueConfig().max_concurrency)
+    return defaults
 
 
 def _parse_keys(

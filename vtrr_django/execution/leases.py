@@ -126,6 +126,7 @@ class LeaseTracker:
     :func:`fallback_outcome` is saved instead. If that fails too, the lease is left to expire.
 
     Attributes:
+        prefix: The start of its lease tokens, by which they are found if this process dies.
         store_connections: Lends a job's thread the connections for :meth:`save_now`.
         on_wait: Called when the store reports that a rate limit or throttle is holding jobs back.
         before_mark: Called with leases before the worker's shutdown is recorded on them.
@@ -147,7 +148,7 @@ class LeaseTracker:
         self.propagators = source.propagators
         self.worker_id = worker_id
         self.hooks = hooks
-        self._prefix = prefix
+        self.prefix = prefix
         self.store_connections: Callable[[], AbstractContextManager[object]] = nullcontext
         self.on_wait: Callable[[Wait], object] = lambda wait: None
         self.before_mark: Callable[[Collection[Lease]], object] = lambda leases: None
@@ -248,7 +249,7 @@ class LeaseTracker:
         if not finished and not count:
             return []
         outcomes = [lease.outcome or lease.release_outcome() for lease in finished]
-        sizes, prefix = tuple(filter(None, prefetches)), self._prefix + new_prefix()
+        sizes, prefix = tuple(filter(None, prefetches)), self.prefix + new_prefix()
         lease_for = self.worker_id, self.config.lease_seconds
 
         def send(deadline: float = math.inf) -> LeaseReply:

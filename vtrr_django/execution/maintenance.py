@@ -250,17 +250,27 @@ class MaintenanceThread(BackgroundThread):
                 self.ready.set()
         return min((step.due for step in self.steps()), default=math.inf)
 
+    def steps_by_queue(self, name: str) -> dict[LeaseTracker, MaintenanceStep]:
+        """Return one step of each queue that has it."""
+        pairs = zip(self._trackers, self._queues, strict=True)
+        return {tracker: steps[name] for tracker, steps in pairs if name in steps}
+
+    def threads_of_store(self) -> Sequence[MaintenanceThread]:
+        """Return the threads whose steps this one may run. None of them ticks while it does."""
+        return [self]
+
     def _run_together(self, name: str) -> None:
         """Run a step for several queues at once. It stays due for those that need more."""
+        if self.stopping or not any(step.is_due for step in self.steps([name])):
+            return
         now = time.monotonic()
         soon = {
             tracker: step
-            for tracker, steps in zip(self._trackers, self._queues, strict=True)
-            if (step := steps.get(name))
-            and step.due <= now + EARLY * step.interval
-            and not step.outage.failures
+            for thread in self.threads_of_store()
+            for tracker, step in thread.steps_by_queue(name).items()
+            if step.due <= now + EARLY * step.interval and not step.outage.failures
         }
-        if self.stopping or len(soon) <= 1 or not any(step.is_due for step in soon.values()):
+        if len(soon) <= 1:
             return
         self.busy_since = now
         for tracker in in_group(list(soon), lambda group: group.maintain(name)):

@@ -16,6 +16,7 @@ from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.reclaim import overdue_after, reclaim_finding
 from vtrr_django.health.report import Fact, Finding, HealthReport, QueueHealth, Status, finding
 from vtrr_django.health.schedules import schedules_finding
+from vtrr_django.health.status import reached_limit
 from vtrr_django.health.stuck import limits_finding, starving_finding
 from vtrr_django.health.tenants import tenants_finding
 from vtrr_django.health.workers import workers_finding
@@ -162,6 +163,8 @@ def _age(probe: Probe, depth: QueueStats) -> Finding | None:
         f"{paused}The oldest ready job has waited {duration(wait)}, excluding paused tenants "
         f"and rate limits. HEALTH_MAX_WAIT is {duration(limit)}."
     )
+    if reached := reached_limit(probe):
+        message += f" The queue has reached its LIMIT of {reached:,}."
     status: Status = "critical" if wait > limit and not paused else "ok"
     return finding("age", status, message, oldest_wait_seconds=wait, limit_seconds=limit)
 

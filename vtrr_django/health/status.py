@@ -97,6 +97,12 @@ def infer_due(probe: Probe, tenants: Sequence[PartitionStats], *, complete: bool
     return replace(due, held=blocked, rate_limited=by_rate) if certain else due
 
 
+def reached_limit(probe: Probe) -> int | None:
+    """Return the queue's ``LIMIT`` if it keeps ready jobs from starting."""
+    stats, limit = probe.stats, probe.queue.config.limit
+    return limit if stats and stats.ready and limit and stats.leased >= limit else None
+
+
 def state_summary(probe: Probe) -> str:
     """Explain in one line why a queue's jobs are not starting. Otherwise, return ""."""
     state, stats, due = queue_state(probe), probe.stats, _why_waiting(probe)
@@ -112,6 +118,8 @@ def state_summary(probe: Probe) -> str:
         return (
             _rate_summary(rate.rate, probe.limits) if rate else "Waiting tenants are rate limited."
         )
+    if limit := reached_limit(probe):
+        return f"The queue has reached its LIMIT of {limit:,}."
     return "Waiting tenants are paused or at their limit." if state == "blocked" else ""
 
 
@@ -142,7 +150,7 @@ def queue_notes(probe: Probe) -> list[str]:
                 "tenant, raise its limit, or wait for its running jobs to finish."
             )
         )
-    elif stats.ready and (limit := probe.queue.config.limit) and stats.leased >= limit:
+    elif limit := reached_limit(probe):
         note = gettext(
             "This queue has reached its LIMIT of %(limit)s. The next job will start when a running "
             "job finishes."

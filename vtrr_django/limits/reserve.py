@@ -28,7 +28,7 @@ class Reserve:
 
         store = Store(engine.config.database)
         if worker_id is not None:
-            capacity.save_slots(store, worker_id, {engine.name: slots})
+            capacity.save_slots(store, {(engine.name, worker_id): slots})
         self.set_total(capacity.read_slots(store, [engine.name]).total())
 
     def set_total(self, slots: int) -> None:

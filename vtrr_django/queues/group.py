@@ -34,7 +34,7 @@ class LocalGroup:
         self._names = list(self._sources)
         self._engines = [source.queue.engine for source in self._sources.values()]
         self._store = Store(trackers[0].config.database)
-        self._worker_id = trackers[0].worker_id
+        self._worker_ids = {one.name: one.worker_id for one in trackers}
 
     def idle(self) -> set[str]:
         names = self._engines[0].idle_queues(self._engines)
@@ -56,12 +56,12 @@ class LocalGroup:
         return actions[step]() if step in actions else set()
 
     def _report_slots(self) -> set[str]:
-        slots = {one.name: one.reported_slots for one in self._trackers}
-        capacity.save_slots(self._store, self._worker_id, slots)
+        slots = {(one.name, one.worker_id): one.reported_slots for one in self._trackers}
+        capacity.save_slots(self._store, slots)
         totals = capacity.read_slots(self._store, self._names)
         for name, source in self._sources.items():
             source.reserve.set_total(totals[name])
-        return set(slots)
+        return set(self._names)
 
     def _reclaim(self) -> set[str]:
         for name in (names := self.idle()):
@@ -86,7 +86,9 @@ class LocalGroup:
     def _measure(self) -> set[str]:
         recorders = {name: source.queue.recorder for name, source in self._sources.items()}
         reports = {
-            name: StatsReport(holding=one.holding(), counted=one.take(), worker_id=self._worker_id)
+            name: StatsReport(
+                holding=one.holding(), counted=one.take(), worker_id=self._worker_ids[name]
+            )
             for name, one in recorders.items()
         }
         saved: set[str] = set()

@@ -93,7 +93,10 @@ class LocalSource(JobSource):
 
         if step == "inventory":
             return not other_stores.has_recent_inventory(self.queue.engine, interval)
-        return Writer(self.name, Store(self.config.database)).claim_pruning(interval)
+        try:
+            return Writer(self.name, Store(self.config.database)).claim_pruning(interval)
+        except StoreUnavailable:
+            return True  # Pruning doesn't need the statistics, and reports its own errors.
 
     def report_slots(self, worker_id: str, slots: int) -> None:
         self.reserve.report(self.queue.engine, worker_id, slots)

@@ -21,14 +21,12 @@ _SAVE: Final = Upsert(
 )
 
 
-def save_slots(store: Store, worker_id: str, slots: Mapping[str, int]) -> None:
-    """Record how many jobs a worker can run at once, for each of these queues."""
+def save_slots(store: Store, slots: Mapping[tuple[str, str], int]) -> None:
+    """Record how many jobs workers can run at once, by queue and worker id."""
 
     def work(cursor: Cursor) -> None:
         now = cursor.now()
-        _SAVE.run(
-            cursor, [(name, worker_id, now, slots[name], now, 0, 0) for name in sorted(slots)]
-        )
+        _SAVE.run(cursor, [(*key, now, slots[key], now, 0, 0) for key in sorted(slots)])
 
     store.transact(work, durable=False)
 

@@ -130,7 +130,7 @@ def test_nothing_is_random_and_one_file_reads_the_clock(name):
 NUMBERS = re.compile(
     r"#|\d|tonumber\(|call\('(?:HLEN|ZCARD)'|(?:current_)?virtual_time|a\.expires|a\.created|"
     r"(?:adoptions|precedence|tick|removed|ran|one|timeouts|length|part\.leased|foreign|now|"
-    r"slot|jobs|runtime|job\.bytes|waiting)\b"
+    r"slot|jobs|runtime|job\.bytes|waiting|rank|idle_rank|eligible)\b"
 )
 
 

@@ -198,6 +198,7 @@ def _retry_a_refused_step(self):
 
 
 STEPS = {
+    "crash": lambda self: os._exit(1),
     "retry a refused step": _retry_a_refused_step,
     "resume": _resume,
     "step": lambda self: current_job().step("one", int),

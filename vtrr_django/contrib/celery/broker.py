@@ -22,6 +22,9 @@ CALL: Final = "call"
 WAKEUP: Final = "vtrr_wakeup"
 """The header of a trigger for jobs that a rate limit held back. It identifies the trigger."""
 
+CRASHED: Final = "vtrr_crashed"
+"""The header of a trigger that follows a crash. It has the prefix of the lost leases' tokens."""
+
 UNRECORDED: Final = 1
 """The ``WAKEUP`` header of a trigger that is not recorded in the database."""
 

@@ -92,10 +92,13 @@ def slot_limits(snapshot: Snapshot, tenant: PartitionStats) -> Iterator[Reason]:
     elif is_at_limit or (
         config.reserve and tenant.leased and 0 < snapshot.free_slots <= config.reserve
     ):
+        hint = gettext("Add workers and raise MAX_CONCURRENCY, or lower RESERVE.")
+        if config.limit is not None and config.limit <= config.max_concurrency:
+            hint = gettext("Raise LIMIT, or lower RESERVE.")
         yield Reason(
             code="reserve",
             message=gettext("This tenant has running jobs, and the last workers are reserved."),
-            hint=gettext("Add workers and raise MAX_CONCURRENCY, or lower RESERVE."),
+            hint=hint,
         )
 
 

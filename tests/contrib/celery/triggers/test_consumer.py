@@ -13,6 +13,7 @@ import pytest
 from django.db import connection
 from django.test import override_settings
 
+from tests.contract.jobs import put
 from tests.contrib.celery.triggers.consumers import stop_consumers
 from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.worker.fakes import MemorySource
@@ -75,13 +76,52 @@ def test_the_maintenance_of_many_queues_uses_one_connection(queue, monkeypatch):
         used[self.name] = connection.connection
 
     monkeypatch.setattr(type(queue.source), "reclaim_before", reclaim_before)
-    queues = {name: {"CELERY_QUEUE": name, "RECLAIM_INTERVAL": 0.1} for name in "abc"}
+    queues = {queue.name + name: {"CELERY_QUEUE": name, "RECLAIM_INTERVAL": 0.1} for name in "abc"}
     with override_settings(VTRR={"QUEUES": queues}):
         for name in queues:
+            put(get_queue(name).engine, "a")
             consumer.get_consumer(get_queue(name)).start()
         until(lambda: len(used) == len(queues), "each queue's maintenance")
-        assert used["a"] is used["b"] is used["c"]
+        assert len(set(used.values())) == 1
         stop_consumers()
+
+
+def test_idle_queues_are_maintained_together(queue, monkeypatch):
+    reclaim_one = mock.Mock(return_value=0)
+    monkeypatch.setattr(type(queue.source), "reclaim_before", reclaim_one)
+    queues = {queue.name + name: {"CELERY_QUEUE": name, "RECLAIM_INTERVAL": 600} for name in "abc"}
+    with override_settings(VTRR={"QUEUES": queues}):
+        consumers = [consumer.get_consumer(get_queue(name)) for name in queues]
+        steps = [step for one in consumers for step in one.maintenance.steps(["reclaim"])]
+        for one in consumers:
+            one.start()
+        with consumers[0].maintenance.guard:
+            for step in steps:
+                step.due = 0.0
+        until(lambda: all(step.due for step in steps), "each queue's maintenance")
+        stop_consumers()
+    assert not reclaim_one.called
+    assert len({one.renewer.guard for one in consumers}) == 1
+    assert len({one.tracker.monitor.guard for one in consumers}) == 1
+
+
+@pytest.mark.parametrize(
+    ("limit", "options", "status"),
+    [
+        (1, {"time_limit": 9}, "failed"),
+        (1, {}, "completed"),
+        (None, {"time_limit": 9}, "completed"),
+    ],
+)
+def test_a_retry_may_not_keep_its_lease_under_a_limit(settings, queue, limit, options, status):
+    settings.VTRR = {"QUEUES": {queue.name: {"CELERY_QUEUE": "limited", "LIMIT": limit}}}
+
+    @queue.task
+    def job(self: Any) -> None:
+        if not self.request.retries:
+            raise self.retry(countdown=600, **options)
+
+    assert queue.find(job.enqueue(partition_key="a")).status == status
 
 
 def test_no_lease_is_held_when_a_trigger_is_interrupted(queue, monkeypatch):

@@ -66,6 +66,10 @@ class CeleryMaintenanceThread(MaintenanceThread):
         for step in self.steps(["finish"]):
             replace(step, action=finish).try_run()
 
+    def threads_of_store(self) -> list[MaintenanceThread]:
+        threads = (consumer.maintenance for consumer in _consumers.copy().values())
+        return [one for one in threads if one.guard is self.guard and one.is_alive()]
+
     def tick(self) -> float:
         if self._unsent and self._resend_at <= time.monotonic():
             self._resend_at = time.monotonic() + RETRY_SECONDS

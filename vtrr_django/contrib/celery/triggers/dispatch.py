@@ -10,6 +10,7 @@ from typing import Any, Final
 from celery.exceptions import CeleryError
 
 from vtrr_django.contrib.celery.broker import (
+    CRASHED,
     KIND,
     RETRY_POLICY,
     TRIGGER,
@@ -135,10 +136,12 @@ class TriggerSender(ABC):
             return False
         return True
 
-    def send_later(self, pause: float, wakeup: int | None = None) -> bool:
+    def send_later(
+        self, pause: float, wakeup: int | None = None, crashed: str | None = None
+    ) -> bool:
         """Send a trigger that arrives in ``pause`` seconds. Return False if that failed."""
         try:
-            self._apply(self.task(), None, wakeup, countdown=pause)
+            self._apply(self.task(), None, wakeup, crashed, countdown=pause)
         except Exception as error:  # noqa: BLE001 - the caller sends it again
             self._log_error(error)
             return False
@@ -180,11 +183,19 @@ class TriggerSender(ABC):
         # Celery applies one time limit to all the jobs that a trigger runs.
         return {} if hard is None or not drain else {"time_limit": hard + drain + 1}
 
-    def _apply(self, task: Any, producer: Any, wakeup: int | None = None, **options: Any) -> None:
+    def _apply(
+        self,
+        task: Any,
+        producer: Any,
+        wakeup: int | None = None,
+        crashed: str | None = None,
+        **options: Any,
+    ) -> None:
+        headers = {KIND: TRIGGER, WAKEUP: wakeup, CRASHED: crashed}
         options |= self._options(task)
         task.apply_async(
             queue=self._queue.config.celery_queue,
-            headers={KIND: TRIGGER} if wakeup is None else {KIND: TRIGGER, WAKEUP: wakeup},
+            headers={name: value for name, value in headers.items() if value is not None},
             producer=producer,
             retry=True,
             retry_policy=RETRY_POLICY,

@@ -8,15 +8,17 @@ from billiard.exceptions import Terminated, WorkerLostError
 from celery.app.task import Context
 from celery.worker.request import Request
 
-from vtrr_django.contrib.celery.broker import KIND, RETRIED, TRIGGER, WAKEUP
+from vtrr_django.contrib.celery.broker import CRASHED, KIND, RETRIED, TRIGGER, WAKEUP
 from vtrr_django.contrib.celery.internals import exception_of, skip_timers
 from vtrr_django.contrib.celery.triggers.calls import is_call
+from vtrr_django.contrib.celery.triggers.crashes import KILL_SECONDS, token_prefix
 from vtrr_django.domain.periodic.beat_tasks import shared_trigger
 
 NO_LIMIT: Final = 10**9
 """A time limit that is never reached. None would select the worker's default."""
 
-_KEPT_FIELDS = {*vars(Context), "lang", "task", "argsrepr", "kwargsrepr", "compression", WAKEUP}
+_KEPT_FIELDS = {*vars(Context), "lang", "task", "argsrepr", "kwargsrepr", "compression"}
+_KEPT_FIELDS |= {WAKEUP, CRASHED}
 _KEPT_FIELDS -= {"headers", "stamped_headers", "stamps"}
 
 
@@ -65,6 +67,8 @@ class TriggerRequest(Request):  # type: ignore[misc]
         if dispatcher is not None:
             dispatcher.dispatch(1)
             dispatcher.send_after_crash()
+            if self.task.vtrr_queue.config.limit is not None:
+                dispatcher.send_later(KILL_SECONDS, crashed=token_prefix(self.id, self.worker_pid))
 
 
 class SharedRequest(TriggerRequest):

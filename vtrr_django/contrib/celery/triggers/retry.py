@@ -31,7 +31,7 @@ from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.unique_keys import RUNNING as RUNNING_KEY
 from vtrr_django.domain.leasing.suspects import is_suspect
 from vtrr_django.domain.values import Duration, as_seconds
-from vtrr_django.exceptions import Retry, StoreUnavailable
+from vtrr_django.exceptions import ConfigurationError, Retry, StoreUnavailable
 from vtrr_django.execution import error_text
 from vtrr_django.execution.context import check_same_arguments, retry_after, seconds_until
 from vtrr_django.execution.leases import Lease, LeaseTracker
@@ -89,6 +89,7 @@ class RetryMixin:
             Retry: The job will run again. This is Celery's class or ours.
             MaxRetriesExceededError: No retries are left and ``exc`` was not given.
             ValidationError: The arguments differ from the job's.
+            ConfigurationError: The queue has a ``LIMIT``, and an option needs a Celery message.
         """
         celery_retry = super().retry  # type: ignore[misc]
         countdown = as_seconds(countdown)
@@ -98,6 +99,7 @@ class RetryMixin:
         check_same_arguments(attempt.job, args, kwargs)
         if attempt.pending_retry is None:
             _check_retries_left(attempt, exc, max_retries)
+            _check_options(attempt, options)
             if countdown is None:
                 countdown = float(attempt.task.default_retry_delay or 0)
             options |= {
@@ -127,6 +129,15 @@ def _check_retries_left(
             f"{limit})."
         )
         raise attempt.given_up
+
+
+def _check_options(attempt: CeleryAttempt, options: dict[str, Any]) -> None:
+    names = list(filter(options.get, _MESSAGE_OPTIONS))
+    if names and attempt.lease.tracker.config.limit is not None:
+        raise ConfigurationError(
+            f"Queue {attempt.job.queue!r} has a LIMIT, so retry() cannot take {', '.join(names)}. "
+            "Such a retry keeps its lease while it waits, which would block other tenants' jobs."
+        )
 
 
 def _prepare(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext
@@ -17,6 +18,7 @@ from vtrr_django.contrib.celery.gate import Gate, Slot, gate, longest_wait
 from vtrr_django.contrib.celery.internals import is_terminating
 from vtrr_django.contrib.celery.prefork_gate import PreforkGate
 from vtrr_django.contrib.celery.triggers.consumer import Consumer, get_consumer
+from vtrr_django.contrib.celery.triggers.crashes import end_lost_leases, token_prefix
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.retry import postpone_message, resume_lease
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, TASK, CeleryAttempt
@@ -120,6 +122,16 @@ class _Trigger:
                 self._send_next()
         _report_to_celery(attempt, outcome)
 
+    def _handle_crashes(self) -> None:
+        """End a crashed process's leases, and make it possible to find this one's."""
+        if pool.is_prefork():
+            self._tracker.prefix = token_prefix(self._task.request.id, os.getpid())
+        try:
+            self._tracker.hooks.before_store()
+            end_lost_leases(self._task.vtrr_queue, self._task.request)
+        except Exception as error:  # noqa: BLE001 - the leases expire instead
+            self._tracker.outage.failed(error)
+
     def _can_run(self, task: Any, lease: Lease) -> bool:
         """Return whether the hooks and time limits of this trigger's task are right for a job."""
         if lease.job.metadata is not None and integrations.django_tasks().has_own_limits(lease.job):
@@ -148,6 +160,8 @@ class _Trigger:
         raise Ignore
 
     def _first_lease(self, retried: Mapping[str, Any] | None) -> Lease | None:
+        if self._tracker.config.limit is not None and not self._eager:
+            self._handle_crashes()
         if self._gate is not None and not self._gate.enter(self._slot):
             self._pass_on(self._gate, retried)
             return None

@@ -5,7 +5,7 @@
 -- that can start a job, sorted by tag and then head.
 
 -- Insert partition "own" into "waiting".
-CREATE FUNCTION vtrr_v_insert(waiting int[], tags float8[], heads text[], own int)
+CREATE FUNCTION vtrr_v_add_waiting(waiting int[], tags float8[], heads text[], own int)
 RETURNS int[] LANGUAGE plpgsql AS $$
 DECLARE
     low int := 1;
@@ -44,7 +44,7 @@ BEGIN
         next_jobs[own] := array_position(jobs.owners, own);
         heads[own] := jobs.ids[next_jobs[own]];
         IF heads[own] IS NOT NULL AND COALESCE(rooms[own] > 0, true) THEN
-            waiting := vtrr_v_insert(waiting, tags, heads, own);
+            waiting := vtrr_v_add_waiting(waiting, tags, heads, own);
         END IF;
     END LOOP;
 END $$;
@@ -159,7 +159,7 @@ BEGIN
         next_jobs[own] := array_position(jobs.owners, own, job + 1);
         heads[own] := jobs.ids[next_jobs[own]];
         IF heads[own] IS NOT NULL AND COALESCE(taken[own] < rooms[own], true) THEN
-            waiting := vtrr_v_insert(waiting, tags, heads, own);
+            waiting := vtrr_v_add_waiting(waiting, tags, heads, own);
         END IF;
     END LOOP;
     precedences := jobs.precedences;
