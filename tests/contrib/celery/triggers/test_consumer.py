@@ -84,6 +84,8 @@ def test_the_maintenance_of_many_queues_uses_one_connection(queue, monkeypatch):
         until(lambda: len(used) == len(queues), "each queue's maintenance")
         assert len(set(used.values())) == 1
         stop_consumers()
+        for name in queues:
+            get_queue(name).purge()
 
 
 def test_idle_queues_are_maintained_together(queue, monkeypatch):

@@ -135,7 +135,7 @@ BEGIN
         END IF;
         IF holders IS NOT NULL THEN
             tenant.held_slots := COALESCE((holders -> tenant.partition_key)::int, 0);
-        ELSIF measured THEN
+        ELSIF measured AND NOT (config -> 'counted' ? tenant.partition_key) THEN
             tenant.held_slots := vtrr_v_recount(config, tenant.partition_key, tenant.held_slots);
         END IF;
         tenants[own] := tenant;

@@ -64,6 +64,9 @@ BEGIN
     finished := vtrr_v_finish(config, request -> 'outcomes', leases);
     unsure := finished.freed;
     IF leases THEN
+        IF (config -> 'measured')::boolean THEN  -- vtrr_v_charge() has just counted their slots.
+            config := config || jsonb_build_object('counted', finished.freed);
+        END IF;
         leased := vtrr_v_lease(config, request, arrivals, NOT finished.locks_partitions);
         jobs := leased.jobs;
         result := leased.result;
