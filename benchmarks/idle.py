@@ -24,8 +24,7 @@ def _library(name: str, count: int, checkout: str = "") -> Library:
 def _run(bench: Bench, deployment: Deployment) -> Measurements:
     call, seconds, jobs = deployment.producer.call, bench.size(60), bench.size(20)
     with deployment.worker(concurrency=4):
-        call("send_to_each_queue")
-        deployment.all_reports(1)
+        deployment.all_reports(call("send_to_each_queue"))
         time.sleep(bench.size(SETTLE_SECONDS))
         before, _ = call("read_counters")
         time.sleep(seconds)

@@ -15,16 +15,17 @@ send_timed, work = vtrr.send_timed, vtrr.work
 
 def report_progress(self: Any) -> None:
     self.progress(1, 2)
-    jobs.stamp()
+    jobs.sleep(0.7)  # The worker saves it meanwhile.
 
 
 _tasks = [get_queue(name).task(report_progress) for name in settings.VTRR["QUEUES"]]
 
 
-def send_to_each_queue() -> None:
+def send_to_each_queue() -> int:
     for task in _tasks:
         task.enqueue(partition_key="small")
     connection.close()  # This makes the server count its transactions now.
+    return len(_tasks)
 
 
 def read_counters() -> list[int]:

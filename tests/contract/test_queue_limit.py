@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.contract.jobs import LEASE_SECONDS, end, outcome, put, take, take_prefetches
+from tests.contract.jobs import LEASE_SECONDS, end, exchange, outcome, put, take, take_prefetches
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.leasing.request import LeaseRequest
 
@@ -48,3 +48,14 @@ def test_a_reserve_is_a_part_of_it(store):
     assert len(take_prefetches(engine, *[1] * 8, capacity=8)) == 2
     put(engine, *"bc")
     assert [job.partition_key for job in take_prefetches(engine, 1, 1, capacity=8)] == ["b"]
+
+
+def test_the_end_of_a_throttle_does_not_keep_waking_workers_while_it_is_reached(store):
+    engine = store.engine(limit=1)
+    put(engine, *"ab")
+    [job] = take(engine)
+    engine.throttle("b", 5)
+    store.advance(engine.name, 6)
+    assert exchange(engine).wait is None
+    end(engine, job)
+    assert len(take(engine)) == 1

@@ -16,7 +16,9 @@ from tests.contract.stores import SQL_STORES
 from tests.races.waiting import until
 from tests.starvation.workers import working
 from tests.worker.fakes import running
+from vtrr_django import current_job, get_queue
 from vtrr_django.connections import DjangoHooks
+from vtrr_django.contrib.celery.fair.feeds import Feed, skip_idle
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.maintenance import STEPS, MaintenanceThread
@@ -92,6 +94,16 @@ class TestPolling:
             store.advance(queues[1].name, 600)
             store.lapse(queues[2].name, "dead")
             until(lambda: sorted(ran) == ["due", "expired", "new"], "the jobs")
+
+    @pytest.mark.stores("sqlite")
+    def test_make_fair_only_polls_the_queues_that_have_work(self, make_queues):
+        feeder = mock.Mock(worker_id="worker", hooks=NoHooks())
+        feeds = [Feed(queue, feeder, mock.Mock()) for queue in make_queues(*[{}] * 4)]
+        for feed in feeds[1:]:  # The first has been woken.
+            feed.poll_at = 1.0
+        put(feeds[1].queue.engine, "a")
+        assert skip_idle(feeds) == feeds[2:]
+        assert [feed.poll_at > 1.0 for feed in feeds] == [False, False, True, True]
 
     @pytest.mark.stores(*SQL_STORES)
     @pytest.mark.parametrize("waiting", ["", "bb"], ids=["empty", "at its limit"])
@@ -209,6 +221,8 @@ def test_progress_in_thirty_queues_needs_few_connections(store, make_queues):
 
     def report(self):
         self.progress(1, 2)
+        job = current_job()
+        until(lambda: get_queue(job.queue).find(job.id).progress, "the saved progress")
         done.append(Counter(one.alias for one in opened.copy() if one.connection is not None))
 
     for queue in queues:

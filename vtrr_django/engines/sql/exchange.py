@@ -78,7 +78,7 @@ class Exchange:
             with self.report_errors(any(done)):
                 reply = self.run(replace(request, outcomes=()))
             return replace(reply, accepted=done)
-        if request.count and not arrivals.paused and not leased.jobs:
+        if request.count and not (arrivals.paused or leased.jobs or leased.at_limit):
             with self.report_errors(any(done)):
                 self._retry_lease(leased, arrivals, replace(request, outcomes=()))
         if request.passes_lock and request.count and not leased.jobs:
@@ -88,7 +88,7 @@ class Exchange:
                 self.slot_repair.after_lease(len(request.prefetches or leased.jobs))
         if self.config.limit is not None and sum(done) > request.count:
             self.partitions.notifier.send()  # Another worker can use the room.
-        wait = arrivals.wait(leased.waits, has_jobs=bool(leased.jobs))
+        wait = None if leased.at_limit else arrivals.wait(leased.waits, has_jobs=bool(leased.jobs))
         return LeaseReply(done, leased.jobs, wait, leased.busy_slots, self._positions.are_needed)
 
     def charge(self, job: EndedJob) -> None:
@@ -137,7 +137,9 @@ class Exchange:
         if result is not None:
             if jobs := list(map(ReadyJob._make, reply["jobs"] or ())):
                 leased.jobs = self.leaser.leased_jobs(jobs, data["prefix"], request, jobs[0].now)
-            leased.contended = reply["has_eligible"] and not leased.kept_free
+            leased.contended = reply["has_eligible"] and not (
+                leased.kept_reserve or leased.at_limit
+            )
             self._update_positions(positions, reply["positions"], leased)
         if reply["batches"]:
             self.finisher.history.members.report(set(reply["batches"]))
@@ -170,7 +172,7 @@ class Exchange:
             if not leasing or arrivals.is_empty:
                 return _Transaction([], LeaseResult(), arrivals)
             if self.is_at_limit():
-                return _Transaction([], LeaseResult(kept_free=True), arrivals)
+                return _Transaction([], LeaseResult(at_limit=True), arrivals)
         work = partial(self._finish_and_lease, request=request, arrivals=arrivals)
         finished, leased = self.store.transact(work, has_waited=has_waited)
         partitions.stuck.log()
@@ -203,7 +205,7 @@ class Exchange:
         if outcomes:
             self.partitions.before_lease(cursor, finished)
         if not request.count:
-            return finished, LeaseResult(kept_free=True)
+            return finished, LeaseResult(at_limit=True)
         has_charged = finished.ended and self.config.cost == "runtime"
         return finished, self.leaser.lease(cursor, request, arrivals, may_wait=not has_charged)
 
@@ -218,7 +220,7 @@ class Exchange:
         # A rate makes most leases empty, and a sweep (a search for wrongly inactive partitions)
         # would read every blocked one each time. In a test's transaction, only sweeps activate.
         leased, swept = first, False
-        held_back = leased.waits or arrivals.blocked_for is not None or leased.kept_free
+        held_back = leased.waits or arrivals.blocked_for is not None or leased.kept_reserve
         may_sweep = self.store.in_transaction or not held_back
         for _ in range(_EMPTY_ROUNDS):
             if not (leased.deactivated or leased.waits or leased.contended):

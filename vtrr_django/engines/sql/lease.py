@@ -71,15 +71,17 @@ class LeaseResult:
     Partitions are *active* if they can run a job. ``waits`` has the microseconds for which a rate
     or throttle blocks each, and ``unknown_plans`` those whose rate and limit must be looked up.
     ``period`` counts the resets of virtual time. ``contended`` means that other transactions had
-    locked the active partitions, and ``kept_free`` that ``RESERVE`` or ``LIMIT`` kept a slot free.
-    ``compared_loads`` means that it relied on the partitions' stored numbers of slots.
+    locked the active partitions, and ``kept_reserve`` that ``RESERVE`` kept a slot free.
+    ``at_limit`` means that ``LIMIT`` allowed no job, and ``compared_loads`` that the lease relied
+    on the partitions' stored numbers of slots.
     """
 
     jobs: list[LeasedJob] = field(default_factory=list)
     period: int = 0
     busy_slots: int = 0
     has_limits: bool = False
-    kept_free: bool = False
+    kept_reserve: bool = False
+    at_limit: bool = False
     compared_loads: bool = False
     contended: bool = False
     activated: list[str] = field(default_factory=list)
@@ -138,7 +140,7 @@ class Leaser:
             fetch_last_tag=partial(last_tag, cursor, self.name),
         )
         picker.pick(candidates, request.count)
-        result.kept_free = picker.kept_reserve
+        result.kept_reserve = picker.kept_reserve
         result.jobs = self._mark_leased(cursor, picker, now, request)
         self._save_partitions(cursor, candidates, now, result)
         return picker.picks

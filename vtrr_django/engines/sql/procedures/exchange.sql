@@ -24,7 +24,7 @@ BEGIN
         END IF;
     END IF;
     IF config ? 'queue_limit' AND vtrr_v_queue_room(config) = 0 THEN
-        RETURN '{"kept_free": true}';
+        RETURN '{"at_limit": true}';
     END IF;
     RETURN NULL;
 END $$;

@@ -157,7 +157,7 @@ BEGIN
     IF config ? 'queue_limit' THEN
         slots := slots[:vtrr_v_queue_room(config)];
         IF slots = '{}' THEN
-            result := '{"kept_free": true}';
+            result := '{"at_limit": true}';
             RETURN;
         END IF;
     END IF;
@@ -188,7 +188,7 @@ BEGIN
         still_active := saved.still_active;
         result := jsonb_strip_nulls(jsonb_build_object(
             'busy_slots', candidates.busy, 'compared_loads', candidates.compared_loads,
-            'kept_free', picked.kept_free, 'waits', saved.waits,
+            'kept_reserve', picked.kept_reserve, 'waits', saved.waits,
             'deactivated', saved.deactivated, 'unknown_plans', saved.unknown_plans
         ));
     END IF;

@@ -64,12 +64,12 @@ END $$;
 
 -- Choose a job for each of "slots". "jobs" has the first "most" of each partition.
 --
--- "seqs" and "owners" have an element for each chosen job. "kept_free" means that no partition may
--- have the next slot, which is reserved. The other results are the partitions' new values.
+-- "seqs" and "owners" have an element for each chosen job. "kept_reserve" means that no partition
+-- may have the next slot. The other results are the partitions' new values.
 CREATE FUNCTION vtrr_v_pick(
     measured boolean, slots int[], first_reserved int, current_tag float8,
     tenants anyarray, rooms bigint[], jobs record, most int,
-    OUT seqs bigint[], OUT owners int[], OUT kept_free boolean, OUT waiting int[],
+    OUT seqs bigint[], OUT owners int[], OUT kept_reserve boolean, OUT waiting int[],
     OUT tags float8[], OUT leased_tags float8[], OUT held int[], OUT taken int[],
     OUT heads text[], OUT next_jobs int[], OUT precedences smallint[]
 ) LANGUAGE plpgsql AS $$
@@ -104,8 +104,8 @@ BEGIN
                 waiting, vtrr_v_other_slots(held, pairs, slot), shares, quick,
                 slot >= first_reserved
             );
-            kept_free := place IS NULL;
-            EXIT WHEN kept_free;
+            kept_reserve := place IS NULL;
+            EXIT WHEN kept_reserve;
         END IF;
         own := waiting[place];
         job := next_jobs[own];
