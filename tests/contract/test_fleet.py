@@ -131,6 +131,7 @@ class TestBesideAnOlderWorker:
         put(engine, *[*tenants(9), "hidden"] * 9)
         first, *others = [job for job in take(engine, 30) if job.partition_key == "hidden"]
         end(engine, first, runtime=5.0)
+        engine.set_partition("hidden", share=0.5)  # Now it seems to be the most loaded.
         ack_all(store.engine_named(engine.name), others)
         return engine
 

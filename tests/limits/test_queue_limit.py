@@ -79,11 +79,12 @@ def test_an_upload_waits_for_no_nightly_job(make_queues):
 
 @pytest.mark.extended
 @pytest.mark.stores("postgres", "redis")
-def test_a_worker_is_woken_when_another_makes_room(make_queue):
+def test_a_worker_is_woken_when_another_makes_room(make_queue, monkeypatch):
+    monkeypatch.setattr("vtrr_django.execution.listening.QUIET_SECONDS", 3600)
     queue, started = make_queue(LIMIT=1), threading.Event()
     queue.task(lambda self: started.set(), name="start").queue("a", [{}] * 2)
     [job] = queue.lease()
     with running([queue], hooks=DjangoHooks(), poll_interval=600, backoff_interval=600):
         assert not started.wait(1)
         queue.ack(job)
-        until(started.is_set, "the second job")
+        until(started.is_set, "the second job", 30)

@@ -83,17 +83,23 @@ class TestPolling:
         assert calls["idle"] < 2 * (states[0].empty_polls - polls)
 
     def test_it_finds_new_jobs_due_jobs_and_expired_leases(self, store, make_queues):
-        queues, ran = make_queues(*[{"NOTIFY": False, "RECLAIM_INTERVAL": 600}] * 4), []
-        tasks = [queue.task(lambda self, why: ran.append(why), name="t") for queue in queues]
-        tasks[1].enqueue("due", partition_key="a", delay=600)
-        tasks[2].enqueue("expired", partition_key="a")
-        queues[2].lease(1, "dead")
+        queues, starts = make_queues(*[{"NOTIFY": False, "RECLAIM_INTERVAL": 600}] * 30), []
+        new, due, expired = (
+            queue.task(lambda self: starts.append(states[0].empty_polls), name="t")
+            for queue in queues[5::10]
+        )
+        due.enqueue(partition_key="a", delay=600)
+        expired.enqueue(partition_key="a")
+        expired.owner.lease(1, "dead")
         with running(queues, hooks=DjangoHooks()) as run:
-            until(lambda: all(one.empty_polls > 3 for one in run.internals.fetcher.queues), "polls")
-            tasks[3].enqueue("new", partition_key="a")
-            store.advance(queues[1].name, 600)
-            store.lapse(queues[2].name, "dead")
-            until(lambda: sorted(ran) == ["due", "expired", "new"], "the jobs")
+            states = run.internals.fetcher.queues
+            until(lambda: all(one.empty_polls > 3 for one in states), "some polls")
+            new.enqueue(partition_key="a")
+            store.advance(due.owner.name, 600)
+            store.lapse(expired.owner.name, "dead")
+            polls = states[0].empty_polls
+            until(lambda: len(starts) == 3, "the jobs")
+        assert max(starts) - polls < 10
 
     @pytest.mark.stores("sqlite")
     def test_make_fair_only_polls_the_queues_that_have_work(self, make_queues):
