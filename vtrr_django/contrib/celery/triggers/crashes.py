@@ -24,7 +24,7 @@ def token_prefix(trigger_id: str, pid: int | None) -> str:
 
 def end_lost_leases(queue: Queue, request: Any) -> None:
     """Reclaim the leases that a trigger names, exactly as if they had expired."""
-    prefix = request.get(CRASHED) or (request.headers or {}).get(CRASHED)
+    prefix = request.get(CRASHED) or (request.headers or {}).get(CRASHED, "")
 
     def reclaim(deadline: float) -> None:
         leases = queue.engine.leases_with_prefix(prefix)
