@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import Protocol, cast
 
+from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.engines.sql.lookups import first_values
 from vtrr_django.execution import maintenance
 from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.limits.reserve import Reserve
 from vtrr_django.models import StopRequest
 from vtrr_django.models.batches import BATCH
 from vtrr_django.models.tables import LOCK
@@ -18,8 +20,14 @@ from vtrr_django.stats import capacity
 from vtrr_django.stats.idle import needing_no_pruning, save_idle
 from vtrr_django.stats.writer import StatsReport
 
-if TYPE_CHECKING:
-    from vtrr_django.queues.source import LocalSource
+
+class _Source(Protocol):
+    """What a group needs of a ``LocalSource``."""
+
+    queue: BaseQueue
+    reserve: Reserve
+
+    def with_grace(self, operation: Callable[[float], None]) -> None: ...
 
 
 class LocalGroup:
@@ -30,7 +38,7 @@ class LocalGroup:
 
     def __init__(self, trackers: Sequence[LeaseTracker]) -> None:
         self._trackers = trackers
-        self._sources = {one.name: cast("LocalSource", one.source) for one in trackers}
+        self._sources = {one.name: cast("_Source", one.source) for one in trackers}
         self._names = list(self._sources)
         self._engines = [source.queue.engine for source in self._sources.values()]
         self._store = Store(trackers[0].config.database)
