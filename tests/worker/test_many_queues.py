@@ -12,7 +12,6 @@ from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
 from tests.contract.jobs import put, take
-from tests.contract.stores import SQL_STORES
 from tests.races.waiting import until
 from tests.starvation.workers import working
 from tests.worker.fakes import running
@@ -91,7 +90,7 @@ class TestPolling:
         due.enqueue(partition_key="a", delay=600)
         expired.enqueue(partition_key="a")
         expired.owner.lease(1, "dead")
-        with running(queues, hooks=DjangoHooks()) as run:
+        with running(queues, hooks=DjangoHooks(), poll_interval=0.2, backoff_interval=0.2) as run:
             states = run.internals.fetcher.queues
             until(lambda: all(one.empty_polls > 3 for one in states), "some polls")
             new.enqueue(partition_key="a")
@@ -111,7 +110,20 @@ class TestPolling:
         assert skip_idle(feeds) == feeds[2:]
         assert [feed.poll_at > 1.0 for feed in feeds] == [False, False, True, True]
 
-    @pytest.mark.stores(*SQL_STORES)
+    @pytest.mark.stores("sqlite")
+    def test_sqlites_lock_is_only_checked_while_a_lease_depends_on_it(self, store, calls):
+        engine = store.engine(cost="runtime")
+        calls.watch(engine.store, "transact")
+        assert (take(engine), calls["transact"]) == ([], 0)
+        put(engine, "a")
+        take(engine)
+        calls.clear()
+        changes = engine.store.read("SELECT total_changes()")
+        assert (take(engine), calls["transact"]) == ([], 1)
+        assert engine.store.read("SELECT total_changes()") == changes
+        assert engine.idle_queues([engine]) == set()
+
+    @pytest.mark.stores("postgres", "mariadb")
     @pytest.mark.parametrize("waiting", ["", "bb"], ids=["empty", "at its limit"])
     def test_an_empty_lease_takes_no_lock(self, store, waiting):
         engine = store.engine(cost="runtime", limit=1 if waiting else None)

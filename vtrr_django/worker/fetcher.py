@@ -351,6 +351,7 @@ class Fetcher:
         for other in quiet:
             if other is not queue:
                 self._back_off(other)
+                other.share.last_turn = self._turns  # Its next poll must not overtake a job.
         return quiet
 
     def _choose(self, executor: ExecutorState, now: float) -> PollState | None:

@@ -47,6 +47,7 @@ class Arrivals:
     Attributes:
         paused: Whether the queue is paused or throttled.
         is_empty: Whether no job can be leased, and nothing needs to be updated first.
+        has_leases: Whether any job is leased.
         has_due, has_expired: Whether a scheduled job is due, and whether a lease has expired.
         jobs: The partition key of each new job, by its primary key.
         outdated: Those jobs' partitions whose rows don't show that job as ready or next.
@@ -59,6 +60,7 @@ class Arrivals:
 
     paused: bool = False
     is_empty: bool = False
+    has_leases: bool = False
     has_due: bool = False
     has_expired: bool = False
     jobs: dict[int, str] = field(default_factory=dict)
@@ -175,6 +177,7 @@ def _queue_state(values: Sequence[Any]) -> Arrivals:
     return Arrivals(
         is_empty=not eligible and all(at is None or at > now for at in (due, expires, blocked)),
         paused=closed == _PAUSED or (closed or 0) > now,
+        has_leases=expires is not None,
         has_due=due is not None and due <= now,
         has_expired=expires is not None and expires <= now,
         throttled_for=max(0, (closed or 0) - now),

@@ -168,8 +168,12 @@ class Exchange:
         self, request: LeaseRequest, arrivals: Arrivals, has_waited: bool
     ) -> _Transaction:
         partitions, leasing = self.partitions, request.count > 0 and not arrivals.paused
-        if not request.outcomes:  # An empty lease takes no lock, because that is a write.
-            if not leasing or arrivals.is_empty:
+        if not request.outcomes and not leasing:
+            return _Transaction([], LeaseResult(), arrivals)
+        # An empty lease takes no lock, because that is a write. SQLite's lock isn't, and only a
+        # wait for it shows that other workers cannot renew their leases.
+        if not request.outcomes and not (self.store.dialect.serial and arrivals.has_leases):
+            if arrivals.is_empty:
                 return _Transaction([], LeaseResult(), arrivals)
             if self.is_at_limit():
                 return _Transaction([], LeaseResult(at_limit=True), arrivals)

@@ -10,7 +10,10 @@ from vtrr_django.models.tables import JOB, NOT_ACTIVATED, READY, SCHEDULED
 
 
 def idle_queues(cursor: Cursor, names: Sequence[str]) -> set[str]:
-    """Return the queues that have no ready job, no due job and no expired lease."""
+    """Return the queues that have no ready job, no due job and no lease.
+
+    A read doesn't show whether workers can renew their leases, so it could hide an outage.
+    """
     using = cursor.dialect.using
     selects = [
         f"SELECT scheduled_at FROM {JOB}{using('vtrr_job_due')} "
@@ -23,6 +26,6 @@ def idle_queues(cursor: Cursor, names: Sequence[str]) -> set[str]:
     )
     return {
         name
-        for name, now, ready, *deadlines in first_values(cursor, names, selects)
-        if ready is None and all(at is None or at > now for at in deadlines)
+        for name, now, ready, due, lease in first_values(cursor, names, selects)
+        if ready is None and lease is None and (due is None or due > now)
     }
