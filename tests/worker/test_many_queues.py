@@ -1,6 +1,7 @@
 """A worker polls and maintains the queues of a store together, and shares work with others."""
 
 import threading
+import time
 from collections import Counter
 from datetime import timedelta
 from unittest import mock
@@ -80,6 +81,28 @@ class TestPolling:
             until(lambda: states[0].empty_polls > polls + 20, "more polls")
         assert calls["exchange"] == 0
         assert calls["idle"] < 2 * (states[0].empty_polls - polls)
+
+    @pytest.mark.stores("sqlite")
+    def test_slow_polls_do_not_pile_up(self, make_queues, monkeypatch):
+        queues, poll, under_way, peaks = (
+            make_queues(*[{"NOTIFY": False}] * 6),
+            LocalGroup.idle,
+            [],
+            [],
+        )
+
+        def slow_poll(group):
+            if "executor" in threading.current_thread().name:
+                under_way.append(group)
+                time.sleep(0.05)
+                peaks.append(len(under_way))
+                under_way.remove(group)
+            return poll(group)
+
+        monkeypatch.setattr(LocalGroup, "idle", slow_poll)
+        with running(queues, concurrency=4, hooks=DjangoHooks()):
+            until(lambda: len(peaks) > 10, "some polls")
+        assert max(peaks) == 1
 
     def test_it_finds_new_jobs_due_jobs_and_expired_leases(self, store, make_queues):
         queues, starts = make_queues(*[{"NOTIFY": False, "RECLAIM_INTERVAL": 600}] * 30), []

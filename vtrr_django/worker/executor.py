@@ -143,8 +143,11 @@ class Executor(threading.Thread):
     def _is_idle(self, turn: Turn) -> bool:
         """Check the quiet queues, and wake the others that have work. Return if this has none."""
         own, trackers = turn.queue.tracker, [queue.tracker for queue in turn.quiet]
-        with untraced(), repeatable(), own.store_connections():
-            idle = group.idle() if (group := own.source.group(trackers)) else set()
+        try:
+            with untraced(), repeatable(), own.store_connections():
+                idle = group.idle() if (group := own.source.group(trackers)) else set()
+        finally:
+            self._fetcher.end_shared_poll(turn)
         for tracker in trackers:
             if tracker is not own and tracker.name not in idle:
                 self._fetcher.wake(tracker)

@@ -152,6 +152,17 @@ class Fetcher:
             if is_new and queue.version == turn.version:
                 self._mark_idle(queue, queue.outage.failed(exc))
 
+    def end_shared_poll(self, turn: Turn) -> None:
+        """Restart the timers after the query for ``turn.quiet``, even if that has failed."""
+        with self._changed:
+            for queue in turn.quiet:
+                if queue.is_quiet:
+                    self._back_off(queue)
+                    queue.share.last_turn = self._turns  # Its next poll must not overtake a job.
+            for queue in turn.queue.polls_with:
+                queue.in_shared_poll = False
+            self._changed.notify()
+
     def rivals(self, tracker: LeaseTracker) -> list[PollState]:
         """Return the queues that would get a slot if this one gave it up, provided they have a job.
 
@@ -346,13 +357,12 @@ class Fetcher:
         return turn
 
     def _join_poll(self, queue: PollState) -> list[PollState]:
-        """Return the queues that this one's poll checks, and postpone the others' own polls."""
-        quiet = [one for one in queue.polls_with if one.is_quiet] if queue.is_quiet else []
-        for other in quiet:
-            if other is not queue:
-                self._back_off(other)
-                other.share.last_turn = self._turns  # Its next poll must not overtake a job.
-        return quiet
+        """Return the queues that this one's poll checks, and stop their timers meanwhile."""
+        if queue.in_shared_poll or not queue.is_quiet:
+            return []
+        for other in queue.polls_with:
+            other.in_shared_poll = True
+        return [one for one in queue.polls_with if one.is_quiet]
 
     def _choose(self, executor: ExecutorState, now: float) -> PollState | None:
         """Pick a job thread's queue: its own for ``TURN_SECONDS``, then the least served one."""

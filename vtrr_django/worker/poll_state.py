@@ -30,6 +30,7 @@ class PollState:
         fails_with: The queues that are down if this one is. It is empty if the worker has no other
             store, or if ``Lookout`` cannot poll this engine.
         polls_with: The queues that one query can check for work, including this one, or none.
+        in_shared_poll: That query is under way, so the timer must not start another.
     """
 
     tracker: LeaseTracker
@@ -52,6 +53,7 @@ class PollState:
     is_down: bool = False
     fails_with: Sequence[PollState] = ()
     polls_with: Sequence[PollState] = ()
+    in_shared_poll: bool = False
 
     @property
     def is_quiet(self) -> bool:
@@ -67,6 +69,8 @@ class PollState:
 
     @property
     def due_at(self) -> float:
+        if self.in_shared_poll and self.is_quiet:
+            return math.inf
         return min(self.poll_at, self.wake_at)
 
     @property
