@@ -139,14 +139,13 @@ def _parse() -> argparse.Namespace:
         "--only",
         default="",
         help="use only the parts of pages, rates, tokens, neighbors, batches, latency, replay, "
-        "shares, fleet or "
-        "snapshot, or the peers of throughput, with this in their names; "
+        "shares, fleet or snapshot, or the peers of throughput and locks, with this in their names; "
         "make_fair limits waits to Celery with and without make_fair()",
     )
     parser.add_argument(
         "--baseline",
         type=Path,
-        help="another checkout to compare with in throughput, fleet, idle and simulate",
+        help="another checkout to compare with in throughput, locks, fleet, idle and simulate",
     )
     parser.add_argument(
         "--chart",

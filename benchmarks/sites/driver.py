@@ -31,6 +31,14 @@ def enqueue(n: int, tenants: int = TENANTS) -> float:
     return time.perf_counter() - started
 
 
+def enqueue_with_locks(n: int, locks: int) -> float:
+    """Do the same for one tenant, whose jobs are divided between some locks."""
+    started = time.perf_counter()
+    for number in range(n):
+        library.send_with_lock(f"document/{number % locks}")
+    return time.perf_counter() - started
+
+
 def burst() -> float:
     """Run a worker until the queue is empty, and return the seconds that it took."""
     gather_statistics()

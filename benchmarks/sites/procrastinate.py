@@ -32,6 +32,10 @@ def send_no_op(tenant: str) -> None:
     no_op.defer()
 
 
+def send_with_lock(name: str) -> None:
+    no_op.configure(lock=name).defer()
+
+
 def send_timed(tenant: str, seconds: float) -> None:
     timed.defer(tenant=tenant, sent_at=time.time(), seconds=seconds)
 

@@ -55,6 +55,10 @@ def send_no_op(tenant: str) -> None:
     no_op.enqueue(partition_key=tenant)
 
 
+def send_with_lock(name: str) -> None:
+    no_op.using(lock=name, partition_key="large").enqueue()
+
+
 def send_timed(tenant: str, seconds: float) -> None:
     timed.enqueue(tenant, time.time(), seconds, partition_key=tenant)
 
