@@ -139,8 +139,8 @@ def _parse() -> argparse.Namespace:
         "--only",
         default="",
         help="use only the parts of pages, rates, tokens, neighbors, batches, latency, replay, "
-        "shares, fleet or snapshot, or the peers of throughput and locks, with this in their names; "
-        "make_fair limits waits to Celery with and without make_fair()",
+        "shares, fleet or snapshot, or the peers of throughput and locks, with this in their "
+        "names; make_fair limits waits to Celery with and without make_fair()",
     )
     parser.add_argument(
         "--baseline",

@@ -3,6 +3,7 @@
 from contextlib import contextmanager
 from unittest import mock
 
+from vtrr_django.db.procedures import Procedures
 from vtrr_django.locks.queue_locks import QueueLocks
 from vtrr_django.models import LockRequest
 
@@ -36,5 +37,9 @@ def requests(queue):
 @contextmanager
 def crashing():
     """Skip everything that follows the change of a job, as if the process had died then."""
-    with mock.patch.object(QueueLocks, "after_commit"):
+    # A procedure would pass on the lock in the outcome's own transaction.
+    with (
+        mock.patch.object(QueueLocks, "after_commit"),
+        mock.patch.object(Procedures, "usable", False),
+    ):
         yield

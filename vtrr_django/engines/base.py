@@ -26,6 +26,8 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job.lock_shortcuts import LockShortcuts
+from vtrr_django.domain.job.locks import Place
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus, unfinished_status
@@ -94,6 +96,8 @@ class Engine(ABC):
 
     has_locks: bool = False
     """Whether :meth:`job_states` and :meth:`reschedule` work, and ``on_removed`` is called."""
+
+    lock_shortcuts = LockShortcuts()
 
     changed_batches: set[str]
     """The ids of batches whose members ended in this process. The queue checks and clears them."""
@@ -196,6 +200,25 @@ class Engine(ABC):
         """
         self._unsupported("locks")
 
+    def make_ready(self, places: Mapping[str, Place]) -> list[str]:
+        """Like :meth:`reschedule` without a delay, but with a place for each job id."""
+        return self.reschedule(list(places), 0.0)
+
+    def raise_priorities(self, priorities: Mapping[str, int]) -> list[str]:
+        """Give live jobs at least these priorities. Return the ids that need no other attempt."""
+        return list(priorities)
+
+    def held_ids(self, sample: int | None = None) -> list[str]:
+        """Return the jobs that may be waiting for a lock, or a random ``sample`` of them.
+
+        Only a store that can lose writes while the database keeps them needs to track these.
+        """
+        return []
+
+    def held_jobs(self, ids: Sequence[str]) -> list[JobInfo]:
+        """Return those of the :meth:`held_ids` that are among ``ids``, and are still held."""
+        return []
+
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         """Save the request's outcomes and then lease jobs, in one round trip if possible.
 
@@ -241,6 +264,11 @@ class Engine(ABC):
     def idle_queues(cls, engines: Sequence[Engine]) -> set[str]:
         """Return the names of queues that are known to have nothing to lease or to reclaim."""
         return set()
+
+    @classmethod
+    def queues_without_held(cls, engines: Sequence[Engine]) -> set[str]:
+        """Return the names of queues that are known to have no :meth:`held_ids`."""
+        return {engine.name for engine in engines if not engine.held_ids(1)}
 
     @classmethod
     def archived_queues(cls, engines: Sequence[Engine]) -> set[str]:

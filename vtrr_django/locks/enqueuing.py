@@ -1,13 +1,12 @@
 """Hold new and requeued jobs, and save their requests.
 
-A job in the database is stored in one transaction with its request. Any other job is first held
+The SQL engine stores a new job in one transaction with its request. Any other job is first held
 briefly, so that if this process dies before the request is saved, a worker soon adds it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from datetime import UTC, datetime
 from functools import partial
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
@@ -17,15 +16,14 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.locks import (
     BRIEF_HOLD_SECONDS,
     HOLD_SECONDS,
-    Lock,
     Request,
     Stage,
-    stored_lock,
 )
 from vtrr_django.engines.sql import other_stores
+from vtrr_django.engines.sql.lock_requests import hold
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.locks import rows
-from vtrr_django.locks.granting import Granter
+from vtrr_django.locks.granting import CHUNK_SIZE, Granter
 
 StoreJobs = Callable[[Sequence[NewJob]], Sequence[str]]
 
@@ -34,62 +32,45 @@ class NewRequests:
     """The requests of one call's jobs, some of which may have no lock.
 
     Attributes:
-        jobs: The jobs as they are stored, with the delay that holds them.
-        not_held: Those that have no lock, or have their own delay.
+        not_held: The jobs that have no lock, or have their own delay.
     """
 
     def __init__(self, granter: Granter, jobs: Sequence[NewJob], *, stored: bool = False) -> None:
         self._granter, self._engine = granter, granter.queue.engine
-        self._is_atomic = not stored and self._engine.transaction_alias == granter.store.alias
-        self._wanted: dict[str, tuple[NewJob, Lock]] = {}
-        self.jobs = list(jobs)
-        hold = HOLD_SECONDS if self._is_atomic else BRIEF_HOLD_SECONDS + len(jobs) / 1000
-        now = datetime.now(UTC)
-        for index, job in enumerate(jobs):
-            if (lock := stored_lock(job.payload)) is None:
-                continue
-            if not stored and (job.delay or (job.due_at and job.due_at > now)):
-                self._wanted.setdefault(job.id, (job, lock))
-            else:
-                self._wanted.setdefault(job.id, (job._replace(delay=None, due_at=None), lock))
-                self.jobs[index] = job._replace(delay=hold, due_at=None)
-        self._new = list(self._wanted.values())
-        self.not_held = [job for job, kept in zip(jobs, self.jobs, strict=True) if job is kept]
+        self._is_atomic = not stored and self._engine.lock_shortcuts.stores_requests
+        self._jobs = [job._replace(delay=None) for job in jobs] if stored else jobs
+        self._held, self._wanted = hold(self._jobs, BRIEF_HOLD_SECONDS + len(jobs) / 1000)
+        self._unsaved = [] if self._is_atomic else list(self._wanted.values())
+        self.not_held = [job for job, kept in zip(jobs, self._held, strict=True) if job is kept]
 
     def write(self, store: StoreJobs) -> None:
         """Call ``store``, which returns the id of each job or of the one that it duplicates."""
         engine = self._engine
         if not engine.has_locks:
             raise ConfigurationError(f"The ENGINE of queue {engine.name!r} doesn't support locks.")
-
-        def write_both(cursor: Cursor) -> None:
-            self._store_jobs(store)
-            rows.add(cursor, engine, self._new)
-
+        self._granter.store.lock_for_writing()
         if self._is_atomic:
-            self._granter.store.transact(write_both, timeouts=slow(len(self.jobs)))
-        else:
-            self._granter.store.lock_for_writing()
-            self._granter.call(rows.jobs_after, engine.name, "", 1)  # In an outage, store nothing.
-            self._store_jobs(store)
-
-    def _store_jobs(self, store: StoreJobs) -> None:
-        given = [job for job, _ in self._wanted.values() if job.given_id]
-        existing = self._engine.duplicates(given) if given else ()
-        ids = set(store(self.jobs)).difference(existing)
-        self._new = [pair for job_id, pair in self._wanted.items() if job_id in ids]
+            store(self._jobs)
+            return
+        self._granter.call(rows.jobs_after, engine.name, "", 1)  # In an outage, store nothing.
+        given = [job for job in self._jobs if job.given_id and job.id in self._wanted]
+        existing = engine.duplicates(given) if given else ()
+        ids = set(store(self._held)).difference(existing)
+        self._unsaved = [request for request in self._unsaved if request.id in ids]
 
     def submit(self) -> None:
         """Save the requests that :meth:`write` could not, and grant the free locks."""
-        if not self._is_atomic and self._new:
-            add = partial(rows.add, engine=self._engine, jobs=self._new)
-            self._granter.store.transact(add, timeouts=slow(len(self._new)))
+        if self._unsaved:
+            add = partial(rows.add, engine=self._engine, requests=self._unsaved)
+            self._granter.store.transact(add, timeouts=slow(len(self._unsaved)))
             other_stores.register(self._engine)
         with self._granter.reporting_errors():
-            wanted = self._wanted.values()
-            self._granter.grant(lock.digest(job.partition_key) for job, lock in wanted)
-            for chunk in () if self._is_atomic else chunked(self._new, MAX_KEYS):
-                if waiting := self._granter.call(self._waiting, [job.id for job, _ in chunk]):
+            # Workers start on the first chunk of a large call before the next is granted.
+            wanted = sorted(self._wanted.values(), key=lambda request: -request.priority)
+            for part in chunked(wanted, CHUNK_SIZE):
+                self._granter.grant([one.digest for one in part], new={one.id for one in part})
+            for chunk in chunked(self._unsaved, MAX_KEYS):
+                if waiting := self._granter.call(self._waiting, [one.id for one in chunk]):
                     self._granter.store.transact(partial(self._hold, waiting), durable=False)
 
     def _waiting(self, cursor: Cursor, ids: Sequence[str]) -> list[Request]:

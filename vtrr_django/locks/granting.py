@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
@@ -19,7 +19,7 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job.locks import Request, Stage, next_holders
+from vtrr_django.domain.job.locks import Place, Request, Stage, next_holders
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
@@ -29,6 +29,9 @@ from vtrr_django.locks import rows
 from vtrr_django.stats.recorder import Recorder
 
 T = TypeVar("T")
+
+CHUNK_SIZE: Final = 1000
+"""About how many requests one transaction changes."""
 
 _MAX_ROUNDS: Final = 50
 """How often one call reads the same locks. Maintenance continues after that."""
@@ -55,6 +58,25 @@ class _Outdated(Exception):
 
 
 @dataclass
+class _Plan:
+    """What to change in some locks.
+
+    Attributes:
+        permits: The requests to grant, with their permits' numbers.
+        granted: The holders whose jobs may still be held.
+        were_free: Those of ``permits`` that have not had to wait.
+        blocking: The old and new holders of the locks for which other jobs must go on waiting.
+        unfinished: The locks that are left for the next round.
+    """
+
+    permits: dict[Request, int] = field(default_factory=dict)
+    granted: list[Request] = field(default_factory=list)
+    were_free: set[Request] = field(default_factory=set)
+    blocking: list[Request] = field(default_factory=list)
+    unfinished: set[str] = field(default_factory=set)
+
+
+@dataclass
 class Granter:
     """Changes the locks in one queue's database, which may include jobs of other queues."""
 
@@ -76,64 +98,84 @@ class Granter:
         except (VTRRError, Error) as error:
             self.queue.engine.on_left_undone(error)
 
-    def grant(self, digests: Iterable[str], *, triggered: int = 0) -> int:
+    def grant(
+        self, digests: Iterable[str], *, new: Collection[str] | None = None, triggered: int = 0
+    ) -> int:
         """Make the jobs ready whose turn it is, and return their number.
 
+        Without ``new``, the locks have just been freed. Otherwise, it has the ids of jobs that have
+        not waited yet, and a lock that has room for all of its jobs counts as having been free.
         The caller itself sends ``triggered`` Celery triggers for this queue.
         """
         ready: Counter[str] = Counter()
-        for chunk in chunked(sorted(set(digests)), rows.PAGE_SIZE):
-            ready.update(request.queue for request in self._grant(set(chunk)))
+        for chunk in chunked(list(dict.fromkeys(digests)), CHUNK_SIZE):
+            count, rest = self.queue.engine.lock_shortcuts.grant(chunk, new)
+            ready[self.queue.name] += count
+            for page in chunked(rest, rows.PAGE_SIZE):
+                ready.update(request.queue for request in self._grant(set(page), new))
         for name, count in (ready - Counter({self.queue.name: triggered})).items():
             if (dispatcher := self.queue.sibling(name).dispatcher) is not None:
                 after_commit(self.store.alias, partial(dispatcher.dispatch, count))
         return ready.total()
 
-    def _grant(self, digests: set[str]) -> list[Request]:
+    def _grant(self, digests: set[str], new: Collection[str] | None) -> list[Request]:
         ready: list[Request] = []
         for _ in range(_MAX_ROUNDS):
-            permits, granted, unfinished = self._plan(digests)
-            if not (permits or granted):
-                break
-            try:
-                # If a crash loses this commit, no job has started, because a start is durable.
-                done = self.store.transact(partial(self._apply, permits, granted), durable=False)
-            except (_Outdated, IntegrityError):
-                continue
+            plan, done = self._plan(digests, new), []
+            if plan.permits or plan.granted:
+                try:
+                    # If a crash loses this commit, no job has started, because a start is durable.
+                    done = self.store.transact(partial(self._apply, plan), durable=False)
+                except (_Outdated, IntegrityError):
+                    continue
             ready += done
-            if abandoned := self.review({*permits, *granted}.difference(done)):
+            if plan.blocking:
+                self._lend_priorities(plan.blocking)
+            if abandoned := self.review({*plan.permits, *plan.granted}.difference(done)):
                 # An interrupted purge can leave many more behind these.
                 locks = self.call(rows.of_locks, abandoned, rows.PAGE_SIZE)
                 self.review([one for requests in locks.values() for one in requests])
-            if not (digests := abandoned | unfinished):
+            if not (digests := abandoned | plan.unfinished):
                 break
         return ready
 
-    def _plan(self, digests: set[str]) -> tuple[dict[Request, int], list[Request], set[str]]:
-        """Return the permits to grant, the holders that may be held, and the locks left over."""
-        permits: dict[Request, int] = {}
-        granted, unfinished = [], set()
+    def _plan(self, digests: set[str], new: Collection[str] | None) -> _Plan:
+        plan = _Plan()
         for digest, requests in self.call(rows.of_locks, digests).items():
-            if len(permits) >= 5 * rows.PAGE_SIZE:
-                unfinished.add(digest)
+            if len(plan.permits) >= CHUNK_SIZE:
+                plan.unfinished.add(digest)
                 continue
-            permits |= next_holders(requests)
-            granted += [one for one in requests if one.stage == Stage.GRANTED]
-        return permits, granted, unfinished
+            plan.permits |= (permits := next_holders(requests))
+            plan.granted += [one for one in requests if one.stage == Stage.GRANTED]
+            is_full = any(one.stage == Stage.WAITING and one not in permits for one in requests)
+            if is_full:
+                plan.blocking += [one for one in requests if one.is_holder or one in permits]
+            if new is not None:
+                plan.were_free.update(one for one in permits if one.id in new or not is_full)
+        return plan
 
-    def _apply(
-        self, permits: dict[Request, int], granted: Sequence[Request], cursor: Cursor
-    ) -> list[Request]:
+    def _apply(self, plan: _Plan, cursor: Cursor) -> list[Request]:
         """Make holders ready while their rows are locked, so that none has started and retried."""
-        if not rows.move(cursor, granted, Stage.GRANTED, Stage.HOLDING):
+        if not rows.move(cursor, plan.granted, Stage.GRANTED, Stage.HOLDING):
             raise _Outdated
-        if not rows.grant(cursor, permits):
+        if not rows.grant(cursor, plan.permits):
             raise _Outdated
-        holders = [*granted, *permits]
-        ready = list(self._ask(holders, _make_ready))
+        holders = sorted([*plan.granted, *plan.permits], key=lambda one: one.seq)
+        ready = list(self._ask(holders, partial(_make_ready, were_free=plan.were_free)))
         # One of the others may be in another store, or leased by a worker that will hold it.
         rows.move(cursor, set(holders).difference(ready), Stage.HOLDING, Stage.GRANTED)
         return ready
+
+    def _lend_priorities(self, holders: Sequence[Request]) -> None:
+        """Give holders the highest priority of the jobs that are waiting for them."""
+        top = self.call(rows.top_priorities, list({one.digest for one in holders}))
+        by_priority = defaultdict(list)
+        for one in holders:
+            if one.digest in top and (one.priority is None or one.priority < top[one.digest]):
+                by_priority[top[one.digest]].append(one)
+        for priority, lower in by_priority.items():
+            raised = list(self._ask(lower, partial(_raise_priority, priority=priority)))
+            self.call(rows.record_priority, raised, priority)
 
     def review(self, requests: Collection[Request]) -> set[str]:
         """Delete the requests of ended jobs, and of holders that don't keep their lock to retry.
@@ -182,10 +224,17 @@ class Granter:
         return engine if is_shared else None
 
 
-def _make_ready(engine: Engine, requests: list[Request]) -> list[Request]:
+def _make_ready(engine: Engine, requests: list[Request], were_free: set[Request]) -> list[Request]:
     """End the delays of these requests' jobs, and return the requests for which that worked."""
     own = [one for one in requests if may_have(engine, one.store)]
-    changed = set(engine.reschedule(list(dict.fromkeys(one.id for one in own)), 0.0))
+    places = {one.id: Place.OWN if one in were_free else one.place_after_waiting for one in own}
+    changed = set(engine.make_ready(places))
+    return [one for one in own if one.id in changed]
+
+
+def _raise_priority(engine: Engine, requests: list[Request], priority: int) -> list[Request]:
+    own = [one for one in requests if may_have(engine, one.store)]
+    changed = set(engine.raise_priorities({one.id: priority for one in own}))
     return [one for one in own if one.id in changed]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -11,16 +12,16 @@ from vtrr_django.db.store import in_test_case
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind
-from vtrr_django.domain.job.locks import Lock, Request, Stage, lock_of, stored_lock
+from vtrr_django.domain.job.locks import Lock, Request, Stage, may_free_lock, stored_lock
 from vtrr_django.locks import rows
 from vtrr_django.locks.enqueuing import NewRequests, StoreJobs
-from vtrr_django.locks.granting import Granter, LockingQueue, by_queue
+from vtrr_django.locks.granting import CHUNK_SIZE, Granter, LockingQueue, by_queue
+from vtrr_django.locks.restoring import restore
 from vtrr_django.locks.starting import acquire
 
 _REPAIR_PAGES: Final = {Stage.WAITING: 5, Stage.GRANTED: 5, Stage.HOLDING: 1, Stage.DELAYED: 1}
 """How many pages of locks one repair checks at each stage. The next one continues from there."""
 
-_CHUNK_SIZE: Final = 1000
 _FINAL: Final = (OutcomeKind.ACK, OutcomeKind.FAIL)
 
 
@@ -73,30 +74,41 @@ class QueueLocks:
 
     def may_free(self, outcome: Outcome) -> bool:
         """Return whether an outcome may affect a lock. Call this before it is recorded."""
-        if outcome.kind is OutcomeKind.RELEASE:
-            return False
-        if outcome.job is not None:
-            return lock_of(outcome.job.options) is not None
-        if outcome.has_lock is not None:
-            return outcome.has_lock
+        if (known := may_free_lock(outcome)) is not None:
+            return known
         return self._has_leased_any or not self._queue.recorder.knows_job(outcome.token)
 
-    def finished(self, outcomes: Sequence[Outcome], saved: Iterable[Outcome]) -> None:
-        """Pass on the locks of leases that have ended. ``saved`` has the accepted outcomes."""
-        kinds = {outcome.token: outcome.kind for outcome in saved}
+    def finished(self, outcomes: Sequence[Outcome], saved: Iterable[Outcome]) -> bool:
+        """Pass on the locks of leases that have ended. ``saved`` has the accepted outcomes.
 
+        Return False if the engine has already done all of that.
+        """
+        unsettled, digests = [], []
+        for outcome in outcomes:
+            if (left := self._queue.engine.lock_shortcuts.take_settled(outcome.token)) is None:
+                unsettled.append(outcome)
+            else:
+                digests += left
+        if digests:
+            self._follow_up(partial(self._granter.grant, digests))
+        if unsettled:
+            self._follow_up(partial(self._free, unsettled, {one.token: one.kind for one in saved}))
+        return bool(digests or unsettled)
+
+    def _free(self, outcomes: Sequence[Outcome], kinds: dict[str, OutcomeKind]) -> None:
         def is_freed(request: Request) -> bool:
             kind = kinds.get(request.token)
             return kind in _FINAL or not (kind in (None, OutcomeKind.RELEASE) or request.ordered)
 
-        def free() -> None:
-            requests = self.requests([outcome.job_id for outcome in outcomes])
-            self._granter.call(rows.delete, list(filter(is_freed, requests)))
-            self._granter.review([one for one in requests if one.token not in kinds])
-            triggered = sum(outcome.token in kinds for outcome in outcomes)
-            self._granter.grant((one.digest for one in requests), triggered=triggered)
-
-        self._follow_up(free)
+        store, requests = self._granter.store, self.requests([one.job_id for one in outcomes])
+        delete = partial(rows.delete, requests=list(filter(is_freed, requests)))
+        if store.dialect.serial and len(requests) > 1:  # It would commit each row separately.
+            store.transact(delete)
+        else:
+            store.call(delete)
+        self._granter.review([one for one in requests if one.token not in kinds])
+        triggered = sum(outcome.token in kinds for outcome in outcomes)
+        self._granter.grant((one.digest for one in requests), triggered=triggered)
 
     def removed(self, ids: Sequence[str]) -> None:
         """Pass on the locks of jobs that were deleted, or have failed without an outcome."""
@@ -109,7 +121,7 @@ class QueueLocks:
     def clear(self, partition_key: str | None) -> Iterator[dict[str, int]]:
         """Delete the requests of a tenant's ended jobs, or of all. Yield ``{}`` for each chunk."""
         after, digests = "", set()
-        while page := self._granter.call(rows.jobs_after, self._queue.name, after, _CHUNK_SIZE):
+        while page := self._granter.call(rows.jobs_after, self._queue.name, after, CHUNK_SIZE):
             *_, after = page
             if ids := [job_id for job_id, key in page.items() if partition_key in (None, key)]:
                 digests |= self._review(ids)
@@ -118,7 +130,7 @@ class QueueLocks:
 
     def _review(self, ids: Sequence[str]) -> set[str]:
         digests: set[str] = set()
-        for chunk in chunked(ids, _CHUNK_SIZE):
+        for chunk in chunked(ids, CHUNK_SIZE):
             self._granter.review(requests := self.requests(chunk))
             digests.update(one.digest for one in requests)
         return digests
@@ -128,9 +140,10 @@ class QueueLocks:
 
     def repair(self) -> int:
         """Do what a crash or an older worker has left undone. Return how many jobs became ready."""
-        granter, count = self._granter, 0
-        if not (self._queue.engine.has_locks and self.has_requests()):
-            return 0
+        granter, engine = self._granter, self._queue.engine
+        count = restore(granter, engine.held_ids(sample=CHUNK_SIZE))
+        if not (engine.has_locks and self.has_requests()):
+            return count
         digests: set[str] = set()
         for stage, pages in _REPAIR_PAGES.items():
             # A short-lived process must not always check the same locks.
@@ -141,9 +154,11 @@ class QueueLocks:
         for chunk in chunked(sorted(digests), rows.PAGE_SIZE):
             locks = self.of_locks(chunk).values()
             first = [one for found in locks for one in found if one.stage != Stage.WAITING]
+            held = engine.held_jobs([one.id for one in first if one.stage == Stage.HOLDING])
+            count += restore(granter, [job.id for job in held])
             for name, own in by_queue(first).items():
                 granter.review(granter.call(rows.of_jobs, name, [one.id for one in own]))
-            count += granter.grant(chunk)
+            count += granter.grant(chunk, new=())
         return count
 
     # Reading

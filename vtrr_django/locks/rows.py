@@ -8,17 +8,18 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
+from operator import attrgetter
 from typing import Any, Final
 
 from vtrr_django.db.bulk_insert import Table, insert_rows
-from vtrr_django.db.cursor import MAX_KEYS, MAX_UNION, Cursor
-from vtrr_django.db.fields import to_microseconds
+from vtrr_django.db.cursor import MAX_KEYS, MAX_UNION, Cursor, placeholders
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.locks import Lock, Request, Stage
+from vtrr_django.domain.job.locks import Request, Stage
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.lookups import Lookup, for_each, list_seqs
+from vtrr_django.engines.sql import lock_requests
+from vtrr_django.engines.sql.lock_requests import NewRequest
+from vtrr_django.engines.sql.lookups import Lookup, first_values, for_each, list_seqs
 from vtrr_django.engines.sql.other_stores import may_have
 from vtrr_django.models.tables import LOCK
 
@@ -32,37 +33,9 @@ _TABLE = Table(LOCK, [name for name in Request._fields if name != "seq"], key="p
 _BY_JOB = Lookup(LOCK, "id", _COLUMNS)
 
 
-def add(cursor: Cursor, engine: Engine, jobs: Iterable[tuple[NewJob, Lock]]) -> None:
-    """Insert the requests of new jobs, in order."""
-    now, requests = cursor.now(), []
-    for job, lock in jobs:
-        due_at = 0
-        if job.due_at is not None:
-            due_at = to_microseconds(job.due_at)
-        elif job.delay:
-            due_at = now + round(job.delay * 1_000_000)
-        request = Request(
-            digest=lock.digest(job.partition_key),
-            stage=int(Stage.DELAYED if due_at else Stage.WAITING),
-            due_at=due_at,
-            seq=0,
-            queue=engine.name,
-            id=job.id,
-            partition_key=job.partition_key,
-            lock_limit=lock.limit,
-            ordered=lock.ordered,
-            permit=None,
-            token="",
-            changed_at=now,
-            store=engine.store_id,
-        )
-        requests.append(request)
-    _insert(cursor, requests)
-
-
-def _insert(cursor: Cursor, requests: Iterable[Request]) -> None:
-    rows = [[getattr(request, name) for name in _TABLE.columns] for request in requests]
-    insert_rows(cursor, [_TABLE], rows)
+def add(cursor: Cursor, engine: Engine, requests: Sequence[NewRequest]) -> None:
+    """Insert the requests of an engine's jobs, in order."""
+    lock_requests.insert(cursor, engine.name, engine.store_id, requests)
 
 
 def end_delays(cursor: Cursor, last: Request) -> None:
@@ -80,7 +53,8 @@ def end_delays(cursor: Cursor, last: Request) -> None:
     if delete(cursor, due) != len(due):
         raise Conflict("Another worker has moved the same requests for a lock.")
     stage, now = int(Stage.WAITING), cursor.now()
-    _insert(cursor, [one._replace(stage=stage, due_at=0, changed_at=now) for one in due])
+    waiting = [one._replace(stage=stage, due_at=0, changed_at=now) for one in due]
+    insert_rows(cursor, [_TABLE], list(map(attrgetter(*_TABLE.columns), waiting)))
 
 
 def of_jobs(cursor: Cursor, queue: str, ids: Iterable[str]) -> list[Request]:
@@ -115,6 +89,22 @@ def of_locks(
             del locks[digest]
             locks |= of_locks(cursor, [digest], found[0].lock_limit + 1)
     return dict(locks)
+
+
+def top_priorities(cursor: Cursor, digests: Sequence[str]) -> dict[str, int]:
+    """Return the highest priority among each lock's waiting jobs, if it has any."""
+    select = (
+        f"SELECT priority FROM {LOCK}{cursor.dialect.using('vtrr_lock_priority')} "
+        f"WHERE digest = %s AND stage = {Stage.WAITING} AND priority IS NOT NULL "
+        "ORDER BY priority DESC"
+    )
+    rows = first_values(cursor, digests, [select])
+    return {digest: priority for digest, _, priority in rows if priority is not None}
+
+
+def record_priority(cursor: Cursor, holders: Collection[Request], priority: int) -> None:
+    """Record that these jobs have been lent a priority."""
+    move(cursor, holders, Stage.HOLDING, Stage.HOLDING, f", priority = {priority:d}")
 
 
 def digests_after(cursor: Cursor, queue: str, stage: Stage, after: str) -> list[str]:
@@ -187,13 +177,11 @@ def keep_waiting(cursor: Cursor, request: Request) -> bool:
 
 def delete(cursor: Cursor, requests: Iterable[Request], stage: Stage | None = None) -> int:
     """Delete requests and return how many. Skip those with a newer lease or another ``stage``."""
-    by_token = defaultdict(list)
-    for request in requests:
-        by_token[request.token].append(request)
-    condition = " AND token = %s" + ("" if stage is None else f" AND stage + 0 = {stage:d}")
+    condition = "" if stage is None else f" AND stage + 0 = {stage:d}"
     count = 0
-    for token, group in by_token.items():
-        for chunk in _chunks(cursor, group):
-            sql = cursor.dialect.delete_rows(LOCK, "seq", len(chunk)) + condition
-            count += cursor.run(sql, [*(one.seq for one in chunk), token])
+    for chunk in _chunks(cursor, requests):
+        tokens = {one.token for one in chunk}  # A lease's token is never that of another job.
+        sql = cursor.dialect.delete_rows(LOCK, "seq", len(chunk))
+        sql += f" AND token IN {placeholders(tokens)}{condition}"
+        count += cursor.run(sql, [*(one.seq for one in chunk), *tokens])
     return count

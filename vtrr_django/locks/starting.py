@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from vtrr_django.domain.job import LeasedJob, NewJob
+from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.job.locks import Lock, Request, Stage
+from vtrr_django.engines.sql.lock_requests import NewRequest
 from vtrr_django.locks import rows
 from vtrr_django.locks.granting import Granter
 
@@ -13,11 +14,12 @@ from vtrr_django.locks.granting import Granter
 def acquire(granter: Granter, job: LeasedJob, lock: Lock) -> bool:
     """Return whether the job may start. If not, it has a waiting request, and must be held."""
     digest = lock.digest(job.partition_key)
+    if granter.queue.engine.lock_shortcuts.take_acquired(job.token) == digest:
+        return True
     while True:  # This only repeats if the request has moved on meanwhile.
         own = _own_request(granter, job, digest)
         if own is None:
-            new = NewJob(job.id, job.task_name, "", job.partition_key)
-            granter.call(rows.add, granter.queue.engine, [(new, lock)])
+            granter.call(rows.add, granter.queue.engine, [NewRequest.of(job, lock)])
         elif own.stage == Stage.DELAYED:
             granter.store.transact(partial(rows.end_delays, last=own))
             continue

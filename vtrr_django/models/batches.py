@@ -47,6 +47,7 @@ class BatchMember(models.Model):
     batch = KeyField(max_length=BATCH_ID_LENGTH)
     state = models.SmallIntegerField(default=PENDING)
     store = store_field()
+    same_tenant = models.BooleanField(null=True, help_text="Whether it has the batch's tenant.")
 
     class Meta:
         default_permissions = ()

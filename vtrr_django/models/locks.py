@@ -17,6 +17,7 @@ class LockRequest(models.Model):
     InnoDB's check for duplicates also locks the next key, which must not be an uncommitted request.
 
     A job's id is not unique here, because it can be used again before its old request is deleted.
+    A request that was restored after Redis lost writes has a negative ``due_at``, to come first.
     """
 
     seq = models.BigAutoField(primary_key=True)
@@ -32,6 +33,7 @@ class LockRequest(models.Model):
     due_at = InstantField(help_text="When a delayed job is due. It is 0 for the others.")
     changed_at = InstantField(help_text="When the request was made or granted.")
     store = store_field()
+    priority = models.SmallIntegerField(null=True, help_text="The job's own, or a lent one.")
 
     class Meta:
         default_permissions = ()
@@ -40,6 +42,7 @@ class LockRequest(models.Model):
             models.Index(fields=["digest", "stage", "due_at", "seq"], name="vtrr_lock_order"),
             models.Index(fields=["queue", "id"], name="vtrr_lock_job"),
             models.Index(fields=["queue", "stage", "digest"], name="vtrr_lock_stage"),
+            models.Index(fields=["digest", "stage", "priority"], name="vtrr_lock_priority"),
         ]
 
     def __str__(self) -> str:

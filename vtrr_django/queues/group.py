@@ -84,7 +84,8 @@ class LocalGroup:
         return self._without_rows(StopRequest._meta.db_table) - with_old_requests
 
     def _unlock(self) -> set[str]:
-        return self._without_rows(LOCK + self._store.dialect.using("vtrr_lock_job"), "ORDER BY id")
+        names = self._without_rows(LOCK + self._store.dialect.using("vtrr_lock_job"), "ORDER BY id")
+        return names & self._engines[0].queues_without_held(self._engines)
 
     def _finish(self) -> set[str]:
         table = BATCH + self._store.dialect.using("vtrr_batch_finished")

@@ -172,14 +172,16 @@ class LocalSource(JobSource):
         with_locks = list(filter(queue.locks.may_free, outcomes))
         # The lease must not miss tokens that are about to be refunded, or a lock's next job.
         refunds = queue.engine.config.rate and any(one.is_unstarted for one in outcomes)
-        saves_first = request.count and (refunds or with_locks)
-        if saves_first and with_locks:
+        passes_lock = with_locks and not queue.engine.lock_shortcuts.passes_locks
+        saves_first = request.count and (refunds or passes_lock)
+        if saves_first and passes_lock:
             request = replace(request, passes_lock=True)
         reply = self._send(replace(request, count=0) if saves_first else request)
         if not all(done := reply.accepted):
             done = lost_replies.confirm(queue, outcomes, done, worker_id)
-        ended = self._record(outcomes, done, with_locks)
-        if saves_first:
+        has_passed = with_locks and queue.locks.finished(with_locks, compress(outcomes, done))
+        ended = self._record(outcomes, done)
+        if saves_first or (has_passed and request.count and not reply.jobs):
             reply = LeaseReply(is_partial=True)
             with self._report_errors():
                 reply = self._send(replace(request, outcomes=()))
@@ -188,13 +190,9 @@ class LocalSource(JobSource):
         reply.accepted = done
         return reply
 
-    def _record(
-        self, outcomes: Sequence[Outcome], done: Sequence[bool], with_locks: Sequence[Outcome]
-    ) -> EndedLeases:
-        """Count saved outcomes and free their locks. Unstarted jobs don't use up the ``RATE``."""
+    def _record(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> EndedLeases:
+        """Count saved outcomes. Unstarted jobs don't use up the ``RATE``."""
         recorder = self.queue.recorder
-        if with_locks:
-            self.queue.locks.finished(with_locks, compress(outcomes, done))
         if unstarted := [one for one in compress(outcomes, done) if one.is_unstarted]:
             if (limiter := self.queue.limits.limiter) is not None:
                 limiter.refund({one.token: recorder.age_and_weight(one.token) for one in unstarted})
@@ -229,7 +227,9 @@ class LocalSource(JobSource):
         engine = self.queue.engine
         unknown = events.read_unknown_jobs(self.queue, engine, self.queue.recorder, outcomes)
         done = engine.finish(outcomes)
-        ended = self._record(outcomes, done, list(filter(self.queue.locks.may_free, outcomes)))
+        if with_locks := list(filter(self.queue.locks.may_free, outcomes)):
+            self.queue.locks.finished(with_locks, compress(outcomes, done))
+        ended = self._record(outcomes, done)
         events.finished(self.queue, outcomes, done, ended, unknown)
         self.dispatch_after(outcomes, done)
         return done

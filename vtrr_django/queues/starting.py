@@ -10,14 +10,12 @@ from vtrr_django.core.unique.merging import set_options
 from vtrr_django.core.unique.starting import start_unique
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
-from vtrr_django.domain.job.locks import HOLD_SECONDS, lock_of
+from vtrr_django.domain.job.locks import HELD_REASON, HOLD_SECONDS, lock_of
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import describe_exception, reason
 from vtrr_django.execution.run import UNKNOWN_TASK_DELAY
 from vtrr_django.tasks.locks import lock_options
 from vtrr_django.tasks.task import Runnable
-
-_HELD = "The job is waiting for its lock."
 
 
 def start(queue: BaseQueue, job: LeasedJob, runnable: Runnable | None) -> LeasedJob | Outcome:
@@ -33,7 +31,7 @@ def start(queue: BaseQueue, job: LeasedJob, runnable: Runnable | None) -> Leased
     except StoreUnavailable as error:  # On Redis, jobs without a lock don't need the database.
         queue.engine.on_left_undone(error)
         return end(kind=OutcomeKind.SNOOZE, delay=UNKNOWN_TASK_DELAY, reason=reason(error))
-    return started or end(kind=OutcomeKind.SNOOZE, delay=HOLD_SECONDS, reason=_HELD)
+    return started or end(kind=OutcomeKind.SNOOZE, delay=HOLD_SECONDS, reason=HELD_REASON)
 
 
 def _with_declared_lock(queue: BaseQueue, job: LeasedJob, runnable: Runnable | None) -> LeasedJob:

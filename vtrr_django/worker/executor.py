@@ -13,6 +13,7 @@ from typing import Protocol
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.leasing.suspects import is_suspect
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
@@ -182,7 +183,7 @@ class Executor(threading.Thread):
         self._stale = now - started_at > PREFETCH_SECONDS
         if any(lease.outcome and lease.outcome.yielded for lease in leases):
             self._singles = SINGLES_AFTER_YIELD
-        self._resize(len(leases), now - started_at, turn)
+        self._resize(leases, now - started_at, turn)
 
     def _run_job(self, lease: Lease) -> None:
         try:
@@ -216,8 +217,8 @@ class Executor(threading.Thread):
             else:
                 lease.outcome = lease.release_outcome()
 
-    def _resize(self, size: int, seconds: float, turn: Turn) -> None:
-        tracker = turn.queue.tracker
+    def _resize(self, leases: list[Lease], seconds: float, turn: Turn) -> None:
+        tracker, size = turn.queue.tracker, len(leases)
         wanted = self._state.prefetch_sizes.get(tracker, 1)
         if seconds > PREFETCH_SECONDS or self._singles:
             wanted = 1
@@ -227,6 +228,8 @@ class Executor(threading.Thread):
         elif seconds * 2 <= PREFETCH_SECONDS:
             wanted = size * 2
         most = largest_size(tracker, seconds / size, turn.queue.executors)
+        if any((lock := lock_of(lease.job.options)) and lock.ordered for lease in leases):
+            most = int(tracker.config.prefetch)  # The lock's next job waits for a whole prefetch.
         self._state.prefetch_sizes[tracker] = min(wanted, most)
 
     def _release_waiting(self) -> None:

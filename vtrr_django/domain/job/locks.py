@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from enum import IntEnum
+from enum import Enum, IntEnum
 from itertools import count
 from typing import Any, Final, NamedTuple
 
-from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job import NewJob, Outcome, OutcomeKind
 from vtrr_django.domain.payloads.payload import load_options
 
 LOCK_OPTIONS: Final = ("lock", "lock_limit", "ordered")
@@ -21,6 +21,9 @@ LOCK_MARK: Final = '"lock_limit":'
 
 HOLD_SECONDS: Final = 24 * 3600.0
 """A held job's delay. It is finite, so that a release without locks eventually runs the job."""
+
+HELD_REASON: Final = "The job is waiting for its lock."
+"""The reason of the snooze with which a worker holds a job. ``finish.lua`` has a copy."""
 
 BRIEF_HOLD_SECONDS: Final = 30.0
 """The delay of a job that is stored before its request. After a crash, a worker adds that."""
@@ -53,6 +56,13 @@ def stored_lock(payload: str) -> Lock | None:
     return lock_of(load_options(payload)) if LOCK_MARK in payload else None
 
 
+def may_free_lock(outcome: Outcome) -> bool | None:
+    """Return whether an outcome may affect a lock, or None if its job is unknown."""
+    if outcome.kind is OutcomeKind.RELEASE:
+        return False
+    return outcome.has_lock if outcome.job is None else lock_of(outcome.job.options) is not None
+
+
 def held_briefly(job: NewJob) -> NewJob:
     """Delay a requeued job if it has a lock, until its request has been saved."""
     return job._replace(delay=BRIEF_HOLD_SECONDS) if stored_lock(job.payload) else job
@@ -68,6 +78,21 @@ class Stage(IntEnum):
     WAITING = 2
     DELAYED = 3
     """The job has its own delay, and only starts to wait for the lock after that."""
+
+
+class Place(Enum):
+    """Where a job that gets its lock joins its tenant's ready jobs of the same priority."""
+
+    OWN = "own"
+    """Where it would be without a lock, because that was free."""
+    NEXT = "next"
+    """At the time of the first job that is later than both the head and this job's enqueue.
+
+    An ordered lock thus neither waits for a whole backlog nor starves it. Its jobs and those of
+    other ordered locks share that time, so that one more job gets ahead of them in each round.
+    """
+    LAST = "last"
+    """At the end, so that the jobs of several locks take turns."""
 
 
 class Request(NamedTuple):
@@ -86,10 +111,15 @@ class Request(NamedTuple):
     token: str
     changed_at: int
     store: str | None = None
+    priority: int | None = None
 
     @property
     def is_holder(self) -> bool:
         return self.stage <= Stage.GRANTED
+
+    @property
+    def place_after_waiting(self) -> Place:
+        return Place.NEXT if self.ordered else Place.LAST
 
 
 def next_holders(requests: Sequence[Request]) -> dict[Request, int]:

@@ -33,7 +33,6 @@ WAIT_MILLISECONDS: Final = 2000
 
 _REPLICATED_SCRIPTS: Final = {
     "enqueue_one",
-    "reschedule",
     "enqueue",
     "find_jobs",
     "bulk_reserve",

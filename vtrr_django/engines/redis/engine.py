@@ -29,6 +29,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job.locks import Place
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
@@ -41,7 +42,7 @@ from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.builtin import BuiltinEngine
-from vtrr_django.engines.redis import codec, idle, inspect, unique
+from vtrr_django.engines.redis import codec, holds, idle, inspect, unique
 from vtrr_django.engines.redis.browse import Browser
 from vtrr_django.engines.redis.client import Client
 from vtrr_django.engines.redis.commands import Commands
@@ -164,6 +165,10 @@ class RedisEngine(BuiltinEngine):
         return idle.idle_queues(_commands_of(engines))
 
     @classmethod
+    def queues_without_held(cls, engines: Sequence[Engine]) -> set[str]:
+        return idle.queues_without_held(_commands_of(engines))
+
+    @classmethod
     def archived_queues(cls, engines: Sequence[Engine]) -> set[str]:
         return idle.archived_queues(_commands_of(engines))
 
@@ -177,22 +182,25 @@ class RedisEngine(BuiltinEngine):
         return unique.change_jobs(self.commands, self._history.members, changes)
 
     def job_states(self, ids: Sequence[str]) -> dict[str, State]:
-        return {
-            job_id: State[codec.text(name)]
-            for chunk in chunked(ids, _CHUNK)
-            for job_id, name in zip(chunk, self.commands.run("job_states", *chunk), strict=True)
-            if name
-        }
+        return holds.job_states(self.commands, ids)
 
     def reschedule(self, ids: Sequence[str], delay: float) -> list[str]:
-        # If a failover undid this, a lock's holder would stay held. Don't wait for lost replicas.
-        if self.config.options.get("MIN_REPLICAS") and (problem := self.replication_problem()):
-            raise StoreUnavailable(f"Locks of queue {self.name!r} cannot be granted. {problem}")
-        return [
-            codec.text(job_id)
-            for chunk in chunked(ids, _CHUNK)
-            for job_id in self.commands.run("reschedule", round(delay * SECOND), *chunk)
-        ]
+        if not delay:
+            return self.make_ready(dict.fromkeys(ids, Place.LAST))
+        return holds.postpone(self.commands, ids, delay)
+
+    def make_ready(self, places: Mapping[str, Place]) -> list[str]:
+        return holds.make_ready(self.commands, places)
+
+    def raise_priorities(self, priorities: Mapping[str, int]) -> list[str]:
+        holds.raise_priorities(self.commands, priorities)
+        return list(priorities)
+
+    def held_ids(self, sample: int | None = None) -> list[str]:
+        return holds.held_ids(self.commands, sample)
+
+    def held_jobs(self, ids: Sequence[str]) -> list[JobInfo]:
+        return holds.held_jobs(self.commands, ids)
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:
         done: list[bool] = []

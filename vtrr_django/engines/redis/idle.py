@@ -37,6 +37,13 @@ def archived_queues(queues: Sequence[Commands]) -> set[str]:
     return _without_results(queues, lambda keys: [("XLEN", keys[name]) for name in _OUTBOX])
 
 
+def queues_without_held(queues: Sequence[Commands]) -> set[str]:
+    """Return the queues in which no job waits for a lock."""
+    if not (queues := _on_one_server(queues)):
+        return set()
+    return _without_results(queues, lambda keys: [("EXISTS", keys["held"])])
+
+
 def _on_one_server(queues: Sequence[Commands]) -> Sequence[Commands]:
     """Return queues that certainly share a server. In a cluster, each may have its own."""
     if len(queues) == 1:

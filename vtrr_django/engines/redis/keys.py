@@ -22,6 +22,7 @@ KEYS: Final = {
     "scheduled": "zset",
     "due": "zset",
     "due_groups": "zset",
+    "held": "hash",
     "partition": "hash",
     "round": "zset",
     "settings": "hash",

@@ -27,7 +27,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
-from vtrr_django.domain.job.locks import Stage
+from vtrr_django.domain.job.locks import Place, Stage
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
@@ -51,6 +51,7 @@ from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher
 from vtrr_django.engines.sql.history import EndedJob, Failure, History, requeue_in_chunks
 from vtrr_django.engines.sql.lease import Leaser
+from vtrr_django.engines.sql.lock_calls import LockCalls
 from vtrr_django.engines.sql.lookups import update_by_id
 from vtrr_django.engines.sql.notify import Notifier, open_listener
 from vtrr_django.engines.sql.orphans import inventories
@@ -91,11 +92,13 @@ class SQLEngine(BuiltinEngine):
         self._finisher = Finisher(name, config, self._history, stuck, queue_lock)
         self._reclaimer = Reclaimer(name, config, self.store, self._partitions, self._history)
         self._browser = Browser(name, self.store)
+        self.lock_shortcuts = lock_calls = LockCalls(self._partitions)
         self._exchanger = Exchange(
             self._finisher,
             self._leaser,
             self._partitions,
             self._reclaimer,
+            lock_calls,
             self._reclaim_expired,
             self._report_errors,
         )
@@ -177,7 +180,19 @@ class SQLEngine(BuiltinEngine):
         return self.store.call(partial(holds.job_states, queue=self.name, ids=ids))
 
     def reschedule(self, ids: Sequence[str], delay: float) -> list[str]:
-        work = partial(holds.reschedule, partitions=self._partitions, ids=ids, delay=delay)
+        if not delay:
+            return self.make_ready(dict.fromkeys(ids, Place.LAST))
+        return self._change(partial(holds.postpone, queue=self.name, ids=ids, delay=delay))
+
+    def make_ready(self, places: Mapping[str, Place]) -> list[str]:
+        return self._change(partial(holds.make_ready, partitions=self._partitions, places=places))
+
+    def raise_priorities(self, priorities: Mapping[str, int]) -> list[str]:
+        work = partial(holds.raise_priorities, partitions=self._partitions, priorities=priorities)
+        return self._change(work)
+
+    def _change(self, work: Callable[[Cursor], list[str]]) -> list[str]:
+        """Call ``work`` in the open transaction, without a savepoint, or else in a new one."""
         return self.store.call(work) if self.store.in_transaction else self.store.transact(work)
 
     def renew(self, renewals: Sequence[Renewal], *, lease_seconds: float) -> list[bool]:

@@ -2,6 +2,7 @@
 
 Partitions are activated after the commit, so that no worker waits for the caller's transaction.
 For a single small job, the next lease activates the partition instead. See ``arrivals``.
+The jobs of one call are a microsecond apart, so that a job with a lock can be put between them.
 """
 
 from __future__ import annotations
@@ -26,14 +27,18 @@ from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.locks import HOLD_SECONDS, LOCK_MARK
+from vtrr_django.domain.job.stores import DATABASE_STORE
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.engines.sql import lock_requests
 from vtrr_django.engines.sql.duplicates import (
     deduplicate,
     find_existing,
     keys_in,
     with_unique_msg_ids,
 )
+from vtrr_django.engines.sql.lock_requests import NewRequest
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.procedures.calls import encode_job
@@ -121,7 +126,10 @@ class Enqueuer:
         self, jobs: Sequence[NewJob], shares: Mapping[str, float]
     ) -> tuple[list[str], _Inserted]:
         """Insert the jobs that are not duplicates. Also return each job's new or existing id."""
-        if len(jobs) == 1 and (job := jobs[0]).msg_id is None and not job.given_id:
+        locks: dict[str, NewRequest] = {}
+        if any(LOCK_MARK in job.payload for job in jobs):
+            jobs, locks = lock_requests.hold(jobs, HOLD_SECONDS)
+        elif len(jobs) == 1 and (job := jobs[0]).msg_id is None and not job.given_id:
             if _can_mark(job):
                 self.store.call(lambda cursor: self._insert_marked(cursor, job))
                 return [job.id], _Inserted(jobs, marked=True)
@@ -134,9 +142,9 @@ class Enqueuer:
             and self.partitions.procedures.usable
         ):
             with contextlib.suppress(Declined):
-                call = partial(self._call, shares=shares)
+                call = partial(self._call, shares=shares, locks=locks)
                 return self.store.call(partial(self._store, jobs=jobs, insert=call))
-        work = partial(self._store, jobs=jobs, insert=self._insert_new)
+        work = partial(self._store, jobs=jobs, insert=partial(self._insert, locks=locks))
         return self.store.transact(work, timeouts=slow(len(jobs)))
 
     def _insert_marked(self, cursor: Cursor, job: NewJob) -> None:
@@ -165,9 +173,9 @@ class Enqueuer:
             for chunk in insert_chunks(jobs, lambda job: len(job.payload))
         )
 
-    def _rows_at(self, jobs: Sequence[NewJob], now: int) -> list[tuple[Any, ...]]:
+    def _rows_at(self, jobs: Sequence[NewJob], start: int) -> list[tuple[Any, ...]]:
         rows = []
-        for job in jobs:
+        for now, job in enumerate(jobs, start):
             due = now + _delay(job) if job.due_at is None else to_microseconds(job.due_at)
             state = SCHEDULED if due > now else READY
             rows.append((*self._values(job), state, max(due, now), now, 0, 0.0))
@@ -175,10 +183,11 @@ class Enqueuer:
 
     def _values_sql(self, cursor: Cursor, jobs: Sequence[NewJob]) -> tuple[str, list[Any]]:
         """Return the SQL that follows INSERT INTO, and its parameters."""
-        clock, clock_params = cursor.dialect.clock, cursor.dialect.clock_params()
+        clock_params = cursor.dialect.clock_params()
         values: list[str] = []
         params: list[Any] = []
-        for job in jobs:
+        for offset, job in enumerate(jobs):
+            clock = f"{cursor.dialect.clock} + {offset:d}"
             state, due, due_params = f"{READY}", clock, list(clock_params)
             if job.due_at is not None:
                 # A job that is already due goes to the end of the backlog.
@@ -220,10 +229,18 @@ class Enqueuer:
         existing.add([(j.id, j.msg_id, j.partition_key, j.task_name, j.payload) for j in new])
         return [existing.match(job) or job.id for job in jobs], inserted
 
-    def _insert_new(self, cursor: Cursor, jobs: Sequence[NewJob]) -> _Inserted:
-        if not _has_keys(jobs):
+    def _insert(
+        self, cursor: Cursor, jobs: Sequence[NewJob], locks: Mapping[str, NewRequest]
+    ) -> _Inserted:
+        if _has_keys(jobs):
+            self._insert_new(cursor, jobs)
+        else:
             self._insert_all(cursor, jobs)
-            return _Inserted(jobs)
+        if requests := [locks[job.id] for job in jobs if job.id in locks]:
+            lock_requests.insert(cursor, self.name, DATABASE_STORE, requests)
+        return _Inserted(jobs)
+
+    def _insert_new(self, cursor: Cursor, jobs: Sequence[NewJob]) -> None:
         rerun = self.config.rerun_finished_ids
         with self._named_locks(cursor, jobs):
             if (
@@ -233,10 +250,13 @@ class Enqueuer:
                 or find_existing(cursor, self.name, jobs, rerun, (COMPLETED, FAILED))
             ):
                 raise Conflict(_CONFLICT.format(self.name))
-        return _Inserted(jobs)
 
     def _call(
-        self, cursor: Cursor, jobs: Sequence[NewJob], shares: Mapping[str, float]
+        self,
+        cursor: Cursor,
+        jobs: Sequence[NewJob],
+        shares: Mapping[str, float],
+        locks: Mapping[str, NewRequest],
     ) -> _Inserted:
         keys = keys_in(COMPLETED, jobs, self.config.rerun_finished_ids)
         request = {
@@ -245,6 +265,7 @@ class Enqueuer:
             "msg_ids": keys["msg_id"],
             "precedences": _precedences(jobs, shares, marked=False),
             "shares": dict(shares),
+            "locks": [locks[job.id] for job in jobs if job.id in locks],
         }
         if (changed := self.partitions.procedures.call_once(cursor, "enqueue", request)) is None:
             raise Conflict(_CONFLICT.format(self.name))
@@ -280,11 +301,7 @@ class Enqueuer:
     def requeue(self, cursor: Cursor, jobs: Sequence[NewJob]) -> list[NewJob]:
         """Insert failed jobs again, in order. Return those that were not already live."""
         jobs = self._resolve_conflicts(cursor, jobs)
-        now = cursor.now()
-        rows = []
-        for offset, job in enumerate(jobs):
-            state, due = SCHEDULED if job.delay else READY, now + _delay(job) + offset
-            rows.append((*self._values(job), state, due, now, 0, 0.0))
+        rows = self._rows_at(jobs, cursor.now())
         try:
             cursor.run_each(f"INSERT INTO {JOB} ({_COLUMNS}) VALUES {_ROW}", rows)
         except IntegrityError as error:

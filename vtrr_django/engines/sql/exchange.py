@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
@@ -22,6 +23,7 @@ from vtrr_django.engines.sql.candidates import ReadyJob
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
 from vtrr_django.engines.sql.history import EndedJob
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult
+from vtrr_django.engines.sql.lock_calls import LockCalls
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.procedures import calls
 from vtrr_django.engines.sql.procedures.positions import Positions
@@ -57,6 +59,7 @@ class Exchange:
     leaser: Leaser
     partitions: Partitions
     reclaimer: Reclaimer
+    lock_calls: LockCalls
     reclaim: Callable[[int, float], object]
     report_errors: Callable[[bool], AbstractContextManager[None]]
     _in_flood: bool = field(default=False, init=False)
@@ -126,7 +129,7 @@ class Exchange:
 
     def _call(self, request: LeaseRequest, arrivals: Arrivals | None) -> _Transaction | None:
         """Save outcomes and lease by stored procedure. None means call :meth:`_prepare` first."""
-        data = calls.encode_exchange(self.config, request, arrivals)
+        data, began = calls.encode_exchange(self.config, request, arrivals), time.monotonic()
         if positions := self._positions.current():
             data["positions"] = positions
         reply = self.partitions.procedures.call("finish_and_lease", data, gives_up=True)
@@ -141,12 +144,17 @@ class Exchange:
                 leased.kept_reserve or leased.at_limit
             )
             self._update_positions(positions, reply["positions"], leased)
+        if reply["acquired"] or reply["settled"]:
+            self.lock_calls.record(reply["acquired"] or {}, reply["settled"] or {}, began)
         if reply["batches"]:
             self.finisher.history.members.report(set(reply["batches"]))
         with self.report_errors(bool(accepted or leased.jobs)):
             unsure = [*(reply["outdated"] or ()), *(reply["unknown_plans"] or ())]
             self.partitions.refresh([*unsure, *leased.unknown_plans])
-            if reply["wakes"] and result is None:
+            left_ready = any(
+                data["prefix"] + seq not in (reply["acquired"] or ()) for seq in reply["granted"]
+            )
+            if left_ready or (reply["wakes"] and result is None):
                 self.partitions.notifier.send()
             if accepted and not (reply["has_eligible"] or request.passes_lock):
                 self.partitions.end_busy_period()

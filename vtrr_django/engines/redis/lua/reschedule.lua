@@ -1,24 +1,18 @@
--- Change when scheduled jobs are due. A delay of 0 makes them ready.
+-- Change when scheduled jobs are due.
 --
 -- NEEDS    meta
--- USES     records delays
--- ARGV     2 the delay in microseconds, 3... ids
+-- USES     delays
+-- ARGV     2 the delay in microseconds, 3 "1" if they wait for a lock, 4... ids
 -- RETURNS  the ids of the jobs that were scheduled
 
-local delay, changed, later, parts = tonumber(ARGV[2]), {}, {}, {}
-for index = 3, #ARGV do
+local changed, jobs = {}, {}
+for index = 4, #ARGV do
   local job = read_meta(ARGV[index])
   if job and delays().remove(job) then
-    changed[#changed + 1] = job.id
-    if delay == 0 then
-      parts[records().join(job)] = true
-    else
-      job.due = now + delay
-      later[#later + 1] = job
-    end
+    job.due, job.is_held = now + tonumber(ARGV[2]), ARGV[3] == '1'
+    changed[#changed + 1], jobs[#jobs + 1] = job.id, job
   end
 end
-if #later > 0 then delays().add(later) end
-for part in pairs(parts) do refresh(part) end
+if #jobs > 0 then delays().add(jobs) end
 save()
 return changed

@@ -10,6 +10,7 @@ from vtrr_django.db.procedures import Procedures
 from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import encode_error
 from vtrr_django.domain.job import NewJob, Outcome, OutcomeKind
+from vtrr_django.domain.job.locks import may_free_lock
 from vtrr_django.domain.job.postponement import encode_postponement
 from vtrr_django.domain.leasing.request import LeaseRequest, assign_slots
 from vtrr_django.domain.settings.config import QueueConfig
@@ -75,6 +76,8 @@ def encode_exchange(
         "length": round(request.lease_seconds * SECOND),
         "prefix": f"{request.new_token()}-",
     }
+    if with_locks := [index for index, one in enumerate(request.outcomes) if may_free_lock(one)]:
+        data["with_locks"] = _array(with_locks)
     if arrivals is not None:
         outdated = list(arrivals.outdated)
         data["arrivals"] = {"paused": arrivals.paused, "jobs": arrivals.jobs, "outdated": outdated}

@@ -38,14 +38,17 @@ BEGIN
         job ->> 6, job ->> 7, (job -> 8)::int, CASE WHEN due > at THEN :SCHEDULED ELSE :READY END,
         GREATEST(due, at), at, 0, 0
     FROM jsonb_array_elements(request -> 'jobs') WITH ORDINALITY listed (job, number),
-        -- A listing has to sort all jobs that have the same time.
-        LATERAL (SELECT now + number / 500 AS at) created,
+        LATERAL (SELECT now + number - 1 AS at) created,
         LATERAL (SELECT COALESCE((job ->> 10)::bigint, at + (job -> 9)::bigint) AS due) scheduled
     ON CONFLICT (queue, msg_id) DO NOTHING;
     GET DIAGNOSTICS inserted = ROW_COUNT;
     IF inserted < jsonb_array_length(request -> 'jobs') THEN
         RETURN false;
-    ELSIF request -> 'ids' = '[]' AND request -> 'msg_ids' = '[]' THEN
+    END IF;
+    IF request -> 'locks' <> '[]' THEN
+        PERFORM vtrr_v_insert_requests(name, request -> 'locks', now);
+    END IF;
+    IF request -> 'ids' = '[]' AND request -> 'msg_ids' = '[]' THEN
         RETURN true;
     END IF;
     RETURN NOT vtrr_v_has_ended(name, request);

@@ -42,6 +42,9 @@ DECLARE
     unsure text[];
     entries bigint;
     positions json;
+    freed jsonb;
+    granted jsonb := '{}';
+    acquired jsonb;
 BEGIN
     :READ_COMMITTED
     IF request ? 'positions' THEN
@@ -63,13 +66,25 @@ BEGIN
     END IF;
     finished := vtrr_v_finish(config, request -> 'outcomes', leases);
     unsure := finished.freed;
+    IF request ? 'with_locks' THEN
+        SELECT * INTO freed, granted FROM vtrr_v_pass_locks(config, request, finished.done);
+    END IF;
     IF leases THEN
+        IF granted <> '{}' THEN
+            arrivals := arrivals || jsonb_build_object(
+                'jobs', arrivals -> 'jobs' || granted,
+                'outdated', arrivals -> 'outdated' || jsonb_path_query_array(granted, '$.*')
+            );
+        END IF;
         IF (config -> 'measured')::boolean THEN  -- vtrr_v_charge() has just counted their slots.
             config := config || jsonb_build_object('counted', finished.freed);
         END IF;
         leased := vtrr_v_lease(config, request, arrivals, NOT finished.locks_partitions);
         jobs := leased.jobs;
         result := leased.result;
+        IF strpos(jobs::text, 'lock_limit') > 0 THEN
+            acquired := vtrr_v_acquire_locks(config, jobs::jsonb, request ->> 'prefix');
+        END IF;
         unsure := leased.changed
             || ARRAY(SELECT unnest(unsure) EXCEPT SELECT unnest(leased.still_active));
         IF jobs IS NOT NULL AND vtrr_v_entries_skipped() - entries > :MANY_ENTRIES THEN
@@ -84,6 +99,8 @@ BEGIN
         'done', finished.done, 'batches', finished.batches, 'wakes', finished.wakes,
         'unknown_plans', finished.unknown_plans, 'arrivals', arrivals - 'jobs',
         'jobs', jobs, 'leased', result, 'positions', positions,
+        'granted', granted, 'acquired', acquired,
+        'settled', CASE WHEN freed <> '{}' THEN vtrr_v_recheck_locks(freed) END,
         'outdated', CASE WHEN unsure <> '{}' THEN vtrr_v_recheck(config, unsure) END,
         'has_eligible', jobs IS NOT NULL OR vtrr_v_has_eligible(config ->> 'queue')
     );

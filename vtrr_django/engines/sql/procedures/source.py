@@ -18,8 +18,11 @@ from django.db import DatabaseError, connections, router, transaction
 
 from vtrr_django.db import planner, timeouts
 from vtrr_django.db.failover import is_forbidden
+from vtrr_django.domain import values
 from vtrr_django.domain.attempts import MAX_LOG_LENGTH
 from vtrr_django.domain.job.batch_status import BATCH_MARK
+from vtrr_django.domain.job.locks import Stage
+from vtrr_django.domain.job.stores import DATABASE_STORE
 from vtrr_django.domain.leasing import fairness, rate_bucket, rounds
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings import rates
@@ -33,7 +36,7 @@ logger = logging.getLogger("vtrr_django.queue")
 
 _FILES = (
     *("limits", "fairness", "rounds", "positions", "partitions", "slots", "cost", "finish"),
-    *("candidates", "heads", "picking", "lease", "exchange", "enqueue", "buckets"),
+    *("candidates", "heads", "picking", "lease", "locks", "exchange", "enqueue", "buckets"),
 )
 _CONSTANT = re.compile(r"(?<!:):([A-Z][A-Z_]+)\b")
 _CREATE = re.compile(r"CREATE (FUNCTION|PROCEDURE) ")
@@ -62,6 +65,8 @@ def _constants() -> dict[str, object]:
         fairness: "FIRST_TAG UNCONTESTED QUICK_SECONDS OVERHEAD OVERHEAD_BYTES MAX_LEAD_RUNS "
         "MAX_LEAD_SECONDS MAX_OWED_JOBS FRONT_SIZE",
         slots: "COUNTED_SLOTS",
+        Stage: "HOLDING GRANTED WAITING",
+        values: "MIN_PRIORITY",
         rounds: "ROUND_SIZE NUDGE ROUND_WIDTH",
         rate_bucket: "RESERVATION RETRY RETRY_BY_WEIGHT MIN_HOLD MAX_HOLD CREDIT WAKEUP_PRECISION",
         rates: "MAX_WAIT MAX_REFILL",
@@ -76,6 +81,7 @@ def _constants() -> dict[str, object]:
         "PREFETCH_BYTES": PREFETCH_BYTES,
         "BATCH_MARK": f"'{BATCH_MARK}'",
         "CHANNEL": f"'{CHANNEL}'",
+        "DATABASE_STORE": f"'{DATABASE_STORE}'",
         "EMPTY_BUCKET": f"'{json.dumps(vars(rate_bucket.SharedBucket()))}'",
         "HISTORY_COLUMNS": ", ".join(history.HISTORY_COLUMNS),
         "MAX_LOG_LENGTH": MAX_LOG_LENGTH,

@@ -84,7 +84,7 @@ local function compact(part)
     if index == #members and last then
       -- The jobs in a block must be consecutive.
       local _, before = read_position(last, #last - ENTRY + 1)
-      if tick < before then return end
+      if tick <= before then return end
     end
     entries[#entries + 1] = string.sub(member, start, start + POSITION - 1) ..
       string.sub(member, start + POSITION + 1)

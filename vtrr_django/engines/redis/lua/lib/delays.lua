@@ -1,14 +1,15 @@
 -- Module: scheduled jobs, indexed so that one partition's due jobs don't hide another's.
 --
 -- NEEDS    meta
--- KEYS     scheduled due due_groups
+-- KEYS     scheduled due due_groups held
 --
 -- scheduled   sorted set: id, scored by its due time in seconds
 -- due         sorted set, ordered by member: group, due time (16 hex digits of microseconds), id. A
 --             group is a partition key, NUL and the 2 hex digits of a position's priority.
 -- due_groups  sorted set: group, scored by the time of its next turn
+-- held        hash: id -> its score in `scheduled`. While they are equal, it waits for a lock.
 --
--- Only `scheduled` is authoritative. Older workers don't update the other two, so a job that they
+-- Only `scheduled` is authoritative. Older workers don't update the others, so a job that they
 -- scheduled only runs in due order, and an entry that they left behind is dropped when it is due.
 
 local TIME = 16
@@ -21,7 +22,8 @@ local function member_at(group, seconds)
   return group .. string.format('%016x', math.floor(tonumber(seconds) * 1e6 + 0.5))
 end
 
--- Schedule jobs. Each has an id, a name, a position and a `due` time in microseconds.
+-- Schedule jobs. Each has an id, a name, a position and a `due` time in microseconds. One that
+-- waits for a lock also has `is_held`.
 local function add(jobs)
   local scores, members, earliest = {}, {}, {}
   for index, job in ipairs(jobs) do
@@ -30,6 +32,7 @@ local function add(jobs)
     members[2 * index - 1], members[2 * index] = '0', member_at(group, seconds) .. job.id
     earliest[group] = math.min(earliest[group] or job.due, job.due)
     part.scheduled = part.scheduled + 1
+    if job.is_held then call('HSET', key.held, job.id, seconds) end
   end
   call('ZADD', key.scheduled, unpack(scores))
   call('ZADD', key.due, unpack(members))

@@ -17,6 +17,7 @@
 --                Jobs with a result or a batch have their own stream, which is never trimmed.
 
 local MAX_LOG_LENGTH = 200000
+local HELD = '["postponed", "", "The job is waiting for its lock."]' -- See domain/job/locks.py.
 
 -- Delete leases and return their jobs. The first write frees memory, as lease.lua requires.
 local function end_leases(ids)
@@ -159,6 +160,7 @@ local function finish(job, kind, delay, runtime, reason, error_class, traceback,
     if at_once then
       put_back(job, false)
     else
+      job.is_held = reason == HELD
       schedule(job, now + tonumber(delay))
       call('HSET', key.lease_info, job.id, text(now) .. ' 0 ' .. reason)
     end

@@ -3,8 +3,8 @@
 -- NEEDS    ready
 -- KEYS     state
 --
--- A position has 2 hex digits for 100 - priority, and 12 for a unique tick. Ticks count the time at
--- which the job became ready, in units of 10 microseconds since 2020.
+-- A position has 2 hex digits for 100 - priority, and 12 for a tick. Ticks count the time at which
+-- the job became ready, in units of 10 microseconds since 2020. Only make_ready.lua repeats them.
 
 local function next_tick()
   if not sequence then sequence = tonumber(call('HGET', key.state, 'sequence') or '0') end

@@ -2,7 +2,7 @@
 --
 -- NEEDS    meta positions
 -- USES     backlog
--- KEYS     task meta details msg_id finished timeouts line attempts lease_info
+-- KEYS     task meta details msg_id finished timeouts line attempts lease_info held
 --
 -- task      hash: id -> JSON {"task_name": ..., "args": ..., "kwargs": ...}, never decoded in Lua
 -- details   hash: id -> "delivery_count given parent_id msg_id", if any is set. `given` is 1 for a
@@ -21,11 +21,12 @@ local function write_meta(job, at)
     string.format('%d,%s%s:%s', job.weight, job.position, created, job.name))
 end
 
--- Make a job ready behind its partition's other jobs. The caller refreshes the partition.
-local function join(job)
+-- Make a job ready at a position, or else behind its partition's other jobs. The caller refreshes
+-- the partition.
+local function join(job, position)
   local part = partition_of(job.name)
   local at = created_at(job)
-  job.position = next_position(priority_of(job))
+  job.position = position or next_position(priority_of(job))
   write_meta(job, at)
   call('ZADD', key.line, '0', member_of(job.name, job.position, job.id))
   part.ready = part.ready + 1
@@ -95,6 +96,7 @@ local function erase(id)
   call('HDEL', key.timeouts, id)
   call('HDEL', key.attempts, id)
   call('HDEL', key.lease_info, id)
+  call('HDEL', key.held, id)
 end
 
 return { write_meta = write_meta, join = join, restore_position = restore_position, leave = leave,
