@@ -10,9 +10,6 @@ from benchmarks.results import Result, compare, rate
 from benchmarks.workers import PROCRASTINATE
 
 BESIDE, ALONE = Library("beside", "vtrr"), Library("alone", "vtrr")
-PEER_CASES = {"a lock for each job": (2000, 2000), "one lock": (500, 1)}
-"""The numbers of jobs and of locks."""
-
 CASES: dict[str, tuple[str, int, dict[str, int]]] = {
     "the same tenant's other ordered lock": ("send_ordered", 300, {}),
     "another tenant without a lock": ("send_no_ops", 5000, {"tenants": 1}),
@@ -32,11 +29,11 @@ def measure(bench: Bench) -> Iterator[Result]:
 
 def _beside_peers(bench: Bench, peers: list[Library]) -> Iterator[Result]:
     """Enqueue no-op jobs one at a time, and then run them."""
+    count = bench.size(2000, step=REPORT_EVERY, least=2 * REPORT_EVERY)
 
     def run(deployment: Deployment) -> Measurements:
         rates = {}
-        for name, (full, locks) in PEER_CASES.items():
-            count = bench.size(full, step=REPORT_EVERY, least=2 * REPORT_EVERY)
+        for name, locks in (("a lock for each job", count), ("one lock", 1)):
             seconds = deployment.producer.call("enqueue_with_locks", n=count, locks=locks)
             rates[f"enqueue, {name}"] = count / seconds
             # With a free slot, Procrastinate only passes on a lock at its next poll, after 5 s.

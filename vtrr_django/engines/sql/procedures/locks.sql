@@ -33,19 +33,6 @@ BEGIN
     ORDER BY id FOR UPDATE SKIP LOCKED;
 END $$;
 
--- Describe a lock's holders. "room" is their lowest limit, and "lowest" their lowest priority.
-CREATE FUNCTION vtrr_v_read_holders(
-    wanted text, OUT permits text[], OUT room int, OUT lowest int, OUT may_be_held boolean
-) LANGUAGE plpgsql AS $$
-BEGIN
-    SELECT COALESCE(array_agg(permit), '{}'), min(lock_limit),
-        min(COALESCE(priority, :MIN_PRIORITY)), bool_or(stage = :GRANTED) IS TRUE
-    INTO permits, room, lowest, may_be_held FROM (
-        SELECT * FROM vtrr_django_lockrequest WHERE digest = wanted AND stage <= :GRANTED
-        ORDER BY stage, due_at, seq
-    ) holders;
-END $$;
-
 -- Return the time of the first ready job that is later than "after".
 CREATE FUNCTION vtrr_v_time_after(name text, key text, wanted smallint, after bigint)
 RETURNS bigint LANGUAGE plpgsql AS $$
@@ -107,29 +94,36 @@ CREATE FUNCTION vtrr_v_plan_lock(
     OUT lent int, OUT is_unsettled boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE
-    holders record := vtrr_v_read_holders(wanted);
-    room int := holders.room;
+    room int;
+    lowest_priority int;
     request record;
 BEGIN
     seqs := '{}';
-    taken := holders.permits;
+    taken := '{}';
     is_full := false;
+    is_unsettled := false;
     FOR request IN
-        SELECT seq, id::text, lock_limit FROM vtrr_django_lockrequest
-        WHERE digest = wanted AND stage = :WAITING ORDER BY due_at, seq
+        SELECT seq, id::text, stage, permit::text, lock_limit, priority FROM vtrr_django_lockrequest
+        WHERE digest = wanted AND stage <= :WAITING ORDER BY stage, due_at, seq
     LOOP
         room := LEAST(room, request.lock_limit);
-        is_full := cardinality(taken) + cardinality(seqs) >= room;
-        EXIT WHEN is_full;
-        seqs := seqs || request.seq;
-        ids := ids || request.id;
+        IF request.stage = :WAITING THEN
+            is_full := cardinality(taken) + cardinality(seqs) >= room;
+            EXIT WHEN is_full;
+            seqs := seqs || request.seq;
+            ids := ids || request.id;
+        ELSE
+            taken := taken || request.permit;
+            lowest_priority := LEAST(lowest_priority, COALESCE(request.priority, :MIN_PRIORITY));
+            is_unsettled := is_unsettled OR request.stage = :GRANTED;
+        END IF;
     END LOOP;
     IF is_full THEN
         SELECT priority INTO lent FROM vtrr_django_lockrequest
         WHERE digest = wanted AND stage = :WAITING AND priority IS NOT NULL AND seq <> ALL(seqs)
         ORDER BY priority DESC LIMIT 1;
     END IF;
-    is_unsettled := holders.may_be_held OR (holders.lowest < lent) IS TRUE;
+    is_unsettled := is_unsettled OR (lowest_priority < lent) IS TRUE;
 END $$;
 
 -- Grant a lock to at most "most" jobs. "new" is that of Granter.grant(), as an object's keys.
@@ -215,16 +209,19 @@ DECLARE
     acquired jsonb := '{}';
     job record;
     request record;
-    holders record;
 BEGIN
     FOR job IN  -- See ReadyJob.
         SELECT prefix || (one ->> 2) AS token, one ->> 3 AS id FROM jsonb_array_elements(jobs) one
     LOOP
         request := vtrr_v_lock_holder(config ->> 'queue', job.id);
         CONTINUE WHEN request.address IS NULL;
-        holders := vtrr_v_read_holders(request.digest);
-        CONTINUE WHEN cardinality(holders.permits) > holders.room;
-        UPDATE vtrr_django_lockrequest SET token = job.token WHERE ctid = request.address;
+        UPDATE vtrr_django_lockrequest SET token = job.token WHERE ctid = request.address AND (
+            SELECT count(*) <= min(lock_limit) FROM (  -- See _is_within_limits().
+                SELECT lock_limit FROM vtrr_django_lockrequest
+                WHERE digest = request.digest AND stage <= :GRANTED ORDER BY stage, due_at, seq
+            ) holders
+        );
+        CONTINUE WHEN NOT FOUND;
         acquired := acquired || jsonb_build_object(job.token, request.digest);
     END LOOP;
     RETURN acquired;
