@@ -28,7 +28,8 @@ def wait_two_days(queue):
     alias = queue.config.database
     age_history(queue.name, alias, 2 * 86_400)
     JobResult.objects.using(alias).update(completed_at=F("completed_at") - timedelta(days=2))
-    Batch.objects.using(alias).update(created_at=F("created_at") - bigint(2 * 86_400e6))
+    earlier = {name: F(name) - bigint(2 * 86_400e6) for name in ("created_at", "finished_at")}
+    Batch.objects.using(alias).update(**earlier)
 
 
 def test_a_callback_gets_its_arguments_and_the_results_in_the_order_of_enqueuing(make_queue):

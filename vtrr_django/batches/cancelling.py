@@ -17,16 +17,22 @@ from vtrr_django.limits.unique_drafts import needs_drafts
 from vtrr_django.models.batches import CANCELLED, PENDING, BatchMember
 
 
-def cancel_members(engine: Engine, store: Store, batch_id: str, ids: Sequence[str]) -> None:
-    """Cancel or stop these members. Those that are skipped stay pending for the next call."""
+def cancel_members(engine: Engine, store: Store, batch_id: str, ids: Sequence[str]) -> int:
+    """Cancel or stop members in this order, and return how many jobs were cancelled.
+
+    Those that are skipped stay pending for the next call.
+    """
+    count = 0
     for page in chunked(ids, PAGE_SIZE):
         own, shared = _withdraw(engine, batch_id, page) if engine.merges_jobs else (page, [])
         if shared:
             members = BatchMember.objects.using(store.alias).filter(batch=batch_id, state=PENDING)
             members = members.filter(queue=engine.name, job_id__in=shared)
             store.with_retries(partial(members.update, state=CANCELLED))
-        for job_id in engine.live_ids(list(set(own).difference(engine.cancel(own)))):
+        count += len(cancelled := engine.cancel(own))
+        for job_id in engine.live_ids(list(set(own).difference(cancelled))):
             RunningJobs(engine, store).stop(job_id)
+    return count
 
 
 def _withdraw(engine: Engine, batch_id: str, ids: Sequence[str]) -> tuple[list[str], list[str]]:

@@ -13,11 +13,13 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
+from itertools import groupby
+from operator import itemgetter
 
 from django.db.models import QuerySet, Value
 from django.db.models.functions import Coalesce
 
-from vtrr_django.batches.callback import callback_queue, load_callback
+from vtrr_django.batches.callback import load_callback
 from vtrr_django.batches.cancelling import cancel_members
 from vtrr_django.batches.reading import PAGE_SIZE, BatchReader
 from vtrr_django.core.base import BaseQueue, logger
@@ -34,7 +36,6 @@ from vtrr_django.engines.sql.lookups import Lookup, first_values
 from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,
-    UnknownQueueError,
     ValidationError,
 )
 from vtrr_django.models import tables
@@ -123,9 +124,9 @@ class Batches(BatchReader):
         """Record the members that have ended unnoticed. Return False if time ran out."""
         if time.monotonic() > self._deadline:
             return False
+        if cancel and not self._cancel(batch_id, self._deadline):
+            return False
         for page in self.pages(batch_id, PENDING):
-            if cancel:
-                self._cancel(batch_id, page)
             missing = self._missing(page)
             for name, ids in self._by_queue(missing).items():
                 self.queue.sibling(name).engine.archive(sys.maxsize)
@@ -143,13 +144,23 @@ class Batches(BatchReader):
         now = Value(self.store.now(), output_field=InstantField())  # A plain int is bound as int4.
         requested_at = Coalesce("cancel_requested_at", now)
         if self.store.with_retries(lambda: batch.update(cancel_requested_at=requested_at)):
-            for page in self.pages(batch_id, PENDING):
-                self._cancel(batch_id, page)
+            self._cancel(batch_id, math.inf)
             self.finish_after_commit([batch_id])
 
-    def _cancel(self, batch_id: str, members: Iterable[BatchMember]) -> None:
-        for name, ids in self._by_queue(members).items():
-            cancel_members(self.queue.sibling(name).engine, self.store, batch_id, ids)
+    def _cancel(self, batch_id: str, deadline: float) -> bool:
+        """Cancel the pending members. Return False if the monotonic ``deadline`` interrupts that.
+
+        The newest come first, so that a worker never finds one whose predecessors are gone.
+        """
+        members = self.read(self.in_state(batch_id, PENDING).values_list("id", "queue", "job_id"))
+        for page in chunked(sorted(members, reverse=True), PAGE_SIZE):
+            count = 0
+            for name, group in groupby(page, key=itemgetter(1)):
+                ids = [job_id for _, _, job_id in group]
+                count += cancel_members(self.queue.sibling(name).engine, self.store, batch_id, ids)
+            if count and time.monotonic() > deadline:
+                return False
+        return True
 
     def _record(self, batch_id: str, queue: str, ids: list[str], cursor: Cursor) -> None:
         # A locked row is being changed by a transaction that may stay open for long.
@@ -202,18 +213,11 @@ class Batches(BatchReader):
         if (ttl := self.queue.config.batch_ttl) is None:
             return
         expired = self.own.filter(finished_at__lt=self.store.now() - round(ttl * 1_000_000))
-        rows = self.read(expired.values_list("id", "callback_job", "store"))
-        for batch_id, stored, store_id in rows:
-            if not stored or self._is_gone(callback_queue(stored), batch_id, store_id):
+        for batch_id, *callback in self.read(expired.values_list("id", "callback_job", "store")):
+            if not self.has_live_callback(batch_id, *callback):
                 for _ in self.delete(batch_id):
                     if time.monotonic() > self._deadline:
                         return
-
-    def _is_gone(self, queue: str, job_id: str, store_id: str | None) -> bool:
-        try:
-            return bool(other_stores.gone(self.queue.sibling(queue).engine, [(job_id, store_id)]))
-        except UnknownQueueError:
-            return True
 
     def erase(self, key: str) -> Iterator[dict[str, int]]:
         """Delete a tenant's batches without calling back, and yield after each step."""

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from itertools import chain
 from typing import Any
 
 from django.db.models import Count, QuerySet
 
+from vtrr_django.batches.callback import callback_queue
 from vtrr_django.core.base import BaseQueue
+from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.batch_status import BatchStatus
+from vtrr_django.engines.sql import other_stores
+from vtrr_django.exceptions import UnknownQueueError
 from vtrr_django.models import batches as states
 from vtrr_django.models.batches import Batch, BatchMember
 
@@ -72,6 +77,26 @@ class BatchReader:
         if before is not None:
             rows = rows.filter(id__lt=before)
         return self.statuses(rows[:limit])
+
+    def keeping_results(self, ids: Collection[str], result_ttl: float) -> set[str]:
+        """Return the batches that are unfinished, have finished recently, or will call back."""
+        since, keeping = from_microseconds(self.store.now() - round(result_ttl * 1_000_000)), set()
+        rows = self.batches.values_list("id", "finished_at", "callback_job", "store")
+        for page in chunked(list(ids), PAGE_SIZE):
+            for batch_id, ended, *callback in self.read(rows.filter(id__in=page)):
+                if not ended or ended > since or self.has_live_callback(batch_id, *callback):
+                    keeping.add(batch_id)
+        return keeping
+
+    def has_live_callback(self, batch_id: str, stored: str | None, store_id: str | None) -> bool:
+        """Return whether a finished batch's callback is waiting or running in any store."""
+        if not stored:
+            return False
+        try:
+            engine = self.queue.sibling(callback_queue(stored)).engine
+        except UnknownQueueError:
+            return False
+        return not other_stores.gone(engine, [(batch_id, store_id)])
 
     def failed_members(self, batch_id: str) -> Iterator[BatchMember]:
         """Yield the members that have failed."""

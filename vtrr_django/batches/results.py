@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import fields
 from datetime import datetime
+from functools import cache, partial
 from itertools import chain
-from typing import Final
+from typing import Any, Final
 
 from vtrr_django.batches.reading import BatchReader
 from vtrr_django.core.base import BaseQueue
@@ -27,6 +28,7 @@ def read_results(reader: BatchReader, batch_id: str) -> Iterator[BatchResult]:
     """Yield every completed member in the order of their ids, even if its job was pruned."""
     for batch in reader.read(reader.batches.filter(id=batch_id)):
         now = from_microseconds(reader.store.now())
+        keeps = cache(partial(reader.keeping_results, [batch_id]))
         pages = reader.pages(batch_id, COMPLETED)
         for members in chain.from_iterable(chunked(page, CHUNK_SIZE) for page in pages):
             jobs = _read_jobs(reader, members)
@@ -34,7 +36,7 @@ def read_results(reader: BatchReader, batch_id: str) -> Iterator[BatchResult]:
                 job = jobs.pop((member.queue, member.job_id), None)
                 if job is None or _reuses_the_id(job, batch):
                     job = _pruned_job(member, batch)
-                yield _result(reader.queue.sibling(member.queue), job, batch, now)
+                yield _result(reader.queue.sibling(member.queue), job, batch, now, keeps)
 
 
 def _read_jobs(
@@ -64,7 +66,7 @@ def _pruned_job(member: BatchMember, batch: Batch) -> JobStatus:
         status="completed",
         task_name="",
         payload='{"args":[],"kwargs":{}}',
-        partition_key=batch.partition_key,
+        partition_key=batch.partition_key if member.same_tenant else "",
         weight=1,
         priority=0,
         delivery_count=0,
@@ -76,9 +78,13 @@ def _pruned_job(member: BatchMember, batch: Batch) -> JobStatus:
     )
 
 
-def _result(queue: BaseQueue, job: JobStatus, batch: Batch, now: datetime) -> BatchResult:
+def _result(
+    queue: BaseQueue, job: JobStatus, batch: Batch, now: datetime, keeps: Callable[[Any], object]
+) -> BatchResult:
+    """Hide an expired result, unless the batch ``keeps`` results despite that ``RESULT_TTL``."""
     values = {field.name: getattr(job, field.name) for field in fields(job)}
-    if is_expired(job.finished_at or batch.created_at, now, queue.config.result_ttl):
+    is_old = is_expired(job.finished_at or batch.created_at, now, queue.config.result_ttl)
+    if is_old and not (job.has_result and keeps(queue.config.result_ttl)):
         task = queue.resolve(job.task_name)
         values["result_expired"] = job.has_result or task is None or task.store_result
         values["result_json"] = None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from vtrr_django.batches.finishing import Batches
 from vtrr_django.core.base import BaseQueue
@@ -34,7 +34,18 @@ from vtrr_django.models.batches import (
     BatchMember,
 )
 
-_MEMBERS = Table(MEMBER, ("queue", "job_id", "batch", "state", "store"), key="queue, job_id, batch")
+_MEMBERS = Table(
+    MEMBER,
+    ("queue", "job_id", "batch", "state", "store", "same_tenant"),
+    key="queue, job_id, batch",
+)
+
+
+class _Target(NamedTuple):
+    """A batch's tenant, and the state of its new members."""
+
+    partition_key: str
+    state: int
 
 
 def create(
@@ -46,7 +57,8 @@ def create(
 ) -> None:
     """Create a batch with these ``fields`` and members. ``outcomes`` has those that have run."""
     Store(queue.config.database).lock_for_writing()
-    additions = [_Addition(one, {batch_id: PENDING}, [batch_id]) for one in insertions]
+    targets = {batch_id: _Target(fields["partition_key"], PENDING)}
+    additions = [_Addition(one, targets, [batch_id]) for one in insertions]
     _save(queue, additions, partial(_insert, queue, batch_id, fields, outcomes))
     if not additions or any(one.repeats for one in additions):  # Those may have ended.
         Batches(queue).finish_after_commit([batch_id])
@@ -81,7 +93,7 @@ def _insert_ended(
     queue: BaseQueue, batch_ids: Sequence[str], outcomes: Mapping[str, bool], cursor: Cursor
 ) -> None:
     rows = [
-        (queue.name, job_id, batch_id, COMPLETED if has_succeeded else FAILED, None)
+        (queue.name, job_id, batch_id, COMPLETED if has_succeeded else FAILED, None, True)
         for batch_id in batch_ids
         for job_id, has_succeeded in outcomes.items()
     ]
@@ -95,7 +107,7 @@ def extend(
     outcomes: Mapping[str, bool],
 ) -> None:
     """Add members to the unfinished batches that are waiting for ``parent``."""
-    store, states = Store(queue.config.database), {}
+    store, targets = Store(queue.config.database), {}
     store.lock_for_writing()
     if parent is not None and parent.batch_id is not None:
         members = BatchMember.objects.using(store.alias).filter(
@@ -103,16 +115,19 @@ def extend(
         )
         ids = members.filter(state=PENDING).values("batch")
         batches = Batch.objects.using(store.alias).filter(id__in=ids, finished_at=None)
-        rows = store.with_retries(lambda: list(batches.values_list("id", "cancel_requested_at")))
-        states = {batch_id: CANCELLED if cancelled else PENDING for batch_id, cancelled in rows}
-    if parent is None or not states:
+        rows = batches.values_list("id", "partition_key", "cancel_requested_at")
+        targets = {
+            batch_id: _Target(key, CANCELLED if cancelled else PENDING)
+            for batch_id, key, cancelled in store.with_retries(lambda: list(rows.all()))
+        }
+    if parent is None or not targets:
         for insertion in insertions:
             insertion.run()
         return
-    names = [batch_id for batch_id, state in states.items() if state == PENDING]
+    names = [batch_id for batch_id, target in targets.items() if target.state == PENDING]
     names += [""] if "" in owners(parent.options) else []
-    additions = [_Addition(one, states, names) for one in insertions]
-    _save(queue, additions, partial(_insert_ended, queue, list(states), outcomes))
+    additions = [_Addition(one, targets, names) for one in insertions]
+    _save(queue, additions, partial(_insert_ended, queue, list(targets), outcomes))
 
 
 def _save(queue: BaseQueue, additions: list[_Addition], first: Callable[[Cursor], None]) -> None:
@@ -136,9 +151,11 @@ class _Addition:
         repeats: The calls whose ``id`` or ``msg_id`` has matched another job, by that job's id.
     """
 
-    def __init__(self, insertion: Insertion, states: Mapping[str, int], names: list[str]) -> None:
-        """``states`` has the new members' state in each batch, and ``names`` their owners."""
-        self.insertion, self.queue, self._states = insertion, insertion.queue, states
+    def __init__(
+        self, insertion: Insertion, targets: Mapping[str, _Target], names: list[str]
+    ) -> None:
+        """``targets`` has the batches by id, and ``names`` the new members' owners."""
+        self.insertion, self.queue, self._targets = insertion, insertion.queue, targets
         self.in_redis, self._is_wanted = insertion.engine.transaction_alias is None, bool(names)
         options = owner_options(names)
         insertion.jobs = jobs = [
@@ -146,7 +163,7 @@ class _Addition:
         ]
         given = [job for job in jobs if job.given_id]
         self._existing = set(insertion.engine.duplicates(given)) if given else set()
-        self._new = {job.id for job in jobs} - self._existing
+        self._new = {job.id: job.partition_key for job in jobs if job.id not in self._existing}
         self.repeats: dict[str, list[NewJob]] = defaultdict(list)
 
     def write(self, cursor: Cursor) -> None:
@@ -157,27 +174,33 @@ class _Addition:
             current_period(cursor, self.queue.name, cursor.dialect.lock_wait)
         if not (self.in_redis and self.insertion.ids):  # The transaction may be repeated.
             self.insertion.write()
-        ids = self._member_ids()
-        self._add_members(cursor, ids - self._new)
+        keys = self._member_keys()
+        self._add_members(cursor, {one: keys[one] for one in sorted(keys) if one not in self._new})
         members = BatchMember.objects.using(self.queue.config.database)
-        members = members.filter(queue=self.queue.name, batch__in=list(self._states))
-        for merged in chunked(list(self._new - ids), MAX_KEYS):
+        members = members.filter(queue=self.queue.name, batch__in=list(self._targets))
+        for merged in chunked(list(self._new.keys() - keys), MAX_KEYS):
             members.filter(job_id__in=merged).delete()
 
-    def _member_ids(self) -> set[str]:
-        ids = set()
+    def _member_keys(self) -> dict[str, str]:
+        """Return the tenants of the stored members, by job id."""
+        keys = {}
         self.repeats.clear()
         for job, job_id in zip(self.insertion.jobs, self.insertion.stored_ids, strict=True):
             if isinstance(job_id, MatchedId) and job_id.owner != (job.partition_key, job.task_name):
                 continue  # The call was dropped with a warning.
-            ids.add(str(job_id))
+            keys[str(job_id)] = job.partition_key
             if job_id in self._existing or not (job_id in self._new or is_unique(job.msg_id)):
                 self.repeats[job_id].append(job._replace(msg_id=None))
-        return ids
+        return keys
 
-    def _add_members(self, cursor: Cursor, ids: set[str]) -> None:
-        name, pairs, store = self.queue.name, self._states.items(), self.insertion.engine.store_id
-        rows = [(name, job_id, *pair, store) for job_id in sorted(ids) for pair in pairs]
+    def _add_members(self, cursor: Cursor, keys: Mapping[str, str]) -> None:
+        """Insert rows in this order, which cancelling the batch reverses."""
+        name, store = self.queue.name, self.insertion.engine.store_id
+        rows = [
+            (name, job_id, batch_id, target.state, store, key == target.partition_key)
+            for job_id, key in keys.items()
+            for batch_id, target in self._targets.items()
+        ]
         insert_rows(cursor, [_MEMBERS], rows)
 
     def announce(self) -> None:

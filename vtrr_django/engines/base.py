@@ -120,6 +120,9 @@ class Engine(ABC):
     on_unknown_plans: Callable[[Collection[str]], None]
     """Called after the commit with waiting partitions whose limits need :meth:`declare`."""
 
+    batches_keeping_results: Callable[[Collection[str]], set[str]]
+    """Given the ids of batches, returns those whose members' results must not be pruned yet."""
+
     def __init__(self, name: str, config: QueueConfig) -> None:
         self.name = name
         self.config = config
@@ -130,6 +133,7 @@ class Engine(ABC):
         self.on_left_undone = lambda error: None
         self.shares_of = lambda partition_keys: NO_SHARES
         self.on_unknown_plans = lambda partition_keys: None
+        self.batches_keeping_results = set
         if not self.limits_rates and (config.partition_rate or config.has_plans):
             self._unsupported("PARTITION_RATE or a PARTITION_LIMIT for each tenant")
         if not self.limits_queue and config.limit is not None:

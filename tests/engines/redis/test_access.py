@@ -10,6 +10,7 @@ import redis
 from tests.contract.jobs import drain, end, job, put, take
 from tests.own_redis import OwnRedis
 from vtrr_django.domain.job import OutcomeKind, Reclaimed, Renewal
+from vtrr_django.domain.job.locks import HOLD_SECONDS, Place
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.engine import RedisEngine
@@ -29,6 +30,10 @@ def live(engine: RedisEngine) -> None:
     assert engine.known(named[:1]) == ["i"]
     assert engine.enqueue(named[:1], {}) == ["i"]
     engine.cancel([ids[2], many[1000], rows[1000], "nobody"])
+    waiting = engine.reschedule(put(engine, "row", delay=100), HOLD_SECONDS)
+    assert engine.held_jobs(engine.held_ids(1))
+    assert engine.make_ready(dict.fromkeys(waiting, Place.NEXT))
+    assert engine.raise_priorities(dict.fromkeys(waiting, 1))
     held = take(engine, 20)
     for state in (State.READY, State.SCHEDULED, State.LEASED):
         for key in (None, "row"):

@@ -75,18 +75,13 @@ def test_a_duplicate_is_accepted_only_after_the_original_is_replicated(servers, 
     assert engine.enqueue([job("a", msg_id="m")], {}) == original
 
 
-def test_a_lock_is_only_granted_if_a_failover_cannot_undo_that(servers, monkeypatch):
+def test_a_lock_is_granted_without_waiting_for_replicas(servers):
     master, replica = servers
     engine = engine_on(master, "q", options=ONE_REPLICA)
-    ids = engine.enqueue([job("a", delay=100) for _ in range(3)], {})
-    assert engine.reschedule(ids[:1], 0) == ids[:1]
+    ids = engine.enqueue([job("a", delay=100)], {})
     replica.freeze()
-    monkeypatch.setattr(commands, "WAIT_MILLISECONDS", 1)
-    with pytest.raises(StoreUnavailable, match="confirmed"):
-        engine.reschedule(ids[1:2], 0)
     send(master, "CLIENT", "KILL", "TYPE", "replica")
-    with pytest.raises(StoreUnavailable, match="cannot be granted"):
-        engine.reschedule(ids[2:], 0)
+    assert engine.reschedule(ids, 0) == ids
 
 
 def test_an_unconfirmed_requeue_keeps_the_failed_job(own_redis, monkeypatch):

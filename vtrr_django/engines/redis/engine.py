@@ -308,7 +308,7 @@ class RedisEngine(BuiltinEngine):
             self.commands.run("prune_partitions", *keys)
         self._outbox.archive(_ARCHIVE_LIMIT)
         self._outbox.expire_ids()
-        return self._history.prune(batch)
+        return self._history.prune(batch, self.batches_keeping_results)
 
     def _set_paused(
         self, partition_key: str | None, paused: bool, shares: Mapping[str, float]

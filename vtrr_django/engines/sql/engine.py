@@ -294,7 +294,7 @@ class SQLEngine(BuiltinEngine):
             pass
         if self.config.cost == "runtime":
             self._exchanger.slot_repair.run()
-        return self._history.prune(batch)
+        return self._history.prune(batch, self.batches_keeping_results)
 
     def _set_paused(
         self, partition_key: str | None, paused: bool, shares: Mapping[str, float]

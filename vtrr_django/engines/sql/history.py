@@ -288,11 +288,20 @@ class History:
         sql = f"SELECT seq FROM {FAILED} WHERE seq = %s AND failed_at < %s"
         return bool(cursor.rows(sql, [seq, self.store.adapt_time(job.ended_at)]))
 
-    def prune(self, chunk: int) -> dict[str, int]:
+    def prune(
+        self, chunk: int, keeping: Callable[[Collection[str]], set[str]] = set
+    ) -> dict[str, int]:
+        """Apply the retention settings. See ``Engine.batches_keeping_results`` for ``keeping``."""
+
+        def needed(ids: list[str]) -> set[str]:
+            members = self.store.call(partial(self.members.batches_of, ids=ids))
+            batches = keeping({batch for _, batch in members}) if members else ()
+            return {job_id for job_id, batch in members if batch in batches}
+
         self.store.lock_for_writing()
         config, now = self.config, self.store.now()
         if config.result_ttl is not None:
-            self._results.prune(now, config.result_ttl, 0, 0, chunk)
+            self._results.prune_unless(needed, now, config.result_ttl, chunk)
         completed = self._completed.prune(
             now, MIN_RETENTION_SECONDS, config.completed_retention, config.spared_completed, chunk
         )

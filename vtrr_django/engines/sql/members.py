@@ -68,7 +68,7 @@ class Members:
         """Replace batch members that were deleted as duplicates with the jobs that absorb them."""
         targets = _absorbed_members(changes)
         rows = self.lock_absorbed(cursor, changes)
-        present = set(_BATCHES.rows(cursor, self.queue, targets.values()))
+        present = set(self.batches_of(cursor, targets.values()))
         moved, repeated = [], []
         for pk, job_id, batch, state in rows:
             if (targets[job_id], batch) not in present:
@@ -78,6 +78,10 @@ class Members:
                 repeated.append(pk)
         cursor.run_each(f"UPDATE {MEMBER} SET job_id = %s WHERE id = %s", moved)
         cursor.delete(MEMBER, "id", repeated)
+
+    def batches_of(self, cursor: Cursor, ids: Iterable[str]) -> list[Row]:
+        """Return a (job id, batch id) for each membership of these jobs."""
+        return _BATCHES.rows(cursor, self.queue, ids)
 
     def lock_absorbed(self, cursor: Cursor, changes: Sequence[Change]) -> list[Row]:
         rows = Lookup(MEMBER, "job_id", "id, job_id, batch, state", lock=cursor.dialect.lock_wait)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -42,6 +42,7 @@ class Pruner:
         index_prefix: The start of the names of the table's indexes.
         ended_at: The column with the time at which a job finished.
         last_tenant: Where the previous call left the rotation.
+        unchecked: The rows that the previous :meth:`prune_unless` didn't reach.
     """
 
     store: Store
@@ -50,6 +51,7 @@ class Pruner:
     index_prefix: str
     ended_at: str
     last_tenant: str | None = None
+    unchecked: _Condition | None = None
 
     def prune(self, now: int, seconds: float, keep: int | None, per_tenant: int, chunk: int) -> int:
         """Delete the rows that are older than ``seconds``, and return how many.
@@ -69,6 +71,25 @@ class Pruner:
                     removed += self._delete(seqs)
         return removed
 
+    def prune_unless(
+        self, needed: Callable[[list[str]], set[str]], now: int, seconds: float, chunk: int
+    ) -> None:
+        """Delete the rows older than ``seconds``, except those whose job ids ``needed`` selects."""
+        at, kept = self.ended_at, 0
+        where = self.unchecked or self._surplus(now, seconds, 0)
+        while where and kept < ROTATION_ROWS:
+            rest = f"{where.sql} ORDER BY {at} DESC, seq DESC LIMIT %s"
+            rows = self._read(f"id, {at}, seq", "at", rest, *where.params, chunk)
+            kept += len(ids := needed([job_id for job_id, _, _ in rows]))
+            if seqs := [seq for job_id, _, seq in rows if job_id not in ids]:
+                self._delete(seqs)
+            where = self._up_to(rows[-1][1], rows[-1][2] - 1) if len(rows) == chunk else None
+        self.unchecked = where
+
+    def _up_to(self, ended: object, seq: int) -> _Condition:
+        at = self.ended_at
+        return _Condition(f"{at} <= %s AND ({at} < %s OR seq <= %s)", [ended, ended, seq])
+
     def _surplus(self, now: int, seconds: float, keep: int) -> _Condition | None:
         """Select the rows older than ``seconds`` and beyond the newest ``keep``, if any can be."""
         at, until = self.ended_at, self.store.adapt_time(now - round(seconds * SECOND))
@@ -79,7 +100,7 @@ class Pruner:
         for ended, seq, is_recent in self.store.read(sql, [until, self.queue, int(keep)]):
             if is_recent:
                 return _Condition(f"{at} <= %s", [until])
-            return _Condition(f"{at} <= %s AND ({at} < %s OR seq <= %s)", [ended, ended, seq])
+            return self._up_to(ended, seq)
         return None
 
     def _tenants_to_check(self, surplus: _Condition, per_tenant: int) -> Iterator[str]:
