@@ -47,6 +47,7 @@ GAUGES: Final = {
     "vtrr_jobs_ready": "Jobs that are due, including those of paused and limited tenants.",
     "vtrr_jobs_startable": "Jobs that could start now if there were enough workers.",
     "vtrr_jobs_scheduled": "Jobs scheduled to run later.",
+    "vtrr_jobs_waiting_for_lock": "Jobs that wait for a lock. They also count as scheduled.",
     "vtrr_jobs_leased": "Running jobs.",
     "vtrr_partitions_waiting": "Tenants that have ready jobs.",
     "vtrr_oldest_wait_seconds": "Age of the oldest ready job, or 0 if there is none.",
@@ -191,6 +192,8 @@ class Families:
             startable = startable_jobs(probe, depth)
             if not probe.error:
                 self._set("vtrr_jobs_startable", queue, startable)
+            if (held := probe.held_jobs) is not None:
+                self._set("vtrr_jobs_waiting_for_lock", queue, held)
             if self._tenants:
                 self._add_partitions(probe, depth)
         if totals is not None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -13,6 +14,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Finding, finding
+from vtrr_django.locks.removed_queues import advice
 from vtrr_django.queues.queue import Queue
 
 _MAX_PAGES: Final = 50
@@ -20,9 +22,22 @@ _MAX_TENANTS: Final = 20
 
 
 def locks_finding(probe: Probe, depth: QueueStats) -> Finding | None:
-    """Report the lock that has kept jobs waiting longest, if that exceeds ``HEALTH_MAX_WAIT``."""
+    """Report a lock that a removed queue holds, or that exceeds ``HEALTH_MAX_WAIT``."""
+    if depth.paused or not depth.scheduled:
+        return None
+    stall = _longest_stall(probe)
+    job = probe.query_database(probe.queue.locks.removed_queues.blocking_job, "reading locks")
+    if job is None:
+        return stall
+    if stall is not None:
+        return replace(stall, sentence=f"{stall.sentence} {advice(job.queue)}")
+    message = f"Jobs are waiting for a lock that job {job.id} of queue {job.queue} holds."
+    return finding("locks", "warning", f"{message} {advice(job.queue)}", removed_queue=job.queue)
+
+
+def _longest_stall(probe: Probe) -> Finding | None:
     queue, limit = probe.queue, probe.queue.config.health_max_wait
-    if limit is None or depth.paused or not depth.scheduled:
+    if limit is None:
         return None
     stalls = probe.query_database(lambda: _stalls(queue, limit), "reading locks") or []
     for seconds, holder in stalls[:_MAX_TENANTS]:

@@ -210,6 +210,16 @@ class Probe:
         return self._count("stats", lambda: self.queue.engine.depth(), "counting jobs")  # noqa: PLW0108
 
     @cached_property
+    def held_jobs(self) -> int | None:
+        """The number of jobs that wait for a lock."""
+        if self.stats is not None and not self.stats.scheduled:
+            return 0
+        query: Callable[[], int] = self.queue.locks.waiting.count
+        if self.recent is not None:
+            query = partial(self.recent.get, "held", query)
+        return self.query_database(query, "counting locks")
+
+    @cached_property
     def limits(self) -> QueueStats | None:
         """``stats`` with the effect of the queue's ``RATE``, if that can be why jobs wait."""
         stats, rate = self.stats, self.queue.config.rate

@@ -16,8 +16,10 @@ from vtrr_django.domain.job.locks import Lock, Request, Stage, may_free_lock, st
 from vtrr_django.locks import rows
 from vtrr_django.locks.enqueuing import NewRequests, StoreJobs
 from vtrr_django.locks.granting import CHUNK_SIZE, Granter, LockingQueue, by_queue
+from vtrr_django.locks.removed_queues import RemovedQueues
 from vtrr_django.locks.restoring import restore
 from vtrr_django.locks.starting import acquire
+from vtrr_django.locks.waiting import WaitingJobs
 
 _REPAIR_PAGES: Final = {Stage.WAITING: 5, Stage.GRANTED: 5, Stage.HOLDING: 1, Stage.DELAYED: 1}
 """How many pages of locks one repair checks at each stage. The next one continues from there."""
@@ -30,6 +32,8 @@ class QueueLocks:
 
     def __init__(self, queue: LockingQueue) -> None:
         self._queue, self._granter = queue, Granter(queue)
+        self.waiting = WaitingJobs(self._granter)
+        self.removed_queues = RemovedQueues(self._granter)
         self._has_leased_any = False
         self._repaired_up_to: dict[Stage, str] = {}
 

@@ -118,6 +118,13 @@ def digests_after(cursor: Cursor, queue: str, stage: Stage, after: str) -> list[
     return list(dict.fromkeys(digest for (digest,) in rows))
 
 
+def queues_after(cursor: Cursor, names: Sequence[str]) -> set[str]:
+    """For each name, find the next queue in the index that has a request."""
+    table = LOCK + cursor.dialect.using("vtrr_lock_job")
+    select = f"SELECT queue FROM {table} WHERE queue > %s ORDER BY queue, id"
+    return {name for _, _, name in first_values(cursor, names, [select]) if name is not None}
+
+
 def jobs_after(cursor: Cursor, queue: str, after: str, limit: int) -> dict[str, str]:
     """Return the tenants of a queue's next jobs that have a request, by job id."""
     rows = cursor.rows(

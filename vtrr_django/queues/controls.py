@@ -112,7 +112,8 @@ class ControlledQueue(BatchingQueue):
     def estimate(self, partition_key: Key) -> Estimate | None:
         """Estimate when a tenant's ready and running jobs will finish, from its recent rate.
 
-        Return None if it has no such jobs, is paused, or has finished too few jobs recently.
+        That includes the jobs that wait for a lock. Return None if it has no such jobs, is paused,
+        or has finished too few jobs recently.
         """
         key = checks.check_partition_key(partition_key, "partition_key", required=False)
         if not (tenants := self.partitions(key)):

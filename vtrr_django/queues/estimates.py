@@ -25,9 +25,10 @@ def forecast(
     tenants = [*known]
     if not known or any(tenant.ready for tenant in known):
         tenants[:0] = queue.partitions(limit=MAX_PARTITIONS)  # Few others would have a rate.
-    busiest = (tenant.partition_key for tenant in tenants[:MAX_COMPARED])
-    activity = queue.figures.activity([*keys, *busiest])
-    return Forecast(depth, tenants, activity.finishes, activity.now), activity
+    wanted = {*keys, *(tenant.partition_key for tenant in tenants[:MAX_COMPARED])}
+    activity = queue.figures.activity(sorted(wanted))
+    held = queue.locks.waiting.by_tenant(one for one in tenants if one.partition_key in wanted)
+    return Forecast(depth, tenants, activity.finishes, activity.now, held), activity
 
 
 def estimate_batches(

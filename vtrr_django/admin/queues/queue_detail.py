@@ -137,7 +137,8 @@ class QueueDetailView(QueueView):
         self.minutes = activity.minutes = reader.minutes()
         self.last_hour, finishes, now = reader.activity()
         if probe.stats is not None:
-            self.forecast = Forecast(probe.stats, self.tenants, finishes, now)
+            held = self.queue.locks.waiting.by_tenant(self.tenants)
+            self.forecast = Forecast(probe.stats, self.tenants, finishes, now, held)
             self.minutes = charts.with_current_backlog(
                 self.minutes, probe.stats.ready, probe.waiting
             )

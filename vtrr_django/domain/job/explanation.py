@@ -26,6 +26,7 @@ class Reason:
         blocking: Whether it keeps the job from starting even at its turn.
         until: When it ends, if that is known.
         jobs: The jobs that this one is waiting for, such as the holders of its lock.
+        place: For a lock, the job's place among those that are waiting for it. The next has 1.
         error_class: The dotted name of the exception that caused a retry.
         error: The start of the error's text. The tenant's view omits it.
         hint: What an operator can check or do. The tenant's view omits it.
@@ -36,6 +37,7 @@ class Reason:
     blocking: bool = True
     until: datetime | None = None
     jobs: tuple[RelatedJob, ...] = ()
+    place: int | None = None
     error_class: str = ""
     error: str = ""
     hint: str = ""

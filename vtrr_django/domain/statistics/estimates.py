@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -59,6 +60,21 @@ class Finishes:
     seconds_per_job: float = 0.0
 
 
+class HeldJobs(NamedTuple):
+    """A tenant's jobs that wait for locks.
+
+    Attributes:
+        since: When the first began to wait.
+        rounds: How many must run one after another, in the lock with the longest backlog.
+        is_stalled: Whether that lock waits for a retry or for another queue.
+    """
+
+    jobs: int = 0
+    since: datetime | None = None
+    rounds: float = 0.0
+    is_stalled: bool = False
+
+
 class _Pace(NamedTuple):
     """A tenant's jobs per second, the workers it occupies, and the seconds since a job finished."""
 
@@ -76,30 +92,39 @@ class Forecast:
         tenants: Sequence[PartitionStats],
         finishes: Mapping[str, Finishes],
         now: datetime,
+        held: Mapping[str, HeldJobs] | None = None,
     ) -> None:
+        self._held = defaultdict(HeldJobs, held or {})
         self._depth = depth
         self._tenants = {tenant.partition_key: tenant for tenant in tenants}
         self._finishes = finishes
         self._now = now
 
     def estimate(self, key: str, batch: BatchStatus | None = None) -> Estimate | None:
-        """Estimate when a tenant's ready and running jobs, or one of its batches, will finish."""
+        """Estimate when a tenant's ready, running and held jobs, or one batch, will finish."""
         tenant = self._tenants.get(key)
         if tenant is None or tenant.paused or self._depth.paused or (batch and not batch.pending):
             return None
-        jobs = tenant.ready + tenant.leased
+        held = self._held[key]
+        if held.is_stalled:
+            if batch is None or batch.pending > tenant.ready + tenant.leased:
+                return None
+            held = HeldJobs()  # The batch's members may all be elsewhere.
+        jobs = total = tenant.ready + tenant.leased + held.jobs
         if not jobs or (pace := self._pace(tenant)) is None:
             return None
         if batch is not None:
             # A batch without progress may be waiting behind all of the tenant's other jobs.
             jobs = max(batch.pending, 0 if batch.completed + batch.failed else jobs)
-        seconds = jobs / pace.per_second
+        # No number of workers makes a lock's jobs finish sooner than this.
+        least = held.rounds * min(1, jobs / total) * self._finishes[key].seconds_per_job
+        seconds = max(least, jobs / pace.per_second)
         if tenant.throttled_until is not None:
             seconds += max((tenant.throttled_until - self._now).total_seconds(), 0.0)
         elif self._has_stalled(tenant, pace, seconds):
             return None
         elif tenant.ready and tenant.rate is None:
-            seconds = self._as_others_finish(tenant, pace, seconds)
+            seconds = max(least, self._as_others_finish(tenant, pace, seconds))
         remaining = timedelta(seconds=seconds)
         return Estimate(
             jobs=jobs,
@@ -133,16 +158,22 @@ class Forecast:
         backlogs = {}
         for key, tenant in islice(self._tenants.items(), MAX_COMPARED):
             # Jobs that hardly wait are a steady flow, which won't end when they have run.
-            is_lasting = self._now - (tenant.oldest_ready_at or self._now) >= 2 * SLOT
+            is_lasting = self._now - self._waiting_since(tenant) >= 2 * SLOT
             if is_lasting and not tenant.paused and (pace := self._pace(tenant)):
-                backlogs[key] = pace.workers, (tenant.ready + tenant.leased) / pace.per_second
+                jobs = tenant.ready + tenant.leased + self._held[key].jobs
+                backlogs[key] = pace.workers, jobs / pace.per_second
         return backlogs
+
+    def _waiting_since(self, tenant: PartitionStats) -> datetime:
+        held = self._held[tenant.partition_key]
+        times = tenant.oldest_ready_at, None if held.is_stalled else held.since
+        return min(filter(None, times), default=self._now)
 
     def _pace(self, tenant: PartitionStats) -> _Pace | None:
         """Measure a tenant's pace over the last 30 seconds, or longer if few jobs finished."""
         finishes = self._finishes.get(tenant.partition_key) or Finishes()
         current = _slot(self._now.timestamp())  # Some workers have not reported for it yet.
-        busy_since = _slot((tenant.oldest_ready_at or self._now).timestamp())
+        busy_since = _slot(self._waiting_since(tenant).timestamp())
         jobs, rate, newest, previous = 0, 0.0, 0, 0
         for slot, count in _newest_first(finishes):
             newest = newest or slot

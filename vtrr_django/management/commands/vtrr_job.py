@@ -16,6 +16,7 @@ from django.core.serializers.json import DjangoJSONEncoder
 from vtrr_django.domain.job.explanation import Explanation, Reason
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.values import check_lookup_id
+from vtrr_django.locks.removed_queues import advice
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
 from vtrr_django.management.commands._messages import display_key
 from vtrr_django.management.commands._options import select_queues
@@ -85,12 +86,20 @@ class Command(QueueCommand):
             self.stdout.write((_json if options["json"] else _text)(job, explanation))
         runner.raise_errors()
         if not found:
+            _report_removed_queue(queues, job_id)
             raise CommandError(
                 f"Job {job_id!r} was not found in these queues: "
                 f"{', '.join(queue.name for queue in queues)}. It may have been cancelled or "
                 "pruned, or the transaction that enqueued it has not been committed."
                 + (_CELERY_ADVICE if any(queue.holds_for for queue in queues) else "")
             )
+
+
+def _report_removed_queue(queues: list[Queue], job_id: str) -> None:
+    """Raise CommandError if the job has a lock, and its queue is no longer in the settings."""
+    for queue in {queue.config.database: queue for queue in queues}.values():
+        if name := queue.locks.removed_queues.queue_of(job_id):
+            raise CommandError(f"Job {job_id!r} of queue {name} has a lock. {advice(name)}")
 
 
 def _values(job: JobStatus, explanation: Explanation) -> dict[str, Any]:

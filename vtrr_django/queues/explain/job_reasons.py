@@ -50,7 +50,24 @@ def _lock(snapshot: Snapshot, job: JobInfo) -> Reason | None:
         "Other jobs hold the lock that this job needs.",
         len(others),
     )
-    return Reason(code="lock", message=message, jobs=tuple(others[:MAX_HOLDERS]))
+    place = None
+    if own is not None and own.stage == Stage.WAITING:
+        place = locks.waiting.place(own)
+        sentence = gettext("This job is number %(place)s among those that are waiting for it.")
+        message += " " + sentence % {"place": f"{place:,}"}
+    hint = _removed_queue(snapshot, {one.queue for one in others} - {job.queue})
+    jobs = tuple(others[:MAX_HOLDERS])
+    return Reason(code="lock", message=message, jobs=jobs, place=place, hint=hint)
+
+
+def _removed_queue(snapshot: Snapshot, names: set[str]) -> str:
+    """Return a hint if one of the holders' queues is no longer in the settings."""
+    if not (removed := names and names & {*snapshot.queue.locks.removed_queues.names()}):
+        return ""
+    return gettext(
+        "Queue %(name)s is not in the settings. Add it again, or if no other release runs it, free "
+        "its locks with “manage.py vtrr_unlock --queue=%(name)s”."
+    ) % {"name": min(removed)}
 
 
 def _identical_job(snapshot: Snapshot, job: JobInfo) -> Reason | None:
