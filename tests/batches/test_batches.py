@@ -372,3 +372,22 @@ def test_checking_an_open_batch_does_not_read_its_members(store, make_queue):
     with rows_read(store.alias) as statements:
         assert queue.finish_batches() == 0
     assert sum(rows for rows, _ in statements) < 200, statements
+
+
+@pytest.mark.quick_stores("redis")
+@pytest.mark.parametrize("lock", [{}, {"lock": "x", "ordered": True}], ids=["plain", "ordered"])
+def test_during_a_cancellation_workers_only_start_the_first_members(tasks, lock, monkeypatch):
+    queue, cancel, started = tasks.queue, tasks.queue.engine.cancel, []
+    with queue.batch(partition_key="a") as batch:
+        tasks.work.queue(tasks=[{"args": [n], "id": f"job-{n}", **lock} for n in range(700)])
+
+    def cancel_beside_a_worker(ids):
+        for job in queue.lease():
+            started.append(job.args[0])
+            queue.ack(job)
+        return cancel(ids)
+
+    monkeypatch.setattr(queue.engine, "cancel", cancel_beside_a_worker)
+    queue.cancel_batch(batch.id)
+    assert started == [*range(7)]
+    assert counts(queue, batch.id) == summary(batch.id, completed=7, cancelled=693)

@@ -14,7 +14,7 @@ from tests.contract.jobs import ids_of
 from tests.errors import invalid
 from vtrr_django import get_queue
 from vtrr_django.batches import reading, results
-from vtrr_django.models import Batch, JobResult
+from vtrr_django.models import Batch, BatchMember, JobResult
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")
@@ -119,3 +119,69 @@ def test_results_of_several_queues_are_read_in_chunks(store, settings, monkeypat
         first = list(islice(jobs, 2))
     assert ("doc-0" in str(list(queries)), "doc-1" in str(list(queries))) == (True, False)
     assert [job.result for job in [*first, *jobs]] == sorted([*range(0, 12, 2)] * 2)
+
+
+def test_results_are_kept_until_the_callback_has_ended(make_queue, monkeypatch):
+    monkeypatch.setattr("vtrr_django.engines.sql.retention.ROTATION_ROWS", 2)
+    queue, seen = make_queue(COMPLETED_RETENTION=0), []
+    double, stored = doubler(queue), JobResult.objects.using(queue.config.database)
+
+    @queue.task
+    def collect(self, batch):
+        seen.extend(job.result for job in queue.batch_results(batch["id"]))
+
+    def kept_for_two_days():
+        wait_two_days(queue)
+        for _ in range(3):
+            queue.engine.prune(2)
+        return stored.filter(queue=queue.name).count()
+
+    double.enqueue("no member", partition_key="a")
+    with queue.batch(then=collect, partition_key="a"):
+        double.queue(tasks=[{"args": [n]} for n in range(5)])
+        last = double.enqueue(5, partition_key="b")
+    queue.pause("b")
+    run_jobs(queue)
+    assert kept_for_two_days() == 5
+    queue.cancel(last)
+    queue.finish_batches()
+    assert kept_for_two_days() == 5
+    run_jobs(queue)
+    assert seen == [0, 2, 4, 6, 8]
+    assert kept_for_two_days() == 0
+
+
+def test_without_a_callback_early_results_can_be_read_after_the_end(make_queue):
+    queue = make_queue()
+    double = doubler(queue)
+    with queue.batch(partition_key="a") as batch:
+        double.enqueue(1)
+        double.enqueue(2, partition_key="b")
+    queue.pause("b")
+    run_jobs(queue)
+    wait_two_days(queue)
+    queue.resume("b")
+    run_jobs(queue)
+    queue.prune()
+    assert [job.result for job in queue.batch_results(batch.id)] == [2, 4]
+
+
+def test_a_view_only_lists_the_pruned_members_that_were_the_tenants(make_queue):
+    queue = make_queue(COMPLETED_RETENTION=0)
+
+    @queue.task
+    def work(self, *keys):
+        with queue.extend_batch():
+            for key in keys:
+                work.enqueue(id=f"added-for-{key}", partition_key=key)
+
+    with queue.batch(partition_key="a") as batch:
+        work.enqueue(id="own")
+        work.enqueue(id="old")
+        work.enqueue("a", "b", id="foreign", partition_key="b")
+    BatchMember.objects.using(queue.config.database).filter(job_id="old").update(same_tenant=None)
+    run_jobs(queue)
+    wait_two_days(queue)
+    queue.prune()
+    assert ids_of(queue.for_tenant("a").batch_results(batch.id)) == ["added-for-a", "own"]
+    assert [job.task_name for job in queue.batch_results(batch.id)] == [""] * 5

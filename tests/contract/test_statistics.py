@@ -216,6 +216,9 @@ def test_no_statement_of_a_lock_reads_its_backlog(store, make_queue, request, an
         assert queue.lease(10)
         assert queue.cancel([last, first.id])
         queue.source.repair_locks()
+        locks.put(queue, "D", lock_limit=2, priority=-1)
+        locks.put(queue, "E", lock_limit=2, priority=1)
+        assert queue.locks.removed_queues.names() == []
     assert max(statements)[0] < FLOOD / 2, max(statements)
 
 

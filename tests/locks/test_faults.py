@@ -1,5 +1,6 @@
 """Locks after crashes, beside open transactions and older workers, and in races."""
 
+import time
 from functools import partial
 from unittest import mock
 
@@ -15,6 +16,7 @@ from vtrr_django import StoreUnavailable
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import Stage
 from vtrr_django.domain.leasing.request import LeaseRequest
+from vtrr_django.engines.sql import lock_calls
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.locks import rows
@@ -209,3 +211,23 @@ def test_a_job_is_released_if_the_reply_to_the_second_request_is_lost(queue):
     assert queue.depth().leased == 1
     tracker.recover()
     run(queue, "B")
+
+
+def test_a_prefetched_job_that_starts_late_checks_its_lock_again(queue, clock, monkeypatch):
+    put(queue, "AB")
+    [late] = queue.source.exchange(LeaseRequest((), 1, "frozen", 60)).jobs
+    clock.advance(61)
+    monkeypatch.setattr(lock_calls, "time", mock.Mock(monotonic=lambda: time.monotonic() + 61))
+    queue.reclaim()
+    queue.ack(*take(queue, "A"))
+    take(queue, "B")
+    assert queue.source.start_unique(late).kind is OutcomeKind.SNOOZE
+
+
+def test_an_exchange_leases_the_job_behind_an_abandoned_request(queue):
+    _, gone, _ = put(queue, "ABC")
+    with crashing():
+        queue.cancel(gone)
+    ack = old_worker.outcome(OutcomeKind.ACK, *take(queue, "A"), has_lock=True)
+    [job] = queue.source.exchange(LeaseRequest([ack], 1, "worker", 60)).jobs
+    assert job.args == ["C"]

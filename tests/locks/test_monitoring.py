@@ -1,10 +1,15 @@
-"""What the health check and the admin say about locks."""
+"""What health, estimates, explanations, metrics and the admin say about locks."""
+
+from datetime import UTC, datetime
 
 import pytest
 
 from tests.admin.conftest import _urls, root, staff  # noqa: F401 - fixtures
 from tests.locks.helpers import put, take
+from vtrr_django.contrib.prometheus import VTRRCollector
 from vtrr_django.health import check_health
+from vtrr_django.models import PartitionSample
+from vtrr_django.stats.writer import TENANT_STEP, floor
 
 
 def stalls(queue):
@@ -48,3 +53,33 @@ def test_a_jobs_page_shows_its_lock_and_the_holder(queues, root, staff, settings
     assert "secret" not in page
     settings.VTRR = settings.VTRR | {"REDACT": lambda name, args, kwargs: ([], {})}
     assert "secret" not in root.get(url).text
+
+
+def test_waiting_jobs_have_places_and_a_metric(queues):
+    queue, other = queues
+    ids = put(queue, "AB")
+    put(other, "C")
+    put(queue, "D", delay=100)
+    ids += put(queue, "E")
+    reasons = [queue.for_tenant("a").explain(job_id).reasons[0] for job_id in ids]
+    assert [one.place for one in reasons] == [None, 1, 3]
+    assert "number 3" in reasons[2].message
+    metrics = {one.name: one.samples for one in VTRRCollector(queues).collect()}
+    assert [one.value for one in metrics["vtrr_jobs_waiting_for_lock"]] == [2, 1]
+
+
+def test_an_estimate_counts_the_waiting_jobs_unless_their_lock_has_stalled(queue):
+    for step in (-1, 0, 1):  # One job has finished every second.
+        PartitionSample.objects.using(queue.config.database).create(
+            queue=queue.name,
+            at=floor(datetime.now(UTC), TENANT_STEP) + step * TENANT_STEP,
+            partition_key="a",
+            finishes=",".join(["10"] * 30),
+        )
+    put(queue, "A" * 200, ordered=True)
+    put(queue, "B" * 33, lock="y", lock_limit=2)
+    put(queue, "C", delay=100)
+    estimate = queue.estimate("a")
+    assert (estimate.jobs, estimate.remaining.total_seconds()) == (233, 233)
+    queue.retry(take(queue, "ABB")[0], 3600)
+    assert queue.estimate("a") is None

@@ -1,5 +1,6 @@
 """The round trips of the frequent calls to PostgreSQL, and the locks that they hold meanwhile."""
 
+from contextlib import nullcontext
 from unittest import mock
 
 import pytest
@@ -21,21 +22,23 @@ CONFIGS = {
 
 @pytest.mark.extended
 @pytest.mark.parametrize("config", CONFIGS)
-@pytest.mark.parametrize("tenants", [["acme"], ["acme", "globex", "initech"]], ids=len)
-def test_a_job_in_a_backlog_takes_one(site, config, tenants, monkeypatch):
+@pytest.mark.parametrize(("tenants", "locks"), [("a", 0), ("abc", 0), ("abc", 180), ("a", 1)])
+def test_a_job_in_a_backlog_takes_one(site, config, tenants, locks, monkeypatch):
     # On a busy machine, this periodic work would be counted as that of the jobs.
     for name in ("FIRST_MEASURE", "FIRST_PRUNE"):
         monkeypatch.setattr(f"vtrr_django.execution.maintenance.{name}", 3600)
     site.configure(PREFETCH=1, **CONFIGS[config])
     counts = []
 
-    @site.queue.task(name=f"count {config} {len(tenants)}", store_result=True)
+    @site.queue.task(name=f"count {config} {tenants} {locks}", store_result=True)
     def count(self):
         counts.append(site.relay.round_trips)
         return len(counts)
 
     for tenant in tenants:
-        count.queue(tenant, [{}] * (180 // len(tenants)))
+        count.queue(
+            tenant, [{"lock": n % locks if locks else None} for n in range(180 // len(tenants))]
+        )
     with site.relayed_threads():
         site.queue.worker().run_burst()
     assert JobResult.objects.using(site.store.alias).count() == 180
@@ -110,3 +113,24 @@ def test_a_worker_that_stops_reading_a_large_reply_holds_no_lock(site):
     assert vanished.wait(SECONDS)
     assert site.queue.depth().leased == 1
     assert [job.id for job in site.queue.lease(2)] == others
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize(("count", "has_ids"), [(1, False), (1, True), (300, False)])
+def test_a_free_lock_adds_at_most_four_to_an_enqueue(site, in_transaction, count, has_ids):
+    site.configure()
+    site.enqueue("acme", count=2)
+    taken = []
+    with site.relayed() as connection:
+        connection.ensure_connection()
+        for has_locks in (False, True):
+            items = [
+                {"lock": n if has_locks else None, "msg_id": f"{has_locks}" if has_ids else None}
+                for n in range(count)
+            ]
+            before = site.relay.round_trips
+            with transaction.atomic(site.store.alias) if in_transaction else nullcontext():
+                site.queue.put_each("plain", [("acme", item) for item in items])
+            taken.append(site.relay.round_trips - before)
+    assert site.queue.depth().ready == 2 + 2 * count
+    assert taken[1] - taken[0] <= (4 if in_transaction else 2), taken

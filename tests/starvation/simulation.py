@@ -2,6 +2,7 @@
 
 import heapq
 import itertools
+from dataclasses import replace
 from functools import partial
 
 from tests.clock import Clock
@@ -59,10 +60,11 @@ class SimulatedWorker:
             self.fetcher.succeeded(turn, len(leases))
             finished = []
         [lease] = leases
+        assert lease.tracker.source.start(lease.job, task_has_lock=False) == lease.job
         seconds = self._load.start(lease.job)
         end = partial(self._end, slot, lease, seconds)
         heapq.heappush(self._ends, (self.clock.now + seconds, next(self._numbers), end))
 
     def _end(self, slot, lease, seconds):
-        lease.outcome = self._load.end(lease.job, seconds)
+        lease.outcome = replace(self._load.end(lease.job, seconds), job=lease.job)
         self._fill(slot, [lease])

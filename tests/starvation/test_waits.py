@@ -17,12 +17,15 @@ pytestmark = [
 
 JOBS = 700
 SHORTEST, LONGEST = 0.25, 1.0
-SHARES = {"flood": 1, "premium": 2, "free": 0.5, "limited": 1, "returning": 1}
+SHARES = {"flood": 1, "premium": 2, "free": 0.5, "limited": 1, "returning": 1, "ordered": 1}
 LIMITS = {"limited": 1}
+MOST_RUNNING = LIMITS | {"ordered": 1}
 
 
 class Tenants:
     """One queue's jobs. A ``stream`` of that many new tenants is always waiting.
+
+    The jobs of "ordered" share a lock, and those of "premium" have one each.
 
     Attributes:
         waits: For each tenant that could start a job, how many others have started since it could.
@@ -45,17 +48,23 @@ class Tenants:
         keys = [key for key in SHARES if self.ready[key] < 2 and self.dice.random() < 0.03]
         if self.stream is not None:
             keys += ["flood"] * (2 - self.ready["flood"])
+            keys += ["ordered"] * (3 - self.ready["ordered"])
             new = sum(key not in SHARES for key in self.ready)
             keys += [f"new {next(self.numbers)}" for _ in range(self.stream - new)]
         for key in keys:
-            put(self.queue.engine, key, id=self.dice.randbytes(8).hex())
+            job_id = self.dice.randbytes(8).hex()
+            if lock := {"ordered": self.queue.name, "premium": job_id}.get(key):
+                job = {"task": "work", "id": job_id, "partition_key": key}
+                self.queue.put_all([job | {"lock": lock, "ordered": key == "ordered"}])
+            else:
+                put(self.queue.engine, key, id=job_id)
         self.ready.update(keys)
         return bool(keys)
 
     def startable(self):
         if self.queue.config.cost == "runtime":  # Tenants that hold a slot are being served.
             return self.ready.keys() - self.running.keys()
-        return {key for key in self.ready if self.running[key] != LIMITS.get(key)}
+        return {key for key in self.ready if self.running[key] != MOST_RUNNING.get(key)}
 
     def start(self, key):
         self.crowd = max(self.crowd, len(self.ready))

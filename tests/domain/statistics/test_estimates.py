@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from vtrr_django.domain.job import PartitionStats, QueueStats
-from vtrr_django.domain.statistics.estimates import SLOT, Finishes, Forecast, add_finishes
+from vtrr_django.domain.statistics.estimates import SLOT, Finishes, Forecast, HeldJobs, add_finishes
 
 NOW = datetime(2026, 11, 30, 12, 0, 14, tzinfo=UTC)
 
@@ -16,7 +16,7 @@ def tenant(key, waited=3600, **stats):
     return PartitionStats(partition_key=key, **stats)
 
 
-def estimate(slots, *, others=(), running=4, batch=None, **stats):
+def estimate(slots, *, others=(), running=4, batch=None, held=None, **stats):
     """``slots`` has each tenant's finished jobs per slot. The last one is the current slot."""
     samples, tenants = {}, [tenant("a", **stats), *others]
     for ago, jobs in enumerate(reversed(slots)):
@@ -24,7 +24,8 @@ def estimate(slots, *, others=(), running=4, batch=None, **stats):
         samples[start] = add_finishes(samples.get(start, ""), seconds // 10, jobs)
     one = Finishes([(start * 300_000_000, text) for start, text in samples.items()], 0.5)
     finishes = {each.partition_key: one for each in tenants}
-    return Forecast(QueueStats(leased=running), tenants, finishes, NOW).estimate("a", batch)
+    forecast = Forecast(QueueStats(leased=running), tenants, finishes, NOW, held and {"a": held})
+    return forecast.estimate("a", batch)
 
 
 @pytest.mark.parametrize(
@@ -89,3 +90,14 @@ def test_a_batch_waits_for_the_whole_backlog_until_it_has_begun():
         return found and found.jobs
 
     assert [jobs(100), jobs(99, 1), jobs(0, 100)] == [600, 99, None]
+
+
+def test_a_lock_limits_how_fast_its_jobs_can_finish():
+    found = estimate([200] * 9, held=HeldJobs(jobs=1000, rounds=1000))
+    assert (found.jobs, found.remaining.total_seconds()) == (1600, 500)
+
+
+def test_slow_jobs_have_a_rate_although_their_lock_was_just_passed_on():
+    held = HeldJobs(jobs=10, since=NOW - timedelta(hours=1))
+    found = estimate([1, *[0] * 29] * 3 + [1, 0], waited=0, ready=0, held=held)
+    assert found.remaining.total_seconds() == pytest.approx(11 * 300)
