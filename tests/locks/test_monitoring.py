@@ -5,8 +5,10 @@ from datetime import UTC, datetime
 import pytest
 
 from tests.admin.conftest import _urls, root, staff  # noqa: F401 - fixtures
+from tests.contract.jobs import outcome
 from tests.locks.helpers import put, take
 from vtrr_django.contrib.prometheus import VTRRCollector
+from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.health import check_health
 from vtrr_django.models import PartitionSample
 from vtrr_django.stats.writer import TENANT_STEP, floor
@@ -68,7 +70,8 @@ def test_waiting_jobs_have_places_and_a_metric(queues):
     assert [one.value for one in metrics["vtrr_jobs_waiting_for_lock"]] == [2, 1]
 
 
-def test_an_estimate_counts_the_waiting_jobs_unless_their_lock_has_stalled(queue):
+@pytest.mark.parametrize("problem", ["retry", "slow task"])
+def test_an_estimate_counts_the_waiting_jobs_unless_their_lock_is_slower(queue, problem):
     for step in (-1, 0, 1):  # One job has finished every second.
         PartitionSample.objects.using(queue.config.database).create(
             queue=queue.name,
@@ -77,9 +80,15 @@ def test_an_estimate_counts_the_waiting_jobs_unless_their_lock_has_stalled(queue
             finishes=",".join(["10"] * 30),
         )
     put(queue, "A" * 200, ordered=True)
-    put(queue, "B" * 33, lock="y", lock_limit=2)
+    put(queue, "B" * 33, lock="y", lock_limit=2, task="other")
     put(queue, "C", delay=100)
     estimate = queue.estimate("a")
     assert (estimate.jobs, estimate.remaining.total_seconds()) == (233, 233)
-    queue.retry(take(queue, "ABB")[0], 3600)
+    first, second, _ = take(queue, "ABB")
+    if problem == "retry":
+        queue.retry(first, 3600)
+    else:
+        queue.finish([outcome(OutcomeKind.ACK, second, runtime=60.0)])
+        queue.measure()
+        PartitionSample.objects.using(queue.config.database).update(completed=300)
     assert queue.estimate("a") is None

@@ -115,6 +115,12 @@ class TestPriority:
         clock.advance(101)
         assert one_slot(queue, 3) == [*"ABD"]
 
+    def test_an_urgent_job_does_not_put_a_colleagues_whole_upload_first(self, queue):
+        put(queue, "A" * 26, lock="ann", lock_limit=2)
+        put(queue, "!", lock="ann", lock_limit=2, priority=1)
+        put(queue, "B" * 20, lock="bob", lock_limit=2)
+        assert "".join(one_slot(queue, 31)) == "AABB" * 2 + "A" * 22 + "!"
+
     def test_it_reaches_a_holder_in_another_queue(self, queues):
         queue, other = queues
         put(queue, "A", lock=None)

@@ -71,6 +71,23 @@ def test_a_batch_keeps_the_order_of_a_lock_across_queues(queues):
     assert (status.total, status.completed) == (4, 4)
 
 
+def test_cancelling_a_batch_passes_its_lock_to_no_member_in_another_queue(make_queues, monkeypatch):
+    queues, granted = make_queues({}, {}), []
+    with queues[0].batch(partition_key="a") as batch:
+        for queue in [*queues * 10, queues[0]]:
+            put(queue, "A", ordered=True)
+    cancel = queues[1].engine.cancel
+
+    def watch(ids):
+        granted.append(queues[1].depth().ready)
+        return cancel(ids)
+
+    monkeypatch.setattr(queues[1].engine, "cancel", watch)
+    assert queues[0].cancel_batch(batch.id).cancelled == 21
+    assert granted == [0, 0]
+    run(queues[1])
+
+
 @pytest.mark.parametrize("how", ["retry", "snooze"])
 @pytest.mark.parametrize("delay", [0, 100])
 def test_only_an_ordered_job_keeps_the_lock_until_it_runs_again(queue, clock, how, delay):

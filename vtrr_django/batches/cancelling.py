@@ -2,37 +2,72 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from functools import partial
+from itertools import chain
 
+from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.running_jobs import RunningJobs
 from vtrr_django.core.unique.merging import PAGE_SIZE, apply
+from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.batch_status import owner_options, owners
+from vtrr_django.domain.job.locks import Stage
 from vtrr_django.domain.job.merging import Change
 from vtrr_django.domain.job.progress import STOP_OPTION
 from vtrr_django.engines.base import Engine
 from vtrr_django.limits.unique_drafts import needs_drafts
+from vtrr_django.locks import rows
 from vtrr_django.models.batches import CANCELLED, PENDING, BatchMember
 
+CANCEL_PAGE_SIZE = PAGE_SIZE
 
-def cancel_members(engine: Engine, store: Store, batch_id: str, ids: Sequence[str]) -> int:
-    """Cancel or stop members in this order, and return how many jobs were cancelled.
+
+def cancel_members(queue: BaseQueue, batch_id: str, members: Sequence[tuple[str, str]]) -> int:
+    """Cancel or stop a page of members, given their queues and ids. Return how many were cancelled.
 
     Those that are skipped stay pending for the next call.
     """
-    count = 0
-    for page in chunked(ids, PAGE_SIZE):
-        own, shared = _withdraw(engine, batch_id, page) if engine.merges_jobs else (page, [])
-        if shared:
-            members = BatchMember.objects.using(store.alias).filter(batch=batch_id, state=PENDING)
-            members = members.filter(queue=engine.name, job_id__in=shared)
-            store.with_retries(partial(members.update, state=CANCELLED))
-        count += len(cancelled := engine.cancel(own))
-        for job_id in engine.live_ids(list(set(own).difference(cancelled))):
-            RunningJobs(engine, store).stop(job_id)
-    return count
+    store, count = Store(queue.config.database), 0
+    ids: dict[BaseQueue, list[str]] = defaultdict(list)
+    for name, job_id in members:
+        ids[queue.sibling(name)].append(job_id)
+    if len(ids) > 1:
+        count = _cancel_held(store, batch_id, ids)
+    return count + sum(_cancel(one.engine, store, batch_id, ids[one]) for one in ids)
+
+
+def _cancel_held(store: Store, batch_id: str, ids: Mapping[BaseQueue, list[str]]) -> int:
+    """Cancel the members that wait for locks, while none of them can get its lock.
+
+    Otherwise, one could start after its predecessor in another queue was cancelled.
+    """
+    held = {
+        queue.engine: [one for one in queue.locks.requests(own) if one.stage == Stage.WAITING]
+        for queue, own in sorted(ids.items(), key=lambda item: item[0].name)
+    }
+
+    def cancel(cursor: Cursor) -> int:
+        rows.move(cursor, sorted(chain(*held.values())), Stage.WAITING, Stage.WAITING)
+        return sum(
+            _cancel(engine, store, batch_id, [one.id for one in requests])
+            for engine, requests in held.items()
+        )
+
+    return store.transact(cancel) if any(held.values()) else 0
+
+
+def _cancel(engine: Engine, store: Store, batch_id: str, ids: Sequence[str]) -> int:
+    own, shared = _withdraw(engine, batch_id, ids) if engine.merges_jobs else (ids, [])
+    if shared:
+        members = BatchMember.objects.using(store.alias).filter(batch=batch_id, state=PENDING)
+        members = members.filter(queue=engine.name, job_id__in=shared)
+        store.with_retries(partial(members.update, state=CANCELLED))
+    cancelled = engine.cancel(own)
+    for job_id in engine.live_ids(list(set(own).difference(cancelled))):
+        RunningJobs(engine, store).stop(job_id)
+    return len(cancelled)
 
 
 def _withdraw(engine: Engine, batch_id: str, ids: Sequence[str]) -> tuple[list[str], list[str]]:

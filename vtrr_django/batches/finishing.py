@@ -13,14 +13,12 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import groupby
-from operator import itemgetter
 
 from django.db.models import QuerySet, Value
 from django.db.models.functions import Coalesce
 
 from vtrr_django.batches.callback import load_callback
-from vtrr_django.batches.cancelling import cancel_members
+from vtrr_django.batches.cancelling import CANCEL_PAGE_SIZE, cancel_members
 from vtrr_django.batches.reading import PAGE_SIZE, BatchReader
 from vtrr_django.core.base import BaseQueue, logger
 from vtrr_django.core.enqueue import Exempt, Insertion
@@ -153,11 +151,8 @@ class Batches(BatchReader):
         The newest come first, so that a worker never finds one whose predecessors are gone.
         """
         members = self.read(self.in_state(batch_id, PENDING).values_list("id", "queue", "job_id"))
-        for page in chunked(sorted(members, reverse=True), PAGE_SIZE):
-            count = 0
-            for name, group in groupby(page, key=itemgetter(1)):
-                ids = [job_id for _, _, job_id in group]
-                count += cancel_members(self.queue.sibling(name).engine, self.store, batch_id, ids)
+        for page in chunked(sorted(members, reverse=True), CANCEL_PAGE_SIZE):
+            count = cancel_members(self.queue, batch_id, [(name, job) for _, name, job in page])
             if count and time.monotonic() > deadline:
                 return False
         return True

@@ -168,7 +168,7 @@ class Granter:
 
     def _lend_priorities(self, holders: Sequence[Request]) -> None:
         """Give holders the highest priority of the jobs that are waiting for them."""
-        top = self.call(rows.top_priorities, list({one.digest for one in holders}))
+        top = self.call(rows.top_priorities, holders)
         by_priority = defaultdict(list)
         for one in holders:
             if one.digest in top and (one.priority is None or one.priority < top[one.digest]):

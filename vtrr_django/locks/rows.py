@@ -15,7 +15,7 @@ from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import MAX_KEYS, MAX_UNION, Cursor, placeholders
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job.locks import Request, Stage
+from vtrr_django.domain.job.locks import NEAREST_LENDERS, Request, Stage
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql import lock_requests
 from vtrr_django.engines.sql.lock_requests import NewRequest
@@ -91,14 +91,20 @@ def of_locks(
     return dict(locks)
 
 
-def top_priorities(cursor: Cursor, digests: Sequence[str]) -> dict[str, int]:
-    """Return the highest priority among each lock's waiting jobs, if it has any."""
-    select = (
-        f"SELECT priority FROM {LOCK}{cursor.dialect.using('vtrr_lock_priority')} "
-        f"WHERE digest = %s AND stage = {Stage.WAITING} AND priority IS NOT NULL "
-        "ORDER BY priority DESC"
+def top_priorities(cursor: Cursor, holders: Sequence[Request]) -> dict[str, int]:
+    """Return the highest priority that each of these holders' locks lends, if any."""
+    using, where = cursor.dialect.using, f"WHERE digest = %s AND stage = {Stage.WAITING}"
+    of_all = (
+        f"SELECT priority FROM {LOCK}{using('vtrr_lock_priority')} {where} "
+        "AND priority IS NOT NULL ORDER BY priority DESC"
     )
-    rows = first_values(cursor, digests, [select])
+    of_nearest = (
+        f"SELECT MAX(priority) FROM (SELECT priority FROM {LOCK}{using('vtrr_lock_order')} {where} "
+        f"ORDER BY due_at, seq LIMIT {NEAREST_LENDERS}) nearest"
+    )
+    shared = {one.digest for one in holders if one.lock_limit > 1}
+    rows = first_values(cursor, list({one.digest for one in holders} - shared), [of_all])
+    rows += first_values(cursor, list(shared), [of_nearest])
     return {digest: priority for digest, _, priority in rows if priority is not None}
 
 

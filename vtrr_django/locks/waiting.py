@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from typing import Any, Final
 
 from django.db.models import Count, Min, Q, QuerySet
 
@@ -15,6 +16,10 @@ from vtrr_django.domain.statistics.estimates import HeldJobs
 from vtrr_django.locks import rows
 from vtrr_django.locks.granting import Granter
 from vtrr_django.models import LockRequest
+from vtrr_django.stats.reader import StatisticsReader
+
+_CHECKED_LOCKS: Final = 5
+"""For how many of a tenant's longest locks an estimate reads the holders."""
 
 
 @dataclass
@@ -49,25 +54,43 @@ class WaitingJobs:
         locks = defaultdict(list)
         for lock in self.granter.store.with_retries(lambda: list(groups.all())):
             locks[lock["partition_key"]].append(lock)
-        longest = {
-            key: max(locks[key], key=lambda one: one["jobs"] / one["limit"]) for key in locks
-        }
-        stalled = self._stalled([lock["digest"] for lock in longest.values()])
+        for own in locks.values():
+            own.sort(key=_rounds, reverse=True)
+        longest = [lock["digest"] for own in locks.values() for lock in own[:_CHECKED_LOCKS]]
+        found = self.granter.call(rows.of_locks, longest).values()
+        holders = [one for requests in found for one in requests if one.is_holder]
+        stalled, seconds = self._stalled(holders), self._usual_seconds(holders)
         return {
             key: HeldJobs(
-                jobs=sum(one["jobs"] for one in locks[key]),
-                since=min(one["since"] for one in locks[key]),
-                rounds=lock["jobs"] / lock["limit"],
-                is_stalled=lock["digest"] in stalled,
+                jobs=sum(lock["jobs"] for lock in own),
+                since=min(lock["since"] for lock in own),
+                rounds=_rounds(own[0]),
+                is_stalled=own[0]["digest"] in stalled,
+                usual_seconds=max(_rounds(lock) * seconds.get(lock["digest"], 0) for lock in own),
             )
-            for key, lock in longest.items()
+            for key, own in locks.items()
         }
 
-    def _stalled(self, digests: list[str]) -> set[str]:
+    def _stalled(self, holders: list[Request]) -> set[str]:
         """Return the locks whose holders all wait for a retry, or are in another queue."""
-        queue, locks = self.granter.queue, self.granter.call(rows.of_locks, digests)
-        holders = [one for requests in locks.values() for one in requests if one.is_holder]
+        queue = self.granter.queue
         own = [one for one in holders if one.queue == queue.name]
         states = queue.engine.job_states([one.id for one in own]) if own else {}
         moving = {one.digest for one in own if states.get(one.id) is not State.SCHEDULED}
         return {one.digest for one in holders} - moving
+
+    def _usual_seconds(self, holders: list[Request]) -> dict[str, float]:
+        """Return for each lock the recent run time of its holder's task, among all tenants."""
+        queue = self.granter.queue
+        ids = {one.digest: one.id for one in holders if one.queue == queue.name}
+        if not (ids and queue.engine.merges_jobs):
+            return {}
+        jobs = queue.engine.read_jobs(list(ids.values()))
+        tasks = StatisticsReader(queue.name, self.granter.store).tasks()
+        means = {name: one.runs.total / one.runs.count for name, one in tasks.items() if one.runs}
+        by_job = {job.id: means.get(job.task_name, 0.0) for job in jobs}
+        return {digest: by_job.get(job_id, 0.0) for digest, job_id in ids.items()}
+
+
+def _rounds(lock: Mapping[str, Any]) -> float:
+    return float(lock["jobs"] / lock["limit"])

@@ -28,6 +28,12 @@ HELD_REASON: Final = "The job is waiting for its lock."
 BRIEF_HOLD_SECONDS: Final = 30.0
 """The delay of a job that is stored before its request. After a crash, a worker adds that."""
 
+NEAREST_LENDERS: Final = 20
+"""In a lock with a limit above 1, only this many of the next jobs lend their priority.
+
+Such a lock lets users take turns, so one urgent job must not put a user's whole backlog first.
+"""
+
 
 class Lock(NamedTuple):
     """The values of ``LOCK_OPTIONS`` for one job."""

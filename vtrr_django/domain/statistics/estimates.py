@@ -67,12 +67,14 @@ class HeldJobs(NamedTuple):
         since: When the first began to wait.
         rounds: How many must run one after another, in the lock with the longest backlog.
         is_stalled: Whether that lock waits for a retry or for another queue.
+        usual_seconds: How long the slowest lock takes if its task runs as long as it usually does.
     """
 
     jobs: int = 0
     since: datetime | None = None
     rounds: float = 0.0
     is_stalled: bool = False
+    usual_seconds: float = 0.0
 
 
 class _Pace(NamedTuple):
@@ -106,12 +108,10 @@ class Forecast:
         if tenant is None or tenant.paused or self._depth.paused or (batch and not batch.pending):
             return None
         held = self._held[key]
-        if held.is_stalled:
-            if batch is None or batch.pending > tenant.ready + tenant.leased:
-                return None
-            held = HeldJobs()  # The batch's members may all be elsewhere.
+        if batch is not None and batch.pending <= tenant.ready + tenant.leased:
+            held = HeldJobs()  # Nothing shows that its members wait for a lock.
         jobs = total = tenant.ready + tenant.leased + held.jobs
-        if not jobs or (pace := self._pace(tenant)) is None:
+        if not jobs or held.is_stalled or (pace := self._pace(tenant)) is None:
             return None
         if batch is not None:
             # A batch without progress may be waiting behind all of the tenant's other jobs.
@@ -119,6 +119,8 @@ class Forecast:
         # No number of workers makes a lock's jobs finish sooner than this.
         least = held.rounds * min(1, jobs / total) * self._finishes[key].seconds_per_job
         seconds = max(least, jobs / pace.per_second)
+        if held.usual_seconds * min(1, jobs / total) > 1.5 * seconds:
+            return None  # The rate is mostly that of quicker jobs than the lock's.
         if tenant.throttled_until is not None:
             seconds += max((tenant.throttled_until - self._now).total_seconds(), 0.0)
         elif self._has_stalled(tenant, pace, seconds):

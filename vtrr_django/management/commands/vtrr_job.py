@@ -99,7 +99,9 @@ def _report_removed_queue(queues: list[Queue], job_id: str) -> None:
     """Raise CommandError if the job has a lock, and its queue is no longer in the settings."""
     for queue in {queue.config.database: queue for queue in queues}.values():
         if name := queue.locks.removed_queues.queue_of(job_id):
-            raise CommandError(f"Job {job_id!r} of queue {name} has a lock. {advice(name)}")
+            raise CommandError(
+                f"Job {job_id!r} of queue {name} holds or waits for a lock. {advice(name)}"
+            )
 
 
 def _values(job: JobStatus, explanation: Explanation) -> dict[str, Any]:

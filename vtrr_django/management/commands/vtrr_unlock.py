@@ -39,7 +39,7 @@ class Command(QueueCommand):
             self.confirm(
                 "unlock",
                 f"This will free the locks of {jobs} in queue {name}. If that queue is used "
-                "again, they will run after the later jobs of other queues.",
+                "again, they will run out of turn, and may first wait for up to a day.",
             )
             _check_unused(name, databases)
         ready = pluralize(sum(one.unlock(name) for one in databases), "other job")

@@ -88,7 +88,7 @@ BEGIN
 END $$;
 
 -- Find the requests whose turn it is, as next_holders() does. If others must go on waiting, the
--- lock "is_full", and "lent" is their highest priority.
+-- lock "is_full", and "lent" is the result of top_priorities().
 CREATE FUNCTION vtrr_v_plan_lock(
     wanted text, OUT seqs bigint[], OUT ids text[], OUT taken text[], OUT is_full boolean,
     OUT lent int, OUT is_unsettled boolean
@@ -106,9 +106,8 @@ BEGIN
         SELECT seq, id::text, stage, permit::text, lock_limit, priority FROM vtrr_django_lockrequest
         WHERE digest = wanted AND stage <= :WAITING ORDER BY stage, due_at, seq
     LOOP
-        room := LEAST(room, request.lock_limit);
         IF request.stage = :WAITING THEN
-            is_full := cardinality(taken) + cardinality(seqs) >= room;
+            is_full := cardinality(taken) + cardinality(seqs) >= LEAST(room, request.lock_limit);
             EXIT WHEN is_full;
             seqs := seqs || request.seq;
             ids := ids || request.id;
@@ -117,8 +116,14 @@ BEGIN
             lowest_priority := LEAST(lowest_priority, COALESCE(request.priority, :MIN_PRIORITY));
             is_unsettled := is_unsettled OR request.stage = :GRANTED;
         END IF;
+        room := LEAST(room, request.lock_limit);
     END LOOP;
-    IF is_full THEN
+    IF is_full AND room > 1 THEN
+        SELECT max(priority) INTO lent FROM (
+            SELECT priority FROM vtrr_django_lockrequest WHERE digest = wanted AND stage = :WAITING
+            ORDER BY due_at, seq LIMIT :NEAREST_LENDERS OFFSET cardinality(seqs)
+        ) nearest;
+    ELSIF is_full THEN
         SELECT priority INTO lent FROM vtrr_django_lockrequest
         WHERE digest = wanted AND stage = :WAITING AND priority IS NOT NULL AND seq <> ALL(seqs)
         ORDER BY priority DESC LIMIT 1;

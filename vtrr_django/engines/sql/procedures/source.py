@@ -20,8 +20,8 @@ from vtrr_django.db import planner, timeouts
 from vtrr_django.db.failover import is_forbidden
 from vtrr_django.domain import values
 from vtrr_django.domain.attempts import MAX_LOG_LENGTH
+from vtrr_django.domain.job import locks
 from vtrr_django.domain.job.batch_status import BATCH_MARK
-from vtrr_django.domain.job.locks import Stage
 from vtrr_django.domain.job.stores import DATABASE_STORE
 from vtrr_django.domain.leasing import fairness, rate_bucket, rounds
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
@@ -65,7 +65,8 @@ def _constants() -> dict[str, object]:
         fairness: "FIRST_TAG UNCONTESTED QUICK_SECONDS OVERHEAD OVERHEAD_BYTES MAX_LEAD_RUNS "
         "MAX_LEAD_SECONDS MAX_OWED_JOBS FRONT_SIZE",
         slots: "COUNTED_SLOTS",
-        Stage: "HOLDING GRANTED WAITING",
+        locks: "NEAREST_LENDERS",
+        locks.Stage: "HOLDING GRANTED WAITING",
         values: "MIN_PRIORITY",
         rounds: "ROUND_SIZE NUDGE ROUND_WIDTH",
         rate_bucket: "RESERVATION RETRY RETRY_BY_WEIGHT MIN_HOLD MAX_HOLD CREDIT WAKEUP_PRECISION",
