@@ -121,6 +121,14 @@ class TestPriority:
         put(queue, "B" * 20, lock="bob", lock_limit=2)
         assert "".join(one_slot(queue, 31)) == "AABB" * 2 + "A" * 22 + "!"
 
+    def test_a_retry_does_not_pass_on_what_it_has_inherited(self, queue):
+        put(queue, "A")
+        put(queue, "B", priority=9)
+        [later] = put(queue, "C")
+        queue.retry(*take(queue, "A"))
+        queue.ack(*take(queue, "B"))
+        assert queue.job(later).priority == 0
+
     def test_it_reaches_a_holder_in_another_queue(self, queues):
         queue, other = queues
         put(queue, "A", lock=None)

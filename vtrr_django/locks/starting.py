@@ -6,6 +6,7 @@ from functools import partial
 
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.job.locks import Lock, Request, Stage
+from vtrr_django.domain.values import MIN_PRIORITY
 from vtrr_django.engines.sql.lock_requests import NewRequest
 from vtrr_django.locks import rows
 from vtrr_django.locks.granting import Granter
@@ -19,7 +20,7 @@ def acquire(granter: Granter, job: LeasedJob, lock: Lock) -> bool:
     while True:  # This only repeats if the request has moved on meanwhile.
         own = _own_request(granter, job, digest)
         if own is None:
-            granter.call(rows.add, granter.queue.engine, [NewRequest.of(job, lock)])
+            granter.call(rows.add, granter.queue.engine, [_new_request(job, lock)])
         elif own.stage == Stage.DELAYED:
             granter.store.transact(partial(rows.end_delays, last=own))
             continue
@@ -32,6 +33,12 @@ def acquire(granter: Granter, job: LeasedJob, lock: Lock) -> bool:
                 return True
         elif granter.call(rows.keep_waiting, own):
             return False
+
+
+def _new_request(job: LeasedJob, lock: Lock) -> NewRequest:
+    """Build a request. A retry lends no priority, or an inherited one could circulate for ever."""
+    request = NewRequest.of(job, lock)
+    return request if job.ready_at == job.enqueued_at else request._replace(priority=MIN_PRIORITY)
 
 
 def _own_request(granter: Granter, job: LeasedJob, digest: str) -> Request | None:
