@@ -51,7 +51,7 @@ def test_what_was_removed_from_the_history_is_told(only_mails, monkeypatch, sett
     retention = {"FAILED_RETENTION": 0, "COMPLETED_RETENTION": 0}
     settings.VTRR = {"QUEUES": {"mails": retention}}
     prune = History.prune
-    monkeypatch.setattr(History, "prune", lambda self, chunk: prune(self, 2))
+    monkeypatch.setattr(History, "prune", lambda self, chunk, keeping: prune(self, 2, keeping))
     fail_at(monkeypatch, Pruner, "_delete", 3)  # after two completed jobs and one more
 
     assert progress(*command) == [3]

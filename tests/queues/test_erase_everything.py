@@ -133,6 +133,7 @@ def use_everything(store, queue, key, admin):
     add("scheduled", delay=3600, priority=5)
     add("ready")
     queue.publish_many([Note(), Note()], partition_key=key, lock=key)
+    queue.put_all([{"task": "work", "id": f"{key}-held", "partition_key": key, "lock": key}])
     put(engine, *[key] * 250, payload=payload)
     return running
 

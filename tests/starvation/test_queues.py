@@ -73,7 +73,7 @@ def test_a_store_that_hangs_costs_another_only_one_timeout(store, settings, monk
         sleeper(well, starts).queue("large", [{"args": [0.1]}] * 600)
         until(lambda: starts, "a busy worker")
         with monkeypatch.context() as outage:
-            for queue, method in itertools.product(ill, ["exchange", "standings"]):
+            for queue, method in itertools.product(ill, ["exchange", "standings", "idle_queues"]):
                 outage.setattr(queue.engine, method, time_out)
             until(lambda: len(callers) >= 4, "some polls")
         for queue in ill:
