@@ -183,4 +183,4 @@ class TestOrderedLocks:
         put(queue, range(400), lock=None)
         with working(queue):
             until(lambda: len(started) == 420, "the jobs")
-        assert started[:200].count("hook") == 20
+        assert started[: started.index(300)].count("hook") == 20

@@ -129,7 +129,8 @@ def test_nothing_is_random_and_one_file_reads_the_clock(name):
 # Of two that are compared one is enough: Lua refuses to compare a number with a string.
 NUMBERS = re.compile(
     r"#|\d|tonumber\(|call\('(?:HLEN|ZCARD)'|(?:current_)?virtual_time|a\.expires|a\.created|"
-    r"(?:adoptions|precedence|priority|tick|removed|ran|one|timeouts|length|part\.leased|foreign|now|"
+    r"(?:adoptions|precedence|priority|tick|removed|ran|one|timeouts|length|"
+    r"part\.leased|foreign|now|"
     r"slot|jobs|runtime|job\.bytes|waiting|rank|idle_rank|eligible)\b"
 )
 
