@@ -17,13 +17,13 @@ CASES: dict[str, tuple[str, int, dict[str, int]]] = {
 
 
 def measure(bench: Bench) -> Iterator[Result]:
-    """Measure what locks cost. With ``--only``, just compare with that peer."""
+    """Measure what locks cost. ``--only`` takes the name of a peer, or "held"."""
     peers = [PROCRASTINATE] if bench.store == "postgres" else []
     if bench.baseline:
         peers.append(Library("baseline", "vtrr", checkout=str(bench.baseline.resolve())))
     if peers := [peer for peer in peers if bench.only in peer.name]:
         yield from _beside_peers(bench, peers)
-    if not bench.only:
+    if bench.only in "held":
         yield from _beside_held_jobs(bench)
 
 
