@@ -140,7 +140,8 @@ def test_a_count_that_times_out_only_costs_the_total(store, queue, is_atomic):
 def test_a_step_can_return_rows(queue):
     def task(self):
         group = self.step("create", Group.objects.create, name="a")
-        other, created = self.step("other", Group.objects.get_or_create, pk="77", name="b")
+        unused = str(group.pk + 10)
+        other, created = self.step("other", Group.objects.get_or_create, pk=unused, name="b")
         self.step("rename", Group.objects.filter(pk=group.pk).update, name="c")
         gone = self.step("list", lambda: {"rows": [Group.objects.create(name="d")]})
         self.step("delete", gone["rows"][0].delete)
