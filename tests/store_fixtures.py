@@ -12,6 +12,7 @@ in its ``quick_stores`` markers. Its other stores are ``extended``.
 """
 
 import os
+import sys
 from collections import defaultdict
 from contextlib import closing
 from unittest.mock import create_autospec
@@ -118,6 +119,10 @@ def disposable_redis(_private_redis):
     """This process's persistent Redis server. A test may stop, freeze, fill or reconfigure it."""
     with _private_redis.restored():
         yield _private_redis
+    # django-redis would give later tests this URL's pool, whatever their options.
+    module = sys.modules.get("django_redis.pool")
+    if module and (pool := module.ConnectionFactory._pools.pop(_private_redis.url(), None)):
+        pool.disconnect()
 
 
 @pytest.fixture
