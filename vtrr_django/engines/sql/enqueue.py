@@ -8,7 +8,6 @@ The jobs of one call are a microsecond apart, so that a job with a lock can be p
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -31,7 +30,7 @@ from vtrr_django.domain.job.locks import HOLD_SECONDS, LOCK_MARK
 from vtrr_django.domain.job.stores import DATABASE_STORE
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql import lock_requests
+from vtrr_django.engines.sql import key_locks, lock_requests
 from vtrr_django.engines.sql.duplicates import (
     deduplicate,
     find_existing,
@@ -67,7 +66,7 @@ _LOOP_SECONDS = 0.001
 """An enqueue that follows another this soon expects that SQLite is still unlocked."""
 
 _MAX_CLOCK_SKEW = 60_000_000  # microseconds
-_MAX_LOCKS, _LOCK_SECONDS = 20, 10
+_HISTORY = (COMPLETED, FAILED)
 _CONFLICT = "Another transaction added a job with the same id or msg_id to queue {}."
 
 
@@ -242,13 +241,9 @@ class Enqueuer:
 
     def _insert_new(self, cursor: Cursor, jobs: Sequence[NewJob]) -> None:
         rerun = self.config.rerun_finished_ids
-        with self._named_locks(cursor, jobs):
-            if (
-                # The previous holder of a lock has probably stored the job.
-                (cursor.dialect.named_locks and find_existing(cursor, self.name, jobs, rerun))
-                or self._insert_all(cursor, jobs, new_only=True) != len(jobs)
-                or find_existing(cursor, self.name, jobs, rerun, (COMPLETED, FAILED))
-            ):
+        with self._free_keys(cursor, jobs):
+            inserted = self._insert_all(cursor, jobs, new_only=True)
+            if inserted != len(jobs) or find_existing(cursor, self.name, jobs, rerun, _HISTORY):
                 raise Conflict(_CONFLICT.format(self.name))
 
     def _call(
@@ -272,25 +267,17 @@ class Enqueuer:
         return _Inserted(jobs, changed=changed)
 
     @contextlib.contextmanager
-    def _named_locks(self, cursor: Cursor, jobs: Sequence[NewJob]) -> Iterator[None]:
-        """On MySQL, lock the jobs' ids and msg_ids. Bulk imports rarely race, and skip this."""
-        names: list[str] = []
-        if cursor.dialect.named_locks and len(jobs) <= _MAX_LOCKS:
-            prefix = f"{self.store.connection.settings_dict['NAME']}/{self.name}"
-            keys = {f"id/{job.id}" for job in jobs if job.given_id}
-            keys |= {f"msg_id/{job.msg_id}" for job in jobs if job.msg_id is not None}
-            names = sorted(
-                "vtrr:" + hashlib.blake2s(f"{prefix}/{key}".encode()).hexdigest()[:40]
-                for key in keys
-            )
-        try:
-            for name in names:
-                # After a timeout, continue without the lock and let InnoDB resolve conflicts.
-                cursor.rows("SELECT GET_LOCK(%s, %s)", [name, _LOCK_SECONDS])
+    def _free_keys(self, cursor: Cursor, jobs: Sequence[NewJob]) -> Iterator[None]:
+        """On MySQL, lock the jobs' ids and msg_ids, or raise Conflict if another job has one."""
+        if not cursor.dialect.named_locks:
             yield
-        finally:
-            for name in names:
-                cursor.rows("SELECT RELEASE_LOCK(%s)", [name])
+            return
+        connection = self.store.connection
+        find = partial(find_existing, cursor, self.name, jobs, self.config.rerun_finished_ids)
+        with key_locks.named_locks(cursor, f"{connection.settings_dict['NAME']}/{self.name}", jobs):
+            if key_locks.is_any_taken(cursor, connection, self.name, jobs, find):
+                raise Conflict(_CONFLICT.format(self.name))
+            yield
 
     def known(self, jobs: Sequence[NewJob], *, rerun: bool = False) -> list[str | None]:
         if not _has_keys(jobs):
