@@ -8,8 +8,7 @@ from dataclasses import dataclass, field, fields, replace
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from django.db import transaction
-
+from vtrr_django.db import savepoints
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.db.limits import SAFE_BYTES, may_be_too_large
@@ -222,7 +221,7 @@ class History:
 
     def _try_insert(self, cursor: Cursor, job: EndedJob) -> DataRejected | None:
         try:
-            with transaction.atomic(using=self.store.alias):
+            with savepoints.atomic(self.store.alias):
                 self._insert(cursor, [job])
         except DataRejected as error:
             return error
