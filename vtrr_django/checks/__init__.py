@@ -14,6 +14,7 @@ from vtrr_django.checks.celery import check_celery_app, check_celery_queues
 from vtrr_django.checks.databases import check_database_versions, check_databases, check_router
 from vtrr_django.checks.engines import check_engines, check_redis, check_redis_servers
 from vtrr_django.checks.http import check_loopback, check_secrets
+from vtrr_django.checks.isolation import check_isolation_defaults, check_isolation_options
 from vtrr_django.checks.leases import check_leases, check_limits
 from vtrr_django.checks.orphans import check_orphans_in_databases, check_orphans_in_stores
 from vtrr_django.checks.schemas import check_tenant_schemas
@@ -41,6 +42,7 @@ def register() -> None:
         check_ambiguous_rates,
         check_middleware,
         check_databases,
+        check_isolation_options,
         check_router,
         check_leases,
         check_limits,
@@ -56,6 +58,7 @@ def register() -> None:
     checks.register(check_orphans_in_stores, TAG, deploy=True)
     # Without TAG: Django 6.1 runs what is tagged "database" when one of its tags is asked for.
     checks.register(check_database_versions, Tags.database)
+    checks.register(check_isolation_defaults, Tags.database)
     checks.register(check_beat_rows, Tags.database)
     checks.register(check_orphans_in_databases, Tags.database)
     checks.register(check_tenant_schemas, Tags.database)
