@@ -213,9 +213,14 @@ def need_program(name: str) -> None:
 
 def need_package(name: str) -> Any:
     """Import a package; skip the running test, or module, if it is not installed; in CI fail it."""
-    if find_spec(name) is None:
-        _need(name, f"no package {name}; see the dependency group dev in pyproject.toml")
+    need_installed(name)
     return import_module(name)
+
+
+def need_installed(name: str) -> None:
+    """Do the same without importing the package."""
+    if find_spec(name) is None:
+        _need(name, f"no package {name}; see the dependency groups in pyproject.toml")
 
 
 def _need(name: str, reason: str | None) -> None:

@@ -10,6 +10,7 @@ from importlib import import_module
 from typing import Any
 
 from django.apps import AppConfig, apps
+from django.conf import settings
 from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate
 from django.utils.translation import gettext_lazy
@@ -45,6 +46,18 @@ class VTRRConfig(AppConfig):
     name = "vtrr_django"
     verbose_name = gettext_lazy("Fair queues")
     default_auto_field = "django.db.models.BigAutoField"
+
+    def import_models(self) -> None:
+        """Exclude our models from ORM caches, which read their settings in ``ready()``.
+
+        They would serve stale rows, because they miss the writes of raw SQL and procedures.
+        """
+        if apps.is_installed("cachalot"):
+            excluded = getattr(settings, "CACHALOT_UNCACHABLE_APPS", None) or ()
+            settings.CACHALOT_UNCACHABLE_APPS = tuple(dict.fromkeys([*excluded, self.label]))
+        if apps.is_installed("cacheops"):
+            settings.CACHEOPS = {**getattr(settings, "CACHEOPS", {}), f"{self.label}.*": None}
+        super().import_models()
 
     def ready(self) -> None:
         """Register the system checks, the signal receivers and the Celery tasks."""
