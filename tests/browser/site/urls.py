@@ -1,5 +1,6 @@
 """The site: the admin, the HTTP API with its dashboard, and what the tests ask of it."""
 
+from django.apps import apps
 from django.contrib import admin
 from django.urls import include, path
 
@@ -14,3 +15,5 @@ urlpatterns = [
     path("told", reports.told),
     path("vtrr/", include("vtrr_django.api.urls")),
 ]
+if apps.is_installed("grappelli"):
+    urlpatterns.append(path("grappelli/", include("grappelli.urls")))
