@@ -1,4 +1,4 @@
-"""A private PgBouncer in transaction mode."""
+"""A private PgBouncer."""
 
 import os
 import signal
@@ -20,7 +20,7 @@ listen_addr = 127.0.0.1
 listen_port = {port}
 unix_socket_dir =
 auth_type = any
-pool_mode = transaction
+pool_mode = {mode}
 max_client_conn = 500
 default_pool_size = 40
 """
@@ -45,12 +45,12 @@ class Pooler:
 
 
 @contextmanager
-def pgbouncer(server, folder):
+def pgbouncer(server, folder, mode="transaction"):
     """Run a pooler in front of the server that an entry of DATABASES names."""
     services.need_program(program := find_program("pgbouncer") or "pgbouncer")
     port, password = claim_port(), server["PASSWORD"] and f"password={server['PASSWORD']}"
     config, log = folder / "pgbouncer.ini", folder / "pgbouncer.log"
-    config.write_text(CONFIG.format(**server, port=port, password=password))
+    config.write_text(CONFIG.format(**server, port=port, password=password, mode=mode))
     command = [program, *(["--user=nobody"] if os.geteuid() == 0 else []), config]
     with log.open("w") as file, subprocess.Popen(command, stderr=file) as process:
         try:

@@ -134,3 +134,49 @@ def test_jobs_stay_out_of_pg_stat_statements(database, tmp_path):
     assert not [text for text in statements if "private" in text]
     assert sum(text.startswith("CALL") for text in statements) == 5
     assert len(statements) < 100, "\n".join(sorted(text[:70] for text in statements))
+
+
+IN_TRANSACTIONS = """
+from django.db import transaction
+from shop.tasks import plain
+for number in range(20):
+    with transaction.atomic():
+        for options in ({"lock": "a"}, {"unique": "until_finished"}, {"msg_id": f"m{number}"}):
+            plain.using(partition_key="acme", **options).enqueue(number)
+        with plain.owner.batch(partition_key="acme"):
+            plain.enqueue(number, partition_key="acme")
+"""
+
+
+def test_enqueues_in_transactions_share_the_statistics_of_their_savepoints(database, tmp_path):
+    project = Project(tmp_path, {"tasks": TASKS}, DATABASES={"default": database})
+    project.manage("migrate")
+    query(database, "CREATE EXTENSION pg_stat_statements; SELECT pg_stat_statements_reset()")
+    project.manage("shell", "-c", IN_TRANSACTIONS)
+    statements = query(database, "SELECT query FROM pg_stat_statements")
+    assert sum("SAVEPOINT" in text for text in statements) == 2
+
+
+LISTEN = """
+from select import select
+from shop.tasks import plain
+source = plain.owner.source
+if listener := source.open_listener([source]):
+    plain.enqueue("a", partition_key="acme")
+    select([listener], [], [], 60)
+    print("Notified:", *listener.read())
+"""
+
+
+@pytest.mark.parametrize("notify", [True, "always"])
+def test_workers_can_listen_through_a_proxy_in_session_mode(database, tmp_path, notify):
+    with pgbouncer(database, tmp_path, "session") as pooler:
+        project = Project(
+            tmp_path,
+            {"tasks": TASKS},
+            DATABASES={"default": database | {"PORT": pooler.port}},
+            VTRR={"QUEUES": {"default": {"NOTIFY": notify}}},
+        )
+        project.manage("migrate")
+        output = project.manage("shell", "-c", LISTEN)
+    assert ("Notified: default" in output) is (notify == "always")

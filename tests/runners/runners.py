@@ -72,6 +72,7 @@ class Runner:
                 RECLAIM_INTERVAL=0.25 if kind == "hard" else 10,
                 RETRY=jobs.RETRY,
                 PREFETCH=1,
+                EVENT_LOOP=jobs.event_loop(kind),
                 PARTITION_BACKLOG={"full": 0},
             )
             for kind in jobs.KINDS

@@ -70,6 +70,19 @@ def test_a_job_gets_its_arguments_and_stores_its_result(runner, key, kind):
     assert repr(runner.result(job)) == repr(values)
 
 
+@supported("A shared EVENT_LOOP")
+def test_the_jobs_of_a_process_share_an_event_loop(runner, key):
+    uses = [runner.run(key, 0, kind="shared").result for _ in range(runner.slots + 1)]
+    assert max(uses) > 1
+
+
+@supported("A shared EVENT_LOOP")
+@supported("Soft time limits")
+def test_the_shared_loop_survives_a_soft_time_limit(runner, key):
+    assert runner.run(key, 600, kind="shared").error_class.endswith("SoftTimeLimitExceeded")
+    assert runner.run(key, 0, kind="shared").status == "completed"
+
+
 def test_an_exception_fails_the_job(runner, key):
     job = runner.run(key, FAIL, FAIL, FAIL)
     assert (job.status, job.error_class) == ("failed", "builtins.ValueError")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextvars import ContextVar, Token
+from functools import partial
 from typing import Any
 
 import pytest
@@ -18,9 +19,9 @@ from tests.docs.pages import example
 from tests.worker.fakes import MemorySource, burst
 from vtrr_django import get_queue
 from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections.async_jobs import run_on_own_loop
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.signals import job_started
-from vtrr_django.tasks.task import synchronous
 from vtrr_django.worker import NoHooks
 
 tenant = ContextVar("tenant", default="nobody")
@@ -51,7 +52,7 @@ def coroutine(seen: list[tuple[Any, ...]]) -> Callable[..., object]:
         await asyncio.sleep(0)
         leave(label)
 
-    return synchronous(job, "job")
+    return partial(run_on_own_loop, job)
 
 
 def coroutine_with_a_thread(seen: list[tuple[Any, ...]]) -> Callable[..., object]:
@@ -60,7 +61,7 @@ def coroutine_with_a_thread(seen: list[tuple[Any, ...]]) -> Callable[..., object
         await sync_to_async(leave)(label)
         await sync_to_async(leave, thread_sensitive=False)(label)
 
-    return synchronous(job, "job")
+    return partial(run_on_own_loop, job)
 
 
 @pytest.mark.parametrize("kind", [function, coroutine, coroutine_with_a_thread])

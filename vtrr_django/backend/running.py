@@ -82,7 +82,7 @@ class TaskRun(Runnable):
         task, base = self._result.task, self._framework.base
         first = [base.TaskContext(task_result=self._result)] if task.takes_context else []
         try:
-            value = synchronous(task.func, self.name)(*first, *job.args, **job.kwargs)
+            value = synchronous(task.func, self.name, self.owner)(*first, *job.args, **job.kwargs)
         except SystemExit as error:
             context.given_up = error
             raise

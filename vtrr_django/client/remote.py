@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
-from typing import Any, Self
+from typing import Any, Literal, Self
 
 from vtrr_django.client.connections import Connections
 from vtrr_django.client.leases import RemoteLeases
@@ -13,6 +13,7 @@ from vtrr_django.client.options import check_base_url, check_http_options, check
 from vtrr_django.client.serialization import chunks, dump, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
 from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
+from vtrr_django.conf import parsers
 from vtrr_django.domain.context.current_batch import warn_if_in_batch
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.propagation import Propagator, check_propagators
@@ -63,6 +64,7 @@ class RemoteQueue(RemoteLeases):
             ``timeout`` longer. Workers wait out any outage regardless.
         http_options: Arguments for ``httpx.Client`` and ``httpx.AsyncClient``, such as ``verify``.
         context: What to carry from the code that enqueues to the jobs, as in ``VTRR["CONTEXT"]``.
+        event_loop: With ``"shared"``, async jobs run on one loop, as with ``EVENT_LOOP``.
 
     Raises:
         ConfigurationError: An argument is invalid.
@@ -80,6 +82,7 @@ class RemoteQueue(RemoteLeases):
         patience: Duration = 30.0,
         http_options: Mapping[str, Any] | None = None,
         context: Sequence[object] = (),
+        event_loop: Literal["job", "shared"] = "job",
     ) -> None:
         try:
             self._propagators = check_propagators(context, "context")
@@ -105,6 +108,7 @@ class RemoteQueue(RemoteLeases):
             engine="http",
             lease_seconds=seconds,
             retry=retry,
+            event_loop=parsers.event_loop(event_loop, "event_loop"),
             max_payload_bytes=MAX_PAYLOAD_BYTES,
         )
 
@@ -113,7 +117,7 @@ class RemoteQueue(RemoteLeases):
 
     @property
     def config(self) -> QueueConfig:
-        """The client-side settings: ``lease_seconds`` and ``retry``."""
+        """The client-side settings: ``lease_seconds``, ``retry`` and ``event_loop``."""
         return self._config
 
     @property

@@ -195,7 +195,8 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
     "TIME_LIMIT": parsers.seconds(0.001, optional=True),
     "SOFT_TIME_LIMIT": parsers.seconds(0.001, optional=True),
     "PREFETCH": parsers.integer(1),
-    "NOTIFY": parsers.boolean,
+    "EVENT_LOOP": parsers.event_loop,
+    "NOTIFY": parsers.notify,
     "HEALTH_MAX_READY": parsers.integer(0, optional=True),
     "HEALTH_MAX_WAIT": parsers.seconds(1, optional=True),
 }

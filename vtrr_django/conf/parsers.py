@@ -72,6 +72,16 @@ def boolean(value: Any, path: str) -> bool:
     raise ConfigurationError(f"{path}: Must be True or False, not {value!r}.")
 
 
+def notify(value: Any, path: str) -> bool | str:
+    """Parse a boolean or "always"."""
+    try:
+        return "always" if _word(value) == "always" else boolean(value, path)
+    except ConfigurationError:
+        raise ConfigurationError(
+            f"{path}: Must be True, False or 'always', not {value!r}."
+        ) from None
+
+
 def integer(
     minimum: int, maximum: float = math.inf, *, optional: bool = False
 ) -> Callable[[Any, str], int | None]:
@@ -136,6 +146,9 @@ def choice(*choices: str) -> Parser:
         return _word(value)
 
     return parse_choice
+
+
+event_loop = choice("job", "shared")
 
 
 def engine(value: Any, path: str) -> str:

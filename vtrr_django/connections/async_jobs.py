@@ -1,22 +1,29 @@
-"""Close the connections that an async job opens outside its worker thread.
+"""Give an async job its own threads, and close the connections that it opens in them.
 
-Each async job has a new event loop. ``sync_to_async(thread_sensitive=False)`` and
-``asyncio.to_thread()`` use the threads of that loop's default executor, which end with the job.
+``sync_to_async(thread_sensitive=False)`` and ``asyncio.to_thread()`` use the loop's default
+executor. Each job has its own, even on the shared loop, and its threads end with the job.
 """
 
 from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import cache
 from typing import Any, TypeVar
 
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
 from vtrr_django.connections.hooks import clean_up, in_worker_job
 from vtrr_django.connections.pools import queue_for_pools, return_pooled_connections
+from vtrr_django.db.sqlite_greenlets import is_green
+from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.execution import coroutines, shared_loop
 
 T = TypeVar("T")
 
@@ -26,22 +33,27 @@ class _AsyncJobState(threading.local):
 
 
 _thread = _AsyncJobState()
+_job_executor: ContextVar[_JobExecutor | None] = ContextVar("vtrr_job_executor", default=None)
+"""The current job's executor, if the job runs on the shared loop."""
 
 
 def _record(connection: BaseDatabaseWrapper, **_: Any) -> None:
     if _thread.opened is not None:
         _thread.opened.add(connection)
+    elif shared_loop.is_current_thread() and (executor := _job_executor.get()) is not None:
+        executor.opened.add(connection)  # DJANGO_ALLOW_ASYNC_UNSAFE allows queries in this thread.
 
 
 connection_created.connect(_record)
 
 
 class _JobExecutor(ThreadPoolExecutor):
-    """The default executor of a job's loop. ``asyncio.run()`` shuts it down after the job."""
+    """One job's threads. Shutting it down closes their connections."""
 
     def __init__(self) -> None:
         super().__init__(thread_name_prefix="asyncio")
         self.opened: set[BaseDatabaseWrapper] = set()
+        self.has_job_ended = False
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         def call() -> T:
@@ -63,7 +75,65 @@ class _JobExecutor(ThreadPoolExecutor):
             connection.close()
 
 
-def closing_connections(function: Callable[..., Awaitable[T]]) -> Callable[..., Awaitable[T]]:
+class _SharedLoopExecutor(ThreadPoolExecutor):
+    """Passes each call to its job's executor, so that no job can occupy the others' threads."""
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        if (executor := _job_executor.get()) is not None and not executor.has_job_ended:
+            return executor.submit(fn, *args, **kwargs)
+
+        def call() -> T:  # A client's background task can outlive the job that started it.
+            try:
+                return fn(*args, **kwargs)
+            finally:
+                connections.close_all()
+
+        return super().submit(call)
+
+
+@cache
+def _install_executor(loop: asyncio.AbstractEventLoop) -> None:
+    loop.set_default_executor(_SharedLoopExecutor(thread_name_prefix="asyncio"))
+
+
+def run_on_shared_loop(
+    function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any
+) -> object:
+    """Run an async task on the process's event loop, and return its result."""
+    if is_green():  # Django would refuse the queries of every greenlet while that loop runs.
+        raise ConfigurationError(
+            '"EVENT_LOOP": "shared" cannot be used with gevent or eventlet. Use vtrr_worker, or '
+            "Celery's prefork or threads pool."
+        )
+    executor = _JobExecutor()
+
+    @contextmanager
+    def scope() -> Iterator[None]:
+        with shared_loop.selected(), executor:
+            yield
+
+    async def run() -> object:
+        _install_executor(asyncio.get_running_loop())
+        token = in_worker_job.set(False)  # A task that this one calls runs in the same loop.
+        executor_token = _job_executor.set(executor)
+        try:
+            return await function(*args, **kwargs)
+        finally:
+            executor.has_job_ended = True
+            _job_executor.reset(executor_token)
+            in_worker_job.reset(token)
+
+    return coroutines.run_in(scope(), run)
+
+
+def run_on_own_loop(
+    function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any
+) -> object:
+    """Run an async task on a new event loop, and return its result."""
+    return coroutines.run(_closing_connections(function), *args, **kwargs)
+
+
+def _closing_connections(function: Callable[..., Awaitable[T]]) -> Callable[..., Awaitable[T]]:
     """Wrap an async task. Outside a worker, the loop may be the caller's and is left alone."""
 
     async def run(*args: Any, **kwargs: Any) -> T:

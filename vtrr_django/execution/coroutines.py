@@ -16,7 +16,7 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from operator import itemgetter
 from typing import Any, cast
 
@@ -139,11 +139,23 @@ _interrupting = fork_safe_lock()
 
 def run(function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any) -> object:
     """Run a coroutine function in a new event loop and return its result."""
+    return run_in(nullcontext(), function, *args, **kwargs)
+
+
+def run_in(
+    scope: AbstractContextManager[object],
+    function: Callable[..., Awaitable[object]],
+    /,
+    *args: Any,
+    **kwargs: Any,
+) -> object:
+    """Like :func:`run`, inside a ``scope`` that may select the loop, and is never interrupted."""
     thread, coroutine = _threads.setdefault(threading.get_ident(), _CoroutineState()), _Coroutine()
     try:
         thread.stack.append(coroutine)  # Interrupts now go to the coroutine.
         thread.deliver_pending_exception()
-        return async_to_sync(coroutine.run)(function, args, kwargs)
+        with scope:
+            return async_to_sync(coroutine.run)(function, args, kwargs)
     except BaseException:
         # If a signal handler interrupted this thread, the coroutine must not keep running.
         coroutine.interrupt(asyncio.CancelledError)

@@ -35,6 +35,16 @@ _RELEASED_NAMES = {
 }
 _OWN_MODULES = "vtrr_django."
 
+_WRONG_LOOP = (
+    "Event loop is closed",
+    "is bound to a different event loop",
+    "attached to a different loop",
+)
+_WRONG_LOOP_ADVICE = (
+    " (An object such as an async client was used in more than one event loop. Create it inside "
+    'the task, or use it only in "async def" tasks whose queues have "EVENT_LOOP": "shared".)'
+)
+
 
 def storable(text: str, limit: int) -> str:
     """Replace characters that cannot be stored, and cut out the middle of text that is too long."""
@@ -68,7 +78,13 @@ def reason(exc: BaseException | None) -> str:
     if exc is None:
         return "The task requested a retry."
     name, text = type(exc).__name__, _message(exc)
-    return storable(f"{name}: {text}" if text else name, MAX_REASON)
+    advice = _WRONG_LOOP_ADVICE if any(map(_is_wrong_loop, _parts(exc))) else ""
+    return storable((f"{name}: {text}" if text else name) + advice, MAX_REASON)
+
+
+def _is_wrong_loop(exc: BaseException) -> bool:
+    """Recognize asyncio's errors by their text, because they have no class of their own."""
+    return type(exc) is RuntimeError and _message(exc).endswith(_WRONG_LOOP)
 
 
 def given_reason(value: object, prefix: str = "") -> str:

@@ -16,7 +16,7 @@ from typing import Any, Final, TypeVar
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.job.progress import LISTENERS, Report, Values, has_stop_option
 from vtrr_django.exceptions import JobStopped, StoreUnavailable
-from vtrr_django.execution import coroutines
+from vtrr_django.execution import coroutines, shared_loop
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.source import JobSource
@@ -127,6 +127,8 @@ class Monitor(BackgroundThread):
         if self.enabled and now > max(self._polled_at, self._wait_until) + MAX_AGE:
             self._wait_until = now + MAX_WAIT
             self.wake()
+        if shared_loop.is_current_thread():
+            return  # Waiting would block other jobs. The poll interrupts this one instead.
         while self._polled_at + MAX_AGE < time.monotonic() < self._wait_until:
             time.sleep(0.001)
 

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from vtrr_django.exceptions import SoftTimeLimitExceeded
-from vtrr_django.execution import coroutines
+from vtrr_django.execution import coroutines, shared_loop
 from vtrr_django.execution.celery_exceptions import catchable
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
@@ -48,6 +48,7 @@ class Guard:
         "_lock",
         "_open",
         "_send_signal",
+        "_stalled",
         "_thread",
         "hard_at",
         "lease",
@@ -68,6 +69,7 @@ class Guard:
         self._exception = exception
         self.soft_at = math.inf if soft is None else now + soft
         self.hard_at = math.inf if hard is None else now + hard
+        self._stalled = 0.0
         self._thread = threading.get_ident()
         self._depth = coroutines.depth()
         self._lock = threading.RLock()
@@ -111,6 +113,13 @@ class Guard:
             for _ in range(coroutines.JUMPS):
                 pass
             self._interruption.end()
+
+    def extend_by_stalls(self) -> None:
+        """Move both limits by the time for which other jobs have blocked the shared event loop."""
+        if (extra := shared_loop.stalled_seconds(self.lease.job) - self._stalled) > 0:
+            self._stalled += extra
+            self.soft_at += extra
+            self.hard_at += extra
 
     def fire_soft(self, now: float) -> None:
         """Raise ``SoftTimeLimitExceeded`` in the job, unless it has ended or already got it."""
@@ -207,6 +216,7 @@ class Watchdog(threading.Thread):
             call_hook(self._hooks.thread_exit, self._worker_id)
 
     def _enforce(self, guard: Guard, now: float) -> None:
+        guard.extend_by_stalls()
         if guard.hard_at <= now:
             if guard.mark_overdue():
                 self._on_overdue(guard.lease)

@@ -42,6 +42,13 @@ def merge_kwargs(kwargs: Mapping[str, Any] | None, keywords: dict[str, Any]) -> 
     return {**kwargs, **keywords}
 
 
+def tenant_and_tasks(first: Any, tasks: Any) -> tuple[Key, Any]:
+    """Return the two arguments of :meth:`Task.queue`, whose caller may have omitted the first."""
+    if tasks is None and isinstance(first, Iterable) and not isinstance(first, str):
+        return CURRENT, first
+    return first, tasks
+
+
 def checked_items(tasks: object, max_bytes: int) -> list[Mapping[str, Any]]:
     """Read the items, stopping at the first limit so that a generator cannot fill the memory."""
     if isinstance(tasks, (str, bytes, Mapping)) or not isinstance(tasks, Iterable):

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import is_dataclass, replace
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Unpack, cast, get_type_hints
 
-from vtrr_django.connections.async_jobs import closing_connections
+from vtrr_django.connections.async_jobs import run_on_own_loop, run_on_shared_loop
 from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS, UsingOptions
 from vtrr_django.domain.calls.locks import check_template
 from vtrr_django.domain.calls.messages import check_message, decode
@@ -21,7 +21,6 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import Duration, Key, Timestamp
 from vtrr_django.exceptions import ConfigurationError
-from vtrr_django.execution import coroutines
 from vtrr_django.execution.context import TaskContext
 from vtrr_django.execution.leases import Lease
 from vtrr_django.tasks.items import (
@@ -31,6 +30,7 @@ from vtrr_django.tasks.items import (
     checked_items,
     enqueue_item,
     merge_kwargs,
+    tenant_and_tasks,
 )
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.using import P, R, TaskWithOptions
@@ -157,7 +157,7 @@ class Task(Runnable, Generic[P, R]):
         name = options.name or f"{function.__module__}.{function.__qualname__}"
         super().__init__(queue, name, options)
         self.function = function
-        self._call = synchronous(function, self.name)
+        self._call = synchronous(function, self.name, queue)
         self.call_signature = task_signature(function, self.name, bind=options.bind)
         check_unique_on(options.unique_on or (), "unique_on", self.call_signature)
         check_template(options.lock, self.call_signature)
@@ -269,7 +269,7 @@ class Task(Runnable, Generic[P, R]):
 
     def queue(
         self,
-        partition_key: Key = CURRENT,
+        partition_key: Key | Iterable[Mapping[str, Any]] = CURRENT,
         tasks: Iterable[Mapping[str, Any]] | None = None,
         *,
         on_commit: bool | None = None,
@@ -277,7 +277,7 @@ class Task(Runnable, Generic[P, R]):
         """Enqueue many jobs for one tenant and return their ids in order.
 
         Args:
-            partition_key: See :meth:`enqueue`.
+            partition_key: See :meth:`enqueue`. For the current tenant, pass only the tasks.
             tasks: One dict per job, with any of the keys ``args``, ``kwargs``, ``weight``,
                 ``priority``, ``id``, ``msg_id``, ``parent_id``, ``delay`` and ``scheduled_at``.
             on_commit: See :meth:`enqueue`.
@@ -289,6 +289,7 @@ class Task(Runnable, Generic[P, R]):
             QuotaExceeded: The jobs would exceed ``PARTITION_BACKLOG``. Nothing was stored.
             StoreUnavailable: The database or Redis is unavailable.
         """
+        partition_key, tasks = tenant_and_tasks(partition_key, tasks)
         tasks = checked_items(tasks, self.owner.config.max_payload_bytes)
         self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
         key = task_tenant(partition_key)
@@ -305,12 +306,13 @@ class Task(Runnable, Generic[P, R]):
 
     async def aqueue(
         self,
-        partition_key: Key = CURRENT,
+        partition_key: Key | Iterable[Mapping[str, Any]] = CURRENT,
         tasks: Iterable[Mapping[str, Any]] | None = None,
         *,
         on_commit: bool | None = None,
     ) -> list[str]:
         """Asynchronous version of :meth:`queue`."""
+        partition_key, tasks = tenant_and_tasks(partition_key, tasks)
         tasks = await achecked_items(tasks, self.owner.config.max_payload_bytes)
         self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
         key = await atask_tenant(partition_key)
@@ -335,7 +337,7 @@ class Handler(Runnable):
         self.message_type = message_type_of(function)
         super().__init__(queue, check_message(self.message_type), options)
         self.function = function
-        self._call = synchronous(function, self.name)
+        self._call = synchronous(function, self.name, queue)
         self._policy = policy
         check_unique_on(options.unique_on or (), "unique_on", self.lock_signature)
         check_template(options.lock, self.lock_signature)
@@ -360,15 +362,20 @@ class Handler(Runnable):
         return self._policy if self._policy is not None else super().policy(exc)
 
 
-def synchronous(function: Callable[..., Any], name: str) -> Callable[..., Any]:
+def synchronous(function: Callable[..., Any], name: str, queue: Owner) -> Callable[..., Any]:
     """Wrap an async function so that a thread can call it. Reject generator functions."""
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(
             f"{name} is a generator function, so its body would never run. Remove the yield."
         )
-    if inspect.iscoroutinefunction(function):
-        return functools.partial(coroutines.run, closing_connections(function))
-    return function
+    if not inspect.iscoroutinefunction(function):
+        return function
+
+    def call(*args: Any, **kwargs: Any) -> object:
+        run = run_on_shared_loop if queue.config.event_loop == "shared" else run_on_own_loop
+        return run(function, *args, **kwargs)
+
+    return call
 
 
 def reject_awaitable(result: object, name: str) -> object:

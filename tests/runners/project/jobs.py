@@ -23,6 +23,7 @@ RETRY = {"max_retries": 1, "base_delay": 0, "jitter": False}
 KINDS = {
     "plain": {"max_retries": 2},
     "async": {},
+    "shared": {"soft_time_limit": 2, "max_retries": 0},
     "soft": {"soft_time_limit": 0.3, "max_retries": 0},
     "hard": {"time_limit": 0.3},
     "atomic": {"atomic": True},
@@ -33,10 +34,15 @@ KINDS = {
 request_id = ContextVar("request_id", default=None)
 scope = ContextVar("scope", default=None)
 _TASKS = {}
+_loops = []
 
 
 def lease_seconds(kind):
     return 2 if kind == "hard" else 600
+
+
+def event_loop(kind):
+    return "shared" if kind == "shared" else "job"
 
 
 @dataclass
@@ -77,7 +83,7 @@ class Plan:
     def declare_task(self, queue, kind):
         if self.column == "Celery, several tasks":
             queue.task(name=f"{queue.name}.other")(act)
-        function = act_async if kind == "async" else act
+        function = {"async": act_async, "shared": count_loop_uses}.get(kind, act)
         task = queue.task(name=queue.name, store_result=True, **KINDS[kind])(function)
         _TASKS[queue.name] = task
         return task
@@ -143,6 +149,12 @@ def act(self, label, *steps, **returned):
 async def act_async(self, label, *steps, **returned):
     await asyncio.sleep(0)
     return await sync_to_async(act)(self, label, *steps, **returned)
+
+
+async def count_loop_uses(self, label, seconds):
+    await asyncio.sleep(seconds)
+    _loops.append(asyncio.get_running_loop())
+    return _loops.count(_loops[-1])
 
 
 def _raise(self, name):

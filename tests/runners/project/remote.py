@@ -21,6 +21,7 @@ def work(plan, kind):
         visibility_timeout=jobs.lease_seconds(kind),
         retry=RetryPolicy(**jobs.RETRY),
         context=[jobs.request_id],
+        event_loop=jobs.event_loop(kind),
     )
     plan.declare_task(queue, kind)
     while True:  # It returns after a hard time limit.

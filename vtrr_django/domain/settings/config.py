@@ -85,7 +85,8 @@ class QueueConfig:
     soft_time_limit: float | None = None
     time_slice: float | None = 30.0
     prefetch: int = Prefetch.BY_TIME
-    notify: bool = True
+    event_loop: Literal["job", "shared"] = "job"
+    notify: bool | Literal["always"] = True
     health_max_ready: int | None = None
     health_max_wait: float | None = None
     options: Mapping[str, Any] = field(default_factory=dict)

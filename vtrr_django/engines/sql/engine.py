@@ -79,7 +79,7 @@ class SQLEngine(BuiltinEngine):
         super().__init__(name, config)
         self.store = Store(config.database, timeouts.for_leases(config.lease_seconds))
         self.transaction_alias = config.database
-        self._notifier = Notifier(name, self.store, enabled=config.notify)
+        self._notifier = Notifier(name, self.store, enabled=bool(config.notify))
         self._stuck = stuck = StuckPartitions(name)
         self._partitions = Partitions(
             name, config, self.store, self._notifier, stuck, self._shares_of, self._on_unknown_plans
@@ -152,7 +152,9 @@ class SQLEngine(BuiltinEngine):
 
     @classmethod
     def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
-        return open_listener(engines[0].config.database, [engine.name for engine in engines])
+        names = [engine.name for engine in engines]
+        always = any(engine.config.notify == "always" for engine in engines)
+        return open_listener(engines[0].config.database, names, behind_proxy=always)
 
     @classmethod
     def idle_queues(cls, engines: Sequence[Engine]) -> set[str]:

@@ -93,14 +93,19 @@ class Notifier:
                 self.record_sent(now)
 
 
-def open_listener(alias: str, names: Sequence[str]) -> Listener | None:
-    """Open a connection that watches these queues, or return None if the database can't."""
+def open_listener(
+    alias: str, names: Sequence[str], *, behind_proxy: bool = False
+) -> Listener | None:
+    """Open a connection that watches these queues, or return None if the database can't.
+
+    ``behind_proxy`` also listens through a proxy, which must then be in session mode.
+    """
     django: Any = connections[alias]
     if django.vendor == "sqlite" and not django.is_in_memory_db():
         # Checking an in-memory database would make concurrent writes fail instead of wait.
         return _open_sqlite_listener(copy_without_pool(django), names)
     if django.vendor == "postgresql":
-        return _open_postgresql_listener(copy_without_pool(django), names)
+        return _open_postgresql_listener(copy_without_pool(django), names, behind_proxy)
     return None
 
 
@@ -114,7 +119,9 @@ def _open_sqlite_listener(django: Any, names: Sequence[str]) -> Listener:
     return listener
 
 
-def _open_postgresql_listener(django: Any, names: Sequence[str]) -> Listener | None:
+def _open_postgresql_listener(
+    django: Any, names: Sequence[str], behind_proxy: bool
+) -> Listener | None:
     params = django.get_connection_params()
     if not (params.get("service") or os.environ.get("PGSERVICE")):  # Its file may set this.
         params = {"keepalives_idle": 60} | params
@@ -127,8 +134,8 @@ def _open_postgresql_listener(django: Any, names: Sequence[str]) -> Listener | N
         django.init_connection_state()
         with connection.cursor() as cursor:
             cursor.execute("SELECT pg_backend_pid()")
-            if cursor.fetchone()[0] != connection.info.backend_pid:
-                return None  # A pooler such as PgBouncer would notify its other clients instead.
+            if cursor.fetchone()[0] != connection.info.backend_pid and not behind_proxy:
+                return None  # A pooler in transaction mode would notify its other clients instead.
             cursor.execute(f"LISTEN {CHANNEL}")
         stack.pop_all()
     return _PostgreSQLListener(django, names)

@@ -1,0 +1,151 @@
+"""The event loop that a process's async jobs share if their queue has ``"EVENT_LOOP": "shared"``.
+
+Each job keeps its thread, which waits for the coroutine and serves its ``sync_to_async`` calls.
+Never raise an exception in the loop's thread from outside, because it could hit another job.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import Context
+from dataclasses import dataclass
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from asgiref.sync import SyncToAsync
+
+from vtrr_django.domain.context.current_job import CURRENT_JOB
+from vtrr_django.domain.forks import at_fork, fork_safe_lock
+from vtrr_django.domain.job import LeasedJob
+from vtrr_django.execution.logs import label, logger
+
+CHECK_INTERVAL: Final = 0.05
+BLOCKED_SECONDS: Final = 0.5
+"""How long a job may run without an ``await`` before it is logged."""
+
+LOG_INTERVAL: Final = 60.0
+
+
+@dataclass
+class _Stall:
+    """How long other jobs have blocked the loop since a job started."""
+
+    seconds: float = 0.0
+
+
+class _SharedLoop:
+    """A loop with two threads. One runs it, and the other finds the jobs that block it.
+
+    ``running`` has an entry for each job that is using the loop, by lease token.
+    """
+
+    def __init__(self) -> None:
+        self.loop = asyncio.new_event_loop()
+        self.loop.set_task_factory(self._create_task)
+        self.running: dict[str, _Stall] = {}
+        self.has_new_job = threading.Event()
+        self._owners: WeakKeyDictionary[asyncio.Task[Any], LeasedJob | None] = WeakKeyDictionary()
+        self._logged_at: dict[str, float] = {}
+        self.thread = threading.Thread(target=self._run, name="vtrr-event-loop", daemon=True)
+        self.thread.start()
+        threading.Thread(target=self._watch, name="vtrr-event-loop-watch", daemon=True).start()
+        self._ping().wait()  # Older versions of asgiref ignore a loop that is not running yet.
+
+    def _create_task(self, loop: Any, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+        task = asyncio.Task(coroutine, loop=loop, **options)
+        self._owners[task] = CURRENT_JOB.get()  # Python 3.11 cannot read a task's context.
+        return task
+
+    def _run(self) -> None:
+        asyncio.set_event_loop(self.loop)
+        while True:  # One job's sys.exit() or loop.stop() must not stop the others.
+            try:
+                self.loop.run_forever()
+            except (SystemExit, KeyboardInterrupt):
+                logger.exception("An asyncio task tried to exit. The shared event loop continues.")
+
+    def _ping(self) -> threading.Event:
+        answered = threading.Event()
+        self.loop.call_soon_threadsafe(answered.set)
+        return answered
+
+    def _watch(self) -> None:
+        while self.has_new_job.wait():
+            self.has_new_job.clear()
+            while self.running:
+                self._check()
+                time.sleep(CHECK_INTERVAL)
+
+    def _check(self) -> None:
+        """Wait until the loop responds, and record which jobs keep it busy meanwhile."""
+        answered, checked_at = self._ping(), time.monotonic()
+        previous, checks = None, 0
+        while not answered.wait(CHECK_INTERVAL):
+            now, task = time.monotonic(), asyncio.current_task(self.loop)
+            # Unlike the clock, this count doesn't advance while the whole process is frozen.
+            checks = checks + 1 if task is previous else 0
+            if task is not None and (job := self._owners.get(task)) is not None:
+                for token, stall in self.running.copy().items():
+                    if token != job.token:
+                        stall.seconds += now - checked_at
+                if checks * CHECK_INTERVAL >= BLOCKED_SECONDS:
+                    self._log(job, now)
+            previous, checked_at = task, now
+
+    def _log(self, job: LeasedJob, now: float) -> None:
+        if now >= self._logged_at.get(job.task_name, -math.inf) + LOG_INTERVAL:
+            self._logged_at[job.task_name] = now
+            logger.warning(
+                "Job %s is blocking the shared event loop, so the other async jobs of this process "
+                "cannot run. Call slow synchronous code with sync_to_async().",
+                label(job),
+                extra={
+                    "queue": job.queue,
+                    "job_id": job.id,
+                    "task_name": job.task_name,
+                    "partition_key": job.partition_key,
+                },
+            )
+
+
+_started: list[_SharedLoop] = []
+_starting = fork_safe_lock()
+at_fork(after_in_child=_started.clear)
+
+
+@contextmanager
+def selected() -> Iterator[None]:
+    """Make ``async_to_sync`` use the shared loop in this thread, as it uses an ASGI server's."""
+    with _starting:
+        if not _started:
+            _started.append(Context().run(_SharedLoop))  # Threads may inherit the job's context.
+    shared, job = _started[0], CURRENT_JOB.get()
+    token = "" if job is None else job.token
+    state = vars(SyncToAsync.threadlocal)
+    before = state.copy()
+    try:
+        state.update(main_event_loop=shared.loop, main_event_loop_pid=os.getpid())
+        shared.running[token] = _Stall()
+        shared.has_new_job.set()
+        yield
+    finally:
+        shared.running.pop(token, None)
+        state.clear()  # The thread's next job may need a loop of its own.
+        state.update(before)
+
+
+def is_current_thread() -> bool:
+    """Return whether the caller is running on the shared loop."""
+    return bool(_started) and _started[0].thread is threading.current_thread()
+
+
+def stalled_seconds(job: LeasedJob) -> float:
+    """Return how long other jobs have kept a job from running by blocking the shared loop."""
+    stall = _started[0].running.get(job.token) if _started else None
+    return 0.0 if stall is None else stall.seconds
