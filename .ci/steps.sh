@@ -2,7 +2,7 @@
 
 STEPS=(install lint docs selection wheel compat oldest beat newest)
 FULL_STEPS=(
-    upgrade browser liteworks fresh all-stores standalone
+    upgrade browser liteworks fresh all-stores standalone windows django-slack
     django-5.2 django-6.0 python-3.12 python-3.13 celery-5.4 redis-py
     psycopg2 server-side-binding pymysql
     mysql postgresql valkey
@@ -103,7 +103,7 @@ step_beat() {
 
 step_newest() {
     use_environment newest
-    run_tests -m 'not (slow or beat or browser or liteworks and extended)'
+    run_tests -m 'not (slow or beat or browser or windows or liteworks and extended)'
 }
 
 # -- More tests --------------------------------------------------------------------------
@@ -150,6 +150,26 @@ step_all-stores() {
 step_standalone() {
     use_newest_wheel
     marked_tests console_script
+}
+
+step_windows() {
+    local folder=$scratch/windows
+    command -v micromamba >/dev/null || skip_step 'no micromamba'
+    need_programs wine
+    use_environment newest
+    micromamba create -qy -p "$folder" --platform win-64 -c conda-forge python=3.12
+    rm "$folder/DLLs/_wmi.pyd" # Wine cannot run this optional module.
+    pip_install --target "$folder/Lib/site-packages" Django tzdata httpx \
+        --constraint "$(constraints_of newest)"
+    VTRR_TEST_WINDOWS_PYTHON=$folder/python.exe marked_tests windows
+}
+
+# It installs a package named "tests", so it cannot be in the other steps' environments.
+step_django-slack() {
+    use_environment newest
+    pip_install --target "$scratch/slack" --no-deps django-slack
+    rm -rf "$scratch/slack/tests"
+    PYTHONPATH=$scratch/slack marked_tests django_slack
 }
 
 # -- Other versions and drivers. The step "oldest" has run the tests that are not extended. ---

@@ -128,8 +128,8 @@ def test_celery_accepts_aliases_and_tasks_that_were_not_imported_yet(celery_queu
     def pack(self): ...
 
     monkeypatch.setattr(
-        "vtrr_django.api.queue_actions.autodiscover_modules",
-        lambda name: celery_queue.task(name="pack")(pack),
+        "vtrr_django.api.queue_actions.load_tasks",
+        lambda: celery_queue.task(name="pack")(pack),
     )
     jobs = [{"task": name} for name in (ship.name, "send", "pack", "another")]
     found = Api(celery_queue.name).post("jobs", {"jobs": jobs})

@@ -160,6 +160,24 @@ def test_a_code_change_restarts_the_worker_and_releases_the_running_job(tmp_path
         assert worker.end().status == 0
 
 
+@pytest.mark.extended
+def test_reloading_waits_until_a_typo_is_corrected(tmp_path, files):
+    env = install(files, tasks=SAY, models="") | {"PYTHONDONTWRITEBYTECODE": "1"}
+    models, new_module = files / "own_app/models.py", files / "own_app/fields.py"
+    with start_worker(tmp_path, "--reload", env=env) as worker:
+        worker.wait_for("started")
+        new_module.write_text("class Field(:")
+        models.write_text("import own_app.fields")
+        save_until(models, lambda: "stopped" in worker.err)
+        worker.wait_for("try again when a file changes")
+        assert "SyntaxError" in worker.err
+        new_module.write_text("class Field: pass")
+        get_queue().put_all([{"task": "own_app.tasks.say", "args": [str(files / "said")]}])
+        assert worker.wait_for_file(files / "said") == "before"
+        worker.signal(signal.SIGINT)
+        assert worker.end().status == 0
+
+
 # -- which queues -----------------------------------------------------------------------------
 
 
@@ -186,7 +204,7 @@ def test_celery_queues_run_only_when_named(settings, workers, arguments, names):
 
 @pytest.mark.parametrize("option", ["--burst", "--reload"])
 def test_an_unknown_queue(monkeypatch, option):
-    monkeypatch.delattr("django.utils.autoreload.run_with_reloader")  # It would restart pytest.
+    monkeypatch.delattr("django.utils.autoreload.get_child_arguments")  # It would restart pytest.
     with pytest.raises(CommandError, match=r"defualt.*default"):
         call("vtrr_worker", "--queue=defualt", option)
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from django.utils.module_loading import autodiscover_modules
-
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.core.enqueue import Exempt, enqueue
 from vtrr_django.domain.calls.all_tenants import or_all
@@ -14,6 +12,7 @@ from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import child_path, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue
+from vtrr_django.tasks.discovery import load_tasks
 
 
 def publish(call: ApiCall) -> dict[str, Any]:
@@ -51,7 +50,7 @@ def _check_celery_task(queue: Queue, task: object, path: str) -> None:
     """Reject a job that Celery would never run."""
     if not isinstance(task, str) or queue.resolve(task) is not None:
         return  # put_all() rejects other types.
-    autodiscover_modules("tasks")  # The server may have imported only some of them.
+    load_tasks()  # The server may have imported only some of them.
     if queue.resolve(task) is None:
         raise ValidationError(
             path,

@@ -9,7 +9,6 @@ from __future__ import annotations
 import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from importlib import import_module
 from typing import Any
 
 from django.apps import AppConfig, apps
@@ -17,7 +16,6 @@ from django.conf import settings
 from django.core import checks
 from django.core.checks import CheckMessage
 from django.db import Error as DatabaseError
-from django.utils.module_loading import module_has_submodule
 
 from vtrr_django.checks.fair_celery import check_fair_celery
 from vtrr_django.checks.leases import check_time_limits
@@ -29,6 +27,7 @@ from vtrr_django.conf.task_backends import fair_backends, outdated_backport
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.queues.registry import known_queues
+from vtrr_django.tasks.discovery import import_tasks, is_unrelated
 from vtrr_django.worker import celery_bases
 
 
@@ -52,18 +51,18 @@ def check_tasks(
 
 def _import_tasks(app: AppConfig) -> Iterator[CheckMessage]:
     """E020: An app's tasks have a mistake. W022: They can't be imported here."""
-    if not module_has_submodule(app.module, "tasks"):
-        return
     name = f"{app.name}.tasks"
     try:
-        import_module(name)
+        import_tasks(app)
     except (Exception, SystemExit) as error:  # noqa: BLE001 - a module can raise anything
         hint = "vtrr_worker imports the tasks.py of each installed app, so it will not start."
-        if isinstance(error, DatabaseError):
+        if is_unrelated(app):
+            hint = "Its package doesn't use vtrr_django, so vtrr_worker skips this module."
+        elif isinstance(error, DatabaseError):
             hint = "The module queries the database when it is imported. Move that into a function."
         problem = f"{type(error).__name__}{_location(error, app)}: {error}"
         message = f"Importing this module raised {problem}"
-        if _fails_everywhere(error):
+        if _fails_everywhere(error) and not is_unrelated(app):
             yield checks.Error(message, hint=hint, obj=name, id="vtrr.E020")
         else:
             yield checks.Warning(message, hint=hint, obj=name, id="vtrr.W022")

@@ -11,8 +11,8 @@ from vtrr_django.health.probe import Probe
 from vtrr_django.health.reclaim import overdue_after
 from vtrr_django.health.report import Finding, finding
 from vtrr_django.queues.queue import Queue
-from vtrr_django.schedules.discovery import load_schedules
 from vtrr_django.schedules.schedule import Schedule, schedule_rows
+from vtrr_django.tasks.discovery import load_tasks
 
 if TYPE_CHECKING:
     from vtrr_django.models import ScheduleState
@@ -29,7 +29,7 @@ class ScheduleStatus:
 
 def schedule_statuses(queue: Queue, now: datetime) -> list[ScheduleStatus]:
     """Return the status of each schedule. A queue without schedules needs no query."""
-    load_schedules()
+    load_tasks(strict=False)
     if not queue.schedules:
         return []
     query = schedule_rows(queue.config.database, queue.name)

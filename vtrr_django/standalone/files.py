@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shlex
 import sqlite3
+import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -19,6 +19,9 @@ from django.db.migrations.executor import MigrationExecutor
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, UnknownQueueError
 from vtrr_django.routers import APP_LABEL
+
+if sys.platform != "win32":  # Clients of a remote server also import this module.
+    import fcntl
 
 
 def setup_django(**overrides: Any) -> None:
@@ -35,6 +38,10 @@ def setup_django(**overrides: Any) -> None:
 
 def check_data_dir(value: object) -> Path:
     """Return the absolute path of a data directory, which need not exist yet."""
+    if sys.platform == "win32":
+        raise ConfigurationError(
+            "Queues in a data directory are not supported on Windows. Use a Django project or WSL."
+        )
     if not isinstance(value, str | os.PathLike) or value == "":
         raise ConfigurationError(f"data_dir: Must be a directory path, not {describe(value)}.")
     if "://" in str(value):

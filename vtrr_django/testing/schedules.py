@@ -5,8 +5,8 @@ from __future__ import annotations
 from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.queues.queue import Queue, get_queue
-from vtrr_django.schedules.discovery import load_schedules
 from vtrr_django.schedules.run import ScheduleRun
+from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.testing.isolation import warn_unless_isolated
 
 
@@ -15,7 +15,7 @@ def fire_schedule(name: str, queue: Queue | str = DEFAULT_QUEUE) -> list[str]:
 
     Unlike a worker, this raises any error from ``tenants``, and ignores whether it is paused.
     """
-    load_schedules()
+    load_tasks(strict=False)
     queue = get_queue(queue) if isinstance(queue, str) else queue
     if (schedule := queue.schedules.get(name)) is None:
         known = ", ".join(queue.schedules) or "none"

@@ -84,8 +84,8 @@ class HeartbeatFile:
 
     def _write(self) -> None:
         temporary = f"{self.path}.new"
-        # Don't follow a symbolic link that another user may have created.
-        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW
+        # Don't follow a symbolic link that another user may have created. Windows has no such flag.
+        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | getattr(os, "O_NOFOLLOW", 0)
         with open(os.open(temporary, flags, 0o644), "w", encoding="utf-8") as file:
             file.write(f"{time.time():.0f} {self._worker_id}\n")
         os.replace(temporary, self.path)

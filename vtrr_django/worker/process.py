@@ -21,6 +21,9 @@ from vtrr_django.exceptions import WorkerError
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
+RESTART_STATUS = 3
+"""The exit status after which Django's reloader starts a new process."""
+
 _PR_SET_PDEATHSIG = 1
 
 _handlers: set[object] = set()
@@ -42,7 +45,14 @@ def replace_process(environment: Mapping[str, str] | None = None) -> NoReturn:
     """Restart this process with the same command line, pid and, by default, environment.
 
     Pass it as ``Worker(replace=...)``. It ends hung threads and closes Python's files and sockets.
+    On Windows, it exits with status 3 instead.
     """
+    if sys.platform == "win32":  # Its execve() starts a detached process, and exits with 0.
+        logging.getLogger("vtrr_django.worker").error(
+            "A process cannot restart itself on Windows, so this one exits. vtrr_worker --reload "
+            "starts a new one automatically."
+        )
+        exit_hard(RESTART_STATUS)
     if not sys.executable or not sys.orig_argv:
         raise WorkerError(
             "Cannot restart the worker because Python's command line is unknown, as in an "

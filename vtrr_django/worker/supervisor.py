@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import math
 import queue
+import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -33,6 +34,8 @@ PROGRESS_INTERVAL = 10.0
 START_SECONDS = 1.0
 FIRST_RECLAIM_SECONDS = 2.0
 JOIN_SECONDS, JOIN_ABORTED_SECONDS = 5.0, 0.5
+MAX_WAIT = 0.1 if sys.platform == "win32" else math.inf
+"""On Windows, Ctrl-C doesn't interrupt a wait, and is only handled afterwards."""
 
 
 class Notice(enum.Enum):
@@ -233,7 +236,7 @@ class Supervisor:
         """Wait for a message, and keep the heartbeat file up to date meanwhile."""
         deadline = time.monotonic() + seconds
         while True:
-            wait = deadline - time.monotonic()
+            wait = min(deadline - time.monotonic(), MAX_WAIT)
             if (heartbeat := self._heartbeat) is not None:
                 if not heartbeat.due_in:
                     heartbeat.beat(self._monitored_threads())

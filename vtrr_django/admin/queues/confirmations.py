@@ -11,7 +11,7 @@ from vtrr_django.admin.queues.actions import count_failed
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.models import QueueState
-from vtrr_django.schedules.discovery import load_schedules
+from vtrr_django.tasks.discovery import load_tasks
 
 
 class RequeueAllView(QueueView):
@@ -50,7 +50,7 @@ class RunScheduleView(QueueView):
         return super().has_permission() and has_perm(self.request, STEER)
 
     def get(self, request: HttpRequest) -> HttpResponse:
-        load_schedules()
+        load_tasks(strict=False)
         if (schedule := self.queue.schedules.get(request.GET.get("schedule", ""))) is None:
             raise Http404(gettext("Unknown schedule or action."))
         text = gettext("This enqueues %(task)s for every tenant, in addition to its regular runs.")

@@ -14,7 +14,7 @@ from vtrr_django.admin.queues.actions import ButtonView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.health.schedules import ScheduleStatus
-from vtrr_django.schedules.discovery import load_schedules
+from vtrr_django.tasks.discovery import load_tasks
 
 
 def schedule_row(request: HttpRequest, status: ScheduleStatus, now: datetime) -> dict[str, Any]:
@@ -45,7 +45,7 @@ class ScheduleActionView(ButtonView):
         return super().has_permission() and has_perm(self.request, STEER)
 
     def post(self, request: HttpRequest) -> HttpResponse:
-        load_schedules()
+        load_tasks(strict=False)
         name, verb = request.POST.get("schedule", ""), request.POST.get("action", "")
         texts = {
             "pause": gettext("Paused schedule {name}."),

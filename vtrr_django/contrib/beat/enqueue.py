@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from django.apps import apps
-from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.conf import get_config
 from vtrr_django.conf.errors import did_you_mean
@@ -19,6 +18,7 @@ from vtrr_django.domain.values import MAX_MSG_ID_LENGTH
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.schedules.tenants import tenants_function
+from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.tasks.task import Handler, Runnable
 from vtrr_django.tasks.unique import is_unique_call
 
@@ -72,7 +72,7 @@ def _required_string(options: Mapping[str, Any], key: str) -> str:
 def _find_task(queue: Queue, name: str) -> Runnable:
     found = queue.resolve(name)
     if found is None:
-        autodiscover_modules("tasks")
+        load_tasks()
         found = queue.resolve(name)
     if found is None:
         known = queue.runnables

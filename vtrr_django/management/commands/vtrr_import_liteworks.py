@@ -6,7 +6,6 @@ from argparse import RawDescriptionHelpFormatter
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser, DjangoHelpFormatter
-from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.contrib.liteworks.envelope import DATA_KEYS, TYPE_KEYS, Envelope
 from vtrr_django.contrib.liteworks.importer import Importer
@@ -18,6 +17,7 @@ from vtrr_django.management.commands._base import QueueCommand
 from vtrr_django.management.commands._options import add_queue_argument, select_queue
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues.queue import Queue
+from vtrr_django.tasks.discovery import load_tasks
 
 HEADERS = ("table", "task", "rows", "to import", "already imported", "skipped")
 
@@ -173,7 +173,7 @@ class Command(QueueCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         queue, import_options = select_queue(options["queue"]), _import_options(options)
-        autodiscover_modules("tasks")
+        load_tasks()
         with open_file(options["file"]) as source:
             self.warn_if_unknown(queue, options["partition"], options)
             importer = Importer(queue, source, import_options)

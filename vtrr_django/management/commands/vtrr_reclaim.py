@@ -14,7 +14,7 @@ from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
 from vtrr_django.management.commands._messages import PRUNE_PROGRESS, prune_history
 from vtrr_django.management.commands._options import add_queues_argument, select_queues
 from vtrr_django.queues.queue import Queue
-from vtrr_django.schedules.discovery import load_schedules
+from vtrr_django.tasks.discovery import load_tasks
 
 
 class Command(QueueCommand):
@@ -36,7 +36,7 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        load_schedules()
+        load_tasks(strict=False)
         runner = MultiQueueRunner(select_queues(options["queue"]))
         actions: dict[str, tuple[Any, ...]] = {
             "reclaim": (lambda queue: self.info(_reclaim(queue), options), "lease", "reclaimed"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import sys
 from importlib.util import find_spec
 from typing import Any
 
@@ -105,7 +106,12 @@ class Command(QueueCommand):
 
 
 def require_gunicorn() -> None:
-    """Raise CommandError if gunicorn is not installed."""
+    """Raise CommandError if gunicorn is not installed, or cannot run."""
+    if sys.platform == "win32":
+        raise CommandError(
+            "The server is not supported on Windows, because gunicorn isn't. For development, "
+            "include vtrr_django.api.urls in your URLconf and use runserver."
+        )
     if find_spec("gunicorn") is None:
         raise CommandError(
             'The server requires gunicorn. Install it with "pip install gunicorn" (the '

@@ -16,8 +16,6 @@ from typing import Any, NoReturn
 from django.core import checks
 from django.core.management.base import CommandError, CommandParser
 from django.db import connections
-from django.utils import autoreload
-from django.utils.module_loading import autodiscover_modules
 
 from vtrr_django.checks.schemas import check_tenant_schemas
 from vtrr_django.conf import get_config, get_settings
@@ -28,6 +26,7 @@ from vtrr_django.execution.summary import format_summary
 from vtrr_django.management.commands._base import QueueCommand, require_tables
 from vtrr_django.management.commands._logging import log_to_stderr
 from vtrr_django.management.commands._options import select_queues
+from vtrr_django.management.commands._reloading import run_with_reloader
 from vtrr_django.management.commands._worker_options import (
     add_worker_arguments,
     check_options,
@@ -37,6 +36,7 @@ from vtrr_django.management.commands._worker_options import (
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.recovery import QueueRecovery
 from vtrr_django.queues.registry import known_queues
+from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.worker import Worker, launch, replace_process
 from vtrr_django.worker.child import EXIT_SECONDS, ParentLink
 from vtrr_django.worker.forked_threads import lost_threads, stop_log_listeners
@@ -142,7 +142,7 @@ class Command(QueueCommand):
     def _prepare(
         self, queues: Sequence[Queue], options: dict[str, Any], *, quiet: bool = False
     ) -> None:
-        autodiscover_modules("tasks")
+        load_tasks()
         if quiet:
             if not options["skip_checks"]:
                 checks.run_checks()  # They import the URLconf, which may register tasks.
@@ -192,7 +192,7 @@ class Command(QueueCommand):
 
         signal.signal(signal.SIGINT, signal.default_int_handler)  # See apps.py.
         try:
-            autoreload.run_with_reloader(work)
+            run_with_reloader(work)
         finally:
             # The process is exiting because of a code change or Ctrl-C, so release its jobs.
             worker.abort()

@@ -12,7 +12,7 @@ from celery import Task as CeleryTask
 from celery.exceptions import CeleryError, Reject
 from celery.utils.functional import firstmethod
 from django.apps import apps
-from django.utils.module_loading import autodiscover_modules, import_string
+from django.utils.module_loading import import_string
 
 from vtrr_django.conf import get_settings
 from vtrr_django.contrib.celery.broker import logger
@@ -33,6 +33,7 @@ from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.run import FATAL_EXCEPTIONS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
+from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.tasks.options import OWN_OPTIONS, TaskOptions
 from vtrr_django.tasks.task import Runnable, Task
 
@@ -82,7 +83,7 @@ class CeleryDispatcher(TriggerSender):
             self._queue.attach()
         if self._trigger is None and not self._discovered:
             # A command may not have imported the task, but a trigger needs its name.
-            autodiscover_modules("tasks")
+            load_tasks()
             self._discovered = get_settings().django_tasks
         if self._trigger is None and get_settings().django_tasks:
             task = register_django_tasks(self.app, self._queue)
