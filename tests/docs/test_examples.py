@@ -63,9 +63,12 @@ EXPECTED = {
             "task = ocr.task(name='call')(lambda self: uploads.ocr.check(response))\n"
             "for key in ('acme', 'globex', 'initech'): task.enqueue(partition_key=key)\n"
             "print(ocr.worker(burst=True).run().snoozed, *(one.rate for one in ocr.partitions()))\n"
+            "async def answer(transport, request):\n"
+            "    return httpx.Response(200, text=f'{request.content.count(b\"report\")} reports')\n"
+            "httpx.AsyncHTTPTransport.handle_async_request = answer\n"
             "run_jobs('llm')"
         ),
-        ["1 600/m 600/m burst 20 60/m", "Summarizing 7500 characters"],
+        ["1 600/m 600/m burst 20 60/m", "500 reports"],
     ),
     "periodic-jobs": (
         "import celery\n"
@@ -174,3 +177,34 @@ def test_no_page_has_untested_python():
     tested = tested.union(*map(pages_of, topics))
     rest = [page for page in PAGES if not page.startswith(("tutorial/", "recipes/"))]
     assert [page for page in rest if blocks(page, "python") and page not in tested] == []
+
+
+IMPORTED = "completed [('Zoë', 'z@example.com')]"
+SPREADSHEETS = {
+    "\ufeffname,email\r\nZoë,z@example.com\r\n,\r\n , \r\n\r\n".encode(): IMPORTED,
+    '\ufeff"Email";"Name ";\rz@example.com; Zoë;\r;;\r'.encode(): IMPORTED,
+    b"name\temail\nAnn\n": "completed [('Ann', '')]",
+    "name,email\nZoë,\n".encode("cp1252"): "CSV UTF-8",
+    "name\temail\n".encode("utf-16"): "CSV UTF-8",
+    b"name,email\n,a@example.com\n": "Line 2 has no name.",
+    b"user,email\nAnn,\n": "must have the columns",
+    b"": "must have the columns",
+}
+
+
+@pytest.mark.extended
+def test_the_csv_import_reads_what_spreadsheets_save_or_names_the_cause(project):
+    add_files(project, "guides/resumable-jobs")
+    code = f"""
+import pathlib
+for content in {list(SPREADSHEETS)!r}:
+    User.objects.all().delete()
+    pathlib.Path("users.csv").write_bytes(content)
+    job_id = import_users.enqueue("users.csv", partition_key="acme")
+    run_jobs(interrupt=True)
+    job = queue.find(job_id)
+    print("Result:", job.status, list(User.objects.values_list("username", "email")), job.reason)
+"""
+    results = [line for line in run_code(project, code).splitlines() if line.startswith("Result:")]
+    for expected, result in zip(SPREADSHEETS.values(), results, strict=True):
+        assert expected in result
