@@ -211,6 +211,19 @@ def need_program(name: str) -> None:
     _need(name, None if shutil.which(name) else f"no {name} in PATH; install it")
 
 
+def has_proc() -> bool:
+    """Return whether processes can be inspected in /proc, which macOS lacks."""
+    return os.path.exists("/proc/self")
+
+
+def need_proc() -> None:
+    """Skip the running test without /proc."""
+    import pytest
+
+    if not has_proc():
+        pytest.skip("This test needs /proc.")
+
+
 def need_package(name: str) -> Any:
     """Import a package; skip the running test, or module, if it is not installed; in CI fail it."""
     need_installed(name)

@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from urllib.parse import quote, urlsplit
 
-from tests import launcher
+from tests import launcher, services
 from tests.api.api_client import Answer
 from tests.api.signing import SECRET, encoded, headers
 from tests.races.waiting import WAIT_TIMEOUT, until
@@ -90,6 +90,7 @@ class Server:
         return path.read_text().splitlines() if path.exists() else []
 
     def worker_pids(self):
+        services.need_proc()
         pid = self.process.pid
         return [int(one) for one in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 

@@ -14,6 +14,7 @@ import warnings
 from pathlib import Path
 from typing import Any
 
+from tests.services import has_proc
 from vtrr_django import Discard, get_queue
 
 LONGEST = 60.0
@@ -69,7 +70,9 @@ def record(self, path, after=()):
 
 def _misbehave(how, path, after):
     _wait_for(after)
-    programs = [subprocess.Popen(["sleep", "60"], start_new_session=how in ("regex", "block"))]
+    # Without /proc, a worker cannot find the programs in other sessions.
+    is_detached = how in ("regex", "block") and has_proc()
+    programs = [subprocess.Popen(["sleep", "60"], start_new_session=is_detached)]
     _record(path, os.getpid(), programs[0].pid)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     match how:

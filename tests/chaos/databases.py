@@ -148,6 +148,7 @@ class MySQL(MariaDB):
 
 def parent_pids():
     """Map the id of each live process to the id of its parent."""
+    services.need_proc()
     parents = {}
     for pid in (path.name for path in Path("/proc").iterdir() if path.name.isdigit()):
         with suppress(FileNotFoundError, ProcessLookupError):  # The process just exited.

@@ -54,6 +54,7 @@ def output_of(*arguments, **variables):
 
 def processes_of(data_dir):
     """Return the site's processes. They have its folder in their environment, or run in it."""
+    services.need_proc()
     found = []
     for folder in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # It has ended, or belongs to another user.

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests import services
 from tests.app import tasks
 from tests.management.manage import call_worker, is_running, start_worker
 from tests.management.output import numbers
@@ -228,6 +229,7 @@ def test_a_stopping_worker_still_ends_a_job_that_hangs_in_c(site):
 
 @slow
 def test_a_job_that_holds_the_gil_long_before_its_limit_moves_to_its_own_process(site):
+    services.need_proc()
     site.configure(LEASE_SECONDS=4, RECLAIM_INTERVAL=0.1, MAX_TIMEOUTS=5)
     [innocent] = site.good(after=[site.go])
     guilty = tasks.crash.enqueue("regex", str(site.bad_log), [str(site.log)], partition_key="bad")

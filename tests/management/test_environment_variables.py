@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests import launcher
+from tests import launcher, services
 from tests.management.manage import ROOT, WORKER_SETTINGS, environment
 from tests.management.project import counts, enqueue, install
 
@@ -42,6 +42,7 @@ def test_jobs_have_a_thread_that_is_started_once(tmp_path):
 
 
 def test_jobs_have_instrumentation_that_removes_itself_from_pythonpath(tmp_path):
+    services.need_proc()
     hook = "import os, sys; sys.instrumented = True; os.environ['PYTHONPATH'] = os.getenv('FOLDER')"
     task = """
         import sys

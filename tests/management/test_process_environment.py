@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import launcher
+from tests import launcher, services
 from tests.app import tasks
 from tests.management.manage import (
     ROOT,
@@ -74,6 +74,7 @@ def test_ctrl_c_while_the_project_loads(tmp_path, module):
 @pytest.fixture
 def as_pid_1():
     """Start the worker in a PID namespace. Return the process outside it, and PID 1's pid there."""
+    services.need_proc()
     unshare = [shutil.which("unshare") or "false", "--pid", "--mount-proc", "--kill-child"]
     if subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode:
         pytest.skip("This user cannot create a PID namespace.")

@@ -4,11 +4,13 @@ import os
 import signal
 from pathlib import Path
 
+from tests import services
 from tests.races.waiting import until
 
 
 def suspend(*pids: int) -> None:
     """SIGSTOP processes, and wait until they stand still."""
+    services.need_proc()
     for pid in pids:
         os.kill(pid, signal.SIGSTOP)
     until(lambda: all(_state(pid) == "T" for pid in pids), "processes to stand still")

@@ -121,7 +121,8 @@ class Runner:
             _start(lease, runnable, context)
             outcome = self.call(lease, runnable, context)
         except BaseException as exc:  # noqa: BLE001 - the exception decides the outcome
-            lease.runtime = time.monotonic() - started_at if has_started else 0.0
+            # 0 means that it never started, and Windows' clock may not have advanced.
+            lease.runtime = max(time.monotonic() - started_at, 1e-6) if has_started else 0.0
             if restored is not None:
                 restored.raised = exc
             if lease.saved:
