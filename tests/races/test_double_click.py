@@ -108,7 +108,7 @@ def test_the_second_request_stores_the_job_if_the_first_rolls_back(queue, click)
 
 
 def test_after_a_long_wait_others_can_still_enqueue_and_lease(queue, click, monkeypatch):
-    monkeypatch.setattr(key_locks, "POLL_SECONDS", 0)
+    monkeypatch.setattr(key_locks, "_poll_seconds", lambda connection: 0)
     ids = (first := click(items("msg_id", "m"))).enqueued()
     (second := click(items("msg_id", "m"))).meets_the_other()
     assert_another_tenant_is_served(queue, "msg_id", 1)
@@ -118,11 +118,11 @@ def test_after_a_long_wait_others_can_still_enqueue_and_lease(queue, click, monk
     assert {job.id for job in take(queue.engine, 3)} == {*ids, *others}
 
 
-def test_a_deadlock_is_still_detected(queue, monkeypatch):
-    monkeypatch.setattr(key_locks, "POLL_SECONDS", 0.1)
+def test_a_deadlock_is_still_detected(queue):
     both = threading.Barrier(2)
 
     def enqueue(first, second):
+        queue.engine.store.read("SET innodb_lock_wait_timeout = 3")
         try:
             with transaction.atomic(queue.config.database):
                 queue.put_all(items("msg_id", first))

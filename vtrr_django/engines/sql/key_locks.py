@@ -10,7 +10,7 @@ import hashlib
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import Any
 
 from django.db import OperationalError
 
@@ -21,9 +21,6 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.sql.duplicates import keys_in
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.models.tables import JOB
-
-POLL_SECONDS: Final = 15.0
-"""Limited because the server cannot detect a deadlock with a transaction that polls."""
 
 _POLL_INTERVAL = 0.02
 _ROLLBACK_INTERVAL = 0.5
@@ -98,9 +95,12 @@ def _lock_keys(cursor: Cursor, queue: str, jobs: Sequence[NewJob], lock: str) ->
 
 
 def _poll_seconds(connection: Any) -> float:
-    """Return 0 if a failed NOWAIT, which MariaDB treats as a timeout, would end the transaction."""
+    """Return how long to poll. The server cannot detect a deadlock meanwhile.
+
+    It is 0 if a failed NOWAIT, which MariaDB treats as a timeout, would end the transaction.
+    """
     # The driver's cursor keeps this out of assertNumQueries().
     with connection.wrap_database_errors, connection.connection.cursor() as cursor:
         cursor.execute("SELECT @@innodb_rollback_on_timeout, @@innodb_lock_wait_timeout")
         rolls_back, timeout = cursor.fetchone()
-    return 0.0 if rolls_back and connection.mysql_is_mariadb else min(float(timeout), POLL_SECONDS)
+    return 0.0 if rolls_back and connection.mysql_is_mariadb else float(timeout)
