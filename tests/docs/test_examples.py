@@ -188,6 +188,7 @@ SPREADSHEETS = {
     "name\temail\n".encode("utf-16"): "CSV UTF-8",
     b"name,email\n,a@example.com\n": "Line 2 has no name.",
     b"user,email\nAnn,\n": "must have the columns",
+    b'name,email\n"Ann,\nBob,\n': "Check the quotes",
     b"": "must have the columns",
 }
 
