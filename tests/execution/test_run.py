@@ -4,9 +4,11 @@ import asyncio
 import logging
 import sys
 import threading
+import time
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -42,6 +44,12 @@ def run_one(
 def test_the_reason_of_a_discarded_job_is_made_storable():
     outcome, summary = run_one(raising(Discard("no such\0file")))
     assert (outcome.reason, summary.failed) == ("no such�file", 1)
+
+
+def test_a_job_that_fails_within_one_tick_of_the_clock_has_started(monkeypatch):
+    now = time.monotonic()
+    monkeypatch.setattr("vtrr_django.execution.run.time", SimpleNamespace(monotonic=lambda: now))
+    assert not run_one(raising(Discard("No.")))[0].before_start
 
 
 def test_retry_tells_the_exception_behind_it():

@@ -4,6 +4,7 @@ import asyncio
 import sys
 import threading
 from contextlib import suppress
+from contextvars import Context
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import httpx
@@ -14,6 +15,7 @@ from django.utils import translation
 
 from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.starvation.workers import working
+from tests.worker.fakes import Running
 from vtrr_django import current_job, current_tenant, tenant
 from vtrr_django.execution import shared_loop
 from vtrr_django.execution.monitor import Monitor
@@ -157,6 +159,55 @@ def test_a_job_that_blocks_the_loop_is_named_and_uses_no_others_time(queue, capl
     assert [one.job_id for one in caplog.records if "is blocking" in one.message] == [blocker]
 
 
+def test_new_jobs_do_not_fill_the_slots_while_the_loop_is_blocked(queue, monkeypatch, caplog):
+    monkeypatch.setattr(shared_loop, "START_SECONDS", 0.1)
+    go = threading.Event()
+
+    @queue.task
+    async def block(self):
+        assert go.wait(20)
+
+    unblock = queue.task(name="unblock")(lambda self: go.set())
+    with working(queue, slots=2):
+        first = block.enqueue()
+        until(lambda: "is blocking" in caplog.text, "the warning")
+        with tenant("globex"):
+            assert_completed(queue, first, block.enqueue(), unblock.enqueue())
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("blocks", [True, False])
+def test_a_hard_limit_only_releases_the_other_jobs_if_the_loop_hangs(queue, caplog, blocks):
+    loops, go, end = [], threading.Event(), threading.Event()
+
+    @queue.task
+    async def healthy(self):
+        loops.append(asyncio.get_running_loop())
+        await wait_for(go)
+
+    @queue.task(time_limit=1)
+    async def hang(self):
+        assert not blocks or end.wait(WAIT_TIMEOUT)
+        await wait_for(end)
+
+    running = Running(queue.worker(concurrency=2))
+    try:
+        victim = healthy.enqueue(partition_key="globex")
+        until(lambda: loops, "the first job")
+        hang.enqueue()
+        until(lambda: "exceeded its hard time limit" in caplog.text, "the limit")
+        go.set()
+        until(lambda: running.ended, "the worker to give up", 30)
+        with working(queue):
+            assert_completed(queue, victim, healthy.enqueue())
+        assert (len(loops), len(set(loops))) == ((3, 2) if blocks else (2, 1))
+        assert queue.find(victim).timeouts == 0
+    finally:
+        go.set()
+        end.set()
+    until(lambda: "finished after its hard time limit" in caplog.text, "the job's thread")
+
+
 def test_reporting_progress_does_not_block_the_loop_while_the_store_hangs(queue, monkeypatch):
     go = threading.Event()
     monkeypatch.setattr("vtrr_django.execution.monitor.MAX_WAIT", 40)
@@ -211,8 +262,10 @@ def test_a_clients_background_task_outlives_its_job_but_gets_no_other_jobs_conne
     async def keep_alive():
         await go.wait()
         assert (await asyncio.to_thread(connect)).connection is None
-        with pytest.raises(RuntimeError, match="already quit"):
+        with pytest.raises(RuntimeError, match=r"already quit|no running job"):
             await sync_to_async(connect)()
+        with pytest.raises(RuntimeError, match="no running job"):
+            await asyncio.create_task(sync_to_async(connect)(), context=Context())
 
     @queue.task
     async def use_client(self):

@@ -39,6 +39,7 @@ _WRONG_LOOP = (
     "Event loop is closed",
     "is bound to a different event loop",
     "attached to a different loop",
+    "Timeout context manager should be used inside a task",  # aiohttp
 )
 _WRONG_LOOP_ADVICE = (
     " (An object such as an async client was used in more than one event loop. Create it inside "

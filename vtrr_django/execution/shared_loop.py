@@ -12,17 +12,19 @@ import os
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import Executor
 from contextlib import contextmanager
 from contextvars import Context
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 from weakref import WeakKeyDictionary
 
-from asgiref.sync import SyncToAsync
+from asgiref.sync import AsyncToSync, SyncToAsync
 
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.exceptions import Snooze
 from vtrr_django.execution.logs import label, logger
 
 CHECK_INTERVAL: Final = 0.05
@@ -30,6 +32,16 @@ BLOCKED_SECONDS: Final = 0.5
 """How long a job may run without an ``await`` before it is logged."""
 
 LOG_INTERVAL: Final = 60.0
+
+START_SECONDS: Final = 5.0
+"""How long a new job waits for a blocked loop before it is left to another process."""
+
+
+class _NoThread(Executor):
+    """Keeps asgiref from using a thread whose connections no job or ``TENANT_SCOPE`` has set up."""
+
+    def submit(self, *args: Any, **kwargs: Any) -> NoReturn:
+        raise RuntimeError("This asyncio task has no running job, so it cannot use sync_to_async.")
 
 
 @dataclass
@@ -42,12 +54,15 @@ class _Stall:
 class _SharedLoop:
     """A loop with two threads. One runs it, and the other finds the jobs that block it.
 
-    ``running`` has an entry for each job that is using the loop, by lease token.
+    ``running`` has an entry for each job that is using the loop, by lease token. ``blocker`` is
+    the job that the last check found blocking it.
     """
 
     def __init__(self) -> None:
         self.loop = asyncio.new_event_loop()
         self.loop.set_task_factory(self._create_task)
+        AsyncToSync.loop_thread_executors[self.loop] = _NoThread()  # type: ignore[assignment]
+        self.blocker: LeasedJob | None = None
         self.running: dict[str, _Stall] = {}
         self.has_new_job = threading.Event()
         self._owners: WeakKeyDictionary[asyncio.Task[Any], LeasedJob | None] = WeakKeyDictionary()
@@ -55,7 +70,7 @@ class _SharedLoop:
         self.thread = threading.Thread(target=self._run, name="vtrr-event-loop", daemon=True)
         self.thread.start()
         threading.Thread(target=self._watch, name="vtrr-event-loop-watch", daemon=True).start()
-        self._ping().wait()  # Older versions of asgiref ignore a loop that is not running yet.
+        self.ping().wait()  # Older versions of asgiref ignore a loop that is not running yet.
 
     def _create_task(self, loop: Any, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
         task = asyncio.Task(coroutine, loop=loop, **options)
@@ -70,7 +85,7 @@ class _SharedLoop:
             except (SystemExit, KeyboardInterrupt):
                 logger.exception("An asyncio task tried to exit. The shared event loop continues.")
 
-    def _ping(self) -> threading.Event:
+    def ping(self) -> threading.Event:
         answered = threading.Event()
         self.loop.call_soon_threadsafe(answered.set)
         return answered
@@ -84,19 +99,21 @@ class _SharedLoop:
 
     def _check(self) -> None:
         """Wait until the loop responds, and record which jobs keep it busy meanwhile."""
-        answered, checked_at = self._ping(), time.monotonic()
+        answered, checked_at = self.ping(), time.monotonic()
         previous, checks = None, 0
         while not answered.wait(CHECK_INTERVAL):
             now, task = time.monotonic(), asyncio.current_task(self.loop)
             # Unlike the clock, this count doesn't advance while the whole process is frozen.
             checks = checks + 1 if task is previous else 0
-            if task is not None and (job := self._owners.get(task)) is not None:
+            self.blocker = job = None if task is None else self._owners.get(task)
+            if job is not None:
                 for token, stall in self.running.copy().items():
                     if token != job.token:
                         stall.seconds += now - checked_at
                 if checks * CHECK_INTERVAL >= BLOCKED_SECONDS:
                     self._log(job, now)
             previous, checked_at = task, now
+        self.blocker = None
 
     def _log(self, job: LeasedJob, now: float) -> None:
         if now >= self._logged_at.get(job.task_name, -math.inf) + LOG_INTERVAL:
@@ -114,18 +131,29 @@ class _SharedLoop:
             )
 
 
-_started: list[_SharedLoop] = []
+_current: _SharedLoop | None = None
 _starting = fork_safe_lock()
-at_fork(after_in_child=_started.clear)
+
+
+def _get_loop() -> _SharedLoop:
+    global _current  # noqa: PLW0603 - a process has one loop
+    with _starting:
+        shared = _current = _current or Context().run(_SharedLoop)  # Threads may inherit a context.
+    return shared
+
+
+def _forget_loop() -> None:
+    global _current  # noqa: PLW0603
+    _current = None
+
+
+at_fork(after_in_child=_forget_loop)
 
 
 @contextmanager
 def selected() -> Iterator[None]:
     """Make ``async_to_sync`` use the shared loop in this thread, as it uses an ASGI server's."""
-    with _starting:
-        if not _started:
-            _started.append(Context().run(_SharedLoop))  # Threads may inherit the job's context.
-    shared, job = _started[0], CURRENT_JOB.get()
+    shared, job = _get_loop(), CURRENT_JOB.get()
     token = "" if job is None else job.token
     state = vars(SyncToAsync.threadlocal)
     before = state.copy()
@@ -133,6 +161,8 @@ def selected() -> Iterator[None]:
         state.update(main_event_loop=shared.loop, main_event_loop_pid=os.getpid())
         shared.running[token] = _Stall()
         shared.has_new_job.set()
+        if shared.blocker is not None and not shared.ping().wait(START_SECONDS):
+            raise Snooze(START_SECONDS)
         yield
     finally:
         shared.running.pop(token, None)
@@ -142,10 +172,23 @@ def selected() -> Iterator[None]:
 
 def is_current_thread() -> bool:
     """Return whether the caller is running on the shared loop."""
-    return bool(_started) and _started[0].thread is threading.current_thread()
+    return (shared := _current) is not None and shared.thread is threading.current_thread()
 
 
 def stalled_seconds(job: LeasedJob) -> float:
     """Return how long other jobs have kept a job from running by blocking the shared loop."""
-    stall = _started[0].running.get(job.token) if _started else None
+    stall = shared.running.get(job.token) if (shared := _current) else None
     return 0.0 if stall is None else stall.seconds
+
+
+def blocked_by(job: LeasedJob) -> set[str]:
+    """If a job is blocking the loop, return the lease tokens of all the jobs on that loop."""
+    if (shared := _current) and (blocker := shared.blocker) and blocker.token == job.token:
+        return set(shared.running.copy())
+    return set()
+
+
+def replace_if_blocked_by(job: LeasedJob) -> None:
+    """Give later jobs a new loop if this job, which is past its hard time limit, blocks it."""
+    if blocked_by(job):
+        _forget_loop()

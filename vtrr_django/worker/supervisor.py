@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from vtrr_django.exceptions import WorkerError
+from vtrr_django.execution import shared_loop
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
@@ -112,6 +113,7 @@ class Supervisor:
         ]
         self._flushers: list[Flusher] = []
         self._exited: set[Executor] = set()
+        self._overdue: list[Lease] = []
         self._failure: BaseException | None = None
         self._stop_requested = False
         self._starting: threading.Thread | None = None
@@ -141,6 +143,8 @@ class Supervisor:
                     interrupted = True
         finally:
             self._stop_threads()
+            for lease in self._overdue:
+                shared_loop.replace_if_blocked_by(lease.job)
         if interrupted:
             raise KeyboardInterrupt
         if self._failure is not None:
@@ -186,6 +190,7 @@ class Supervisor:
 
     def _on_overdue(self, lease: Lease) -> None:
         lease.tracker.drop(lease, "stuck")
+        self._overdue.append(lease)
         if self._parent is not None:
             self._heartbeat = None  # The replacement writes it.
             self._parent.on_overdue(lease)
@@ -227,7 +232,7 @@ class Supervisor:
             self._handle(self._next_message(0.02))
 
     def _supervise(self) -> None:
-        while not self._is_drained() and not self.aborted:
+        while self._unfinished_executors() and not self.aborted:
             timeout = min(PROGRESS_INTERVAL, self._deadline - time.monotonic())
             self._handle(self._next_message(timeout))
             self._log_progress()
@@ -280,16 +285,22 @@ class Supervisor:
             self._stop_leasing()
         elif message is Notice.DRAIN or (message is Notice.EXITED and self._failure is not None):
             self._stop_leasing()
-        if time.monotonic() >= self._deadline:
+        if time.monotonic() >= self._deadline or self._only_has_blocked_jobs():
             self._abort()
+
+    def _only_has_blocked_jobs(self) -> bool:
+        """Return whether the remaining jobs wait for an event loop that an overdue job blocks."""
+        blocked = {token for lease in self._overdue for token in shared_loop.blocked_by(lease.job)}
+        left = [one.running for one in self._unfinished_executors()] if blocked else []
+        return bool(left) and all(lease and lease.job.token in blocked for lease in left)
 
     def _stop_leasing(self) -> None:
         self.fetcher.stop()
         for threads in self._threads:
             threads.renewer.wake()
 
-    def _is_drained(self) -> bool:
-        return all(executor in self._exited or executor.is_stuck for executor in self._executors)
+    def _unfinished_executors(self) -> list[Executor]:
+        return [one for one in self._executors if not (one in self._exited or one.is_stuck)]
 
     def _running(self) -> int:
         return sum(executor.running is not None for executor in self._executors)

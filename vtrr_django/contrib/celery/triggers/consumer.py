@@ -33,6 +33,7 @@ from vtrr_django.contrib.celery.triggers.runner import CeleryRunner
 from vtrr_django.contrib.celery.triggers.shared import SharedRunner
 from vtrr_django.contrib.celery.triggers.wakeups import WakeupTriggers
 from vtrr_django.domain.forks import at_fork, fork_safe_lock
+from vtrr_django.execution import shared_loop
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.maintenance import STOP_SECONDS, MaintenanceThread
@@ -137,6 +138,7 @@ class Consumer:
 
 def _on_overdue(lease: Lease) -> None:
     """Enforce a hard time limit by killing the process, if it runs no other jobs."""
+    shared_loop.replace_if_blocked_by(lease.job)
     prefork = is_prefork()
     logger.error(
         "Job %s exceeded its hard time limit and will be reclaimed when its lease expires. %s",
