@@ -23,6 +23,7 @@ class Request:
     def __init__(self, queue, items):
         self.alias, self.ids, self._has_met_other = queue.config.database, None, False
         self._may_end, self._rolls_back = threading.Event(), False
+        self.between_statements = threading.Lock()
         self._thread = Background(lambda: self._run(queue, items))
 
     def _run(self, queue, items):
@@ -37,7 +38,8 @@ class Request:
         try:
             if "NOWAIT" not in sql:
                 self._has_met_other |= "SHARE" in sql or "INSERT" in sql
-            return execute(sql, *arguments)
+            with self.between_statements:
+                return execute(sql, *arguments)
         except OperationalError:
             self._has_met_other = True
             raise
@@ -85,14 +87,13 @@ def assert_another_tenant_is_served(queue, key, suffix):
 
 
 @pytest.mark.parametrize(("key", "count"), [("msg_id", 1), ("id", 1), ("msg_id", 300)])
-def test_the_second_request_blocks_no_tenant_or_worker(queue, click, monkeypatch, key, count):
-    # A commit could otherwise fall into the moment of that check.
-    monkeypatch.setattr(key_locks, "_ROLLBACK_INTERVAL", WAIT_TIMEOUT)
+def test_the_second_request_blocks_no_tenant_or_worker(queue, click, key, count):
     same = items(key, *(f"m{number}" for number in range(count)))
     ids = (first := click(same)).enqueued()
     (second := click(same)).meets_the_other()
     assert_another_tenant_is_served(queue, key, 1)
-    first.end()
+    with second.between_statements:
+        first.end()
     assert second.enqueued() == ids
     assert assert_another_tenant_is_served(queue, key, 2) == set(ids)
 

@@ -273,9 +273,9 @@ class Enqueuer:
             yield
             return
         connection = self.store.connection
-        find = partial(find_existing, cursor, self.name, jobs, self.config.rerun_finished_ids)
         with key_locks.named_locks(cursor, f"{connection.settings_dict['NAME']}/{self.name}", jobs):
-            if key_locks.is_any_taken(cursor, connection, self.name, jobs, find):
+            key_locks.wait_for_inserts(cursor, connection, self.name, jobs)
+            if find_existing(cursor, self.name, jobs, self.config.rerun_finished_ids):
                 raise Conflict(_CONFLICT.format(self.name))
             yield
 

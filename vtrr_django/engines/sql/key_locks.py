@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -22,10 +22,7 @@ from vtrr_django.engines.sql.duplicates import keys_in
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.models.tables import JOB
 
-_POLL_INTERVAL = 0.02
-_ROLLBACK_INTERVAL = 0.5
-"""How often to check for a rollback. That locks the key if it has been committed just before."""
-
+_POLL_INTERVAL = 0.1
 _MAX_LOCKS, _LOCK_SECONDS = 20, 10
 _ROW_IS_LOCKED = (1205, 3572)  # The errors of NOWAIT on MariaDB and on MySQL.
 
@@ -49,49 +46,41 @@ def named_locks(cursor: Cursor, prefix: str, jobs: Sequence[NewJob]) -> Iterator
             cursor.rows("SELECT RELEASE_LOCK(%s)", [name])
 
 
-def is_any_taken(
-    cursor: Cursor,
-    connection: Any,
-    queue: str,
-    jobs: Sequence[NewJob],
-    find_committed: Callable[[], object],
-) -> bool:
-    """Return whether another job has one of these jobs' keys, once its transaction has ended.
+def wait_for_inserts(cursor: Cursor, connection: Any, queue: str, jobs: Sequence[NewJob]) -> None:
+    """Wait until no open transaction has inserted one of these jobs' keys.
 
     A locking read waits without locking a gap, but the job that it finds cannot finish until this
     transaction ends. The caller's transaction may be long, so it polls at first.
     """
-    if cursor.in_callers_transaction and connection.isolation_level != "read committed":
-        return bool(find_committed())  # At other levels, a locking read always locks gaps.
     lock = " LOCK IN SHARE MODE" if connection.mysql_is_mariadb else " FOR SHARE"
-    check_at = time.monotonic()
-    deadline = check_at + (_poll_seconds(connection) if cursor.in_callers_transaction else 0)
-    while not find_committed():
-        if (now := time.monotonic()) >= deadline:
-            return _lock_keys(cursor, queue, jobs, lock)
-        if now >= check_at:
-            check_at = now + _ROLLBACK_INTERVAL
+    if cursor.in_callers_transaction:
+        if connection.isolation_level != "read committed":
+            return  # At other levels, a locking read always locks gaps.
+        deadline = time.monotonic() + _poll_seconds(connection)
+        while time.monotonic() < deadline:
             try:
-                return _lock_keys(cursor, queue, jobs, f"{lock} NOWAIT")
+                _lock_uncommitted(cursor, queue, jobs, f"{lock} NOWAIT")
             except OperationalError as error:
                 if error_code(error) not in _ROW_IS_LOCKED:
                     raise
-        time.sleep(_POLL_INTERVAL)
-    return True
+                time.sleep(_POLL_INTERVAL)
+            else:
+                return
+    _lock_uncommitted(cursor, queue, jobs, lock)
 
 
-def _lock_keys(cursor: Cursor, queue: str, jobs: Sequence[NewJob], lock: str) -> bool:
-    """Lock the index entries of these keys, but not their rows, which leases need.
+def _lock_uncommitted(cursor: Cursor, queue: str, jobs: Sequence[NewJob], lock: str) -> None:
+    """Lock the index entries of the keys that a plain read can't see. Leases only need the rows.
 
     An IN list could also wait for the entries next to them.
     """
     for column, values in keys_in(JOB, jobs, rerun=False).items():
-        select = Lookup(JOB, column, "1", lock=lock).one(cursor.dialect, "%s")
+        committed = Lookup(JOB, column, "1").one(cursor.dialect, "%s")
+        key = f"IF(EXISTS({committed}), NULL, %s)"
+        select = Lookup(JOB, column, "1", lock=lock).one(cursor.dialect, key)
         for chunk in chunked(values, MAX_UNION):
-            params = [param for value in chunk for param in (queue, value)]
-            if cursor.rows(" UNION ALL ".join([f"({select})"] * len(chunk)), params):
-                return True
-    return False
+            params = [param for value in chunk for param in (queue, queue, value, value)]
+            cursor.rows(" UNION ALL ".join([f"({select})"] * len(chunk)), params)
 
 
 def _poll_seconds(connection: Any) -> float:
