@@ -104,6 +104,11 @@ class Process:
         return self
 
     def __exit__(self, *exception):
+        if not os.path.exists("/proc/self"):
+            # kill() cannot find a worker's children, which would take the next test's jobs.
+            self.signal(signal.SIGTERM)
+            self.signal(signal.SIGINT)
+            self.join(10)
         self.kill()
 
     @property

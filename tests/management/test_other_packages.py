@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import services
 from tests.management.manage import call_worker, run_burst
 from tests.management.project import counts, enqueue, install
 from tests.management.shop import Project
@@ -61,7 +62,7 @@ def test_the_projects_own_module_is_fatal_even_if_pip_has_installed_it(tmp_path,
 @pytest.mark.slow
 @pytest.mark.django_slack
 def test_django_slack_without_celery(tmp_path):
-    package = Path(pytest.importorskip("django_slack").__file__)
+    package = Path(services.need_package("django_slack").__file__)
     env = install(tmp_path, tasks=TASK, __init__="import sys; sys.modules['celery'] = None")
     env["PYTHONPATH"] += f"{os.pathsep}{package.parents[1]}"
     enqueue("work")
