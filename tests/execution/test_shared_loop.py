@@ -208,6 +208,35 @@ def test_a_hard_limit_only_releases_the_other_jobs_if_the_loop_hangs(queue, capl
     until(lambda: "finished after its hard time limit" in caplog.text, "the job's thread")
 
 
+@pytest.mark.extended
+def test_time_limits_keep_running_if_a_finished_jobs_task_hangs_the_loop(queue, caplog):
+    background, go, end = [], asyncio.Event(), threading.Event()
+
+    async def hang():
+        await go.wait()
+        end.wait(WAIT_TIMEOUT)
+
+    @queue.task
+    async def leave_task(self):
+        background.append(asyncio.create_task(hang()))
+
+    @queue.task(time_limit=1)
+    async def wait(self):
+        go.set()
+        await background[0]
+
+    with working(queue):
+        try:
+            assert_completed(queue, first := leave_task.enqueue())
+            wait.enqueue(partition_key="globex")
+            until(lambda: "exceeded its hard time limit" in caplog.text, "the limit", 20)
+            until(lambda: "is blocking" in caplog.text, "the warning", 20)
+        finally:
+            end.set()
+    until(lambda: "finished after its hard time limit" in caplog.text, "the job's thread")
+    assert [one.job_id for one in caplog.records if "is blocking" in one.message] == [first]
+
+
 def test_reporting_progress_does_not_block_the_loop_while_the_store_hangs(queue, monkeypatch):
     go = threading.Event()
     monkeypatch.setattr("vtrr_django.execution.monitor.MAX_WAIT", 40)

@@ -55,7 +55,7 @@ class _SharedLoop:
     """A loop with two threads. One runs it, and the other finds the jobs that block it.
 
     ``running`` has an entry for each job that is using the loop, by lease token. ``blocker`` is
-    the job that the last check found blocking it.
+    the running job that the last check found blocking it.
     """
 
     def __init__(self) -> None:
@@ -105,13 +105,14 @@ class _SharedLoop:
             now, task = time.monotonic(), asyncio.current_task(self.loop)
             # Unlike the clock, this count doesn't advance while the whole process is frozen.
             checks = checks + 1 if task is previous else 0
-            self.blocker = job = None if task is None else self._owners.get(task)
-            if job is not None:
-                for token, stall in self.running.copy().items():
-                    if token != job.token:
-                        stall.seconds += now - checked_at
-                if checks * CHECK_INTERVAL >= BLOCKED_SECONDS:
-                    self._log(job, now)
+            job = None if task is None else self._owners.get(task)
+            if job is not None and checks * CHECK_INTERVAL >= BLOCKED_SECONDS:
+                self._log(job, now)
+            # A finished job's task has no time limit, so only those of other jobs can end it.
+            self.blocker = job if job is not None and job.token in self.running else None
+            for token, stall in self.running.copy().items():
+                if self.blocker is not None and token != self.blocker.token:
+                    stall.seconds += now - checked_at
             previous, checked_at = task, now
         self.blocker = None
 
