@@ -38,6 +38,9 @@ class Dispatcher(Protocol):
     def wake(self, delay: float) -> None:
         """Send a trigger for a job that is due in ``delay`` seconds."""
 
+    def kill(self, job_id: str) -> None:
+        """Ask the worker that is running a job to kill its process, for a forced stop."""
+
 
 def load_dispatcher(queue: TaskRegistry) -> Dispatcher:
     """Create the object that sends Celery triggers for a queue that has a ``CELERY_QUEUE``."""

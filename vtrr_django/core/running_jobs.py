@@ -18,6 +18,7 @@ from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.job.forced_stop import ForcedStop, forced_stop_of
 from vtrr_django.domain.job.merging import StoredJob, has_yielded
 from vtrr_django.domain.job.progress import (
     LISTENERS,
@@ -80,21 +81,27 @@ class RunningJobs:
 
         self.store.transact(write, durable=False)
 
-    def stop(self, job_id: str, on_yielded: Callable[[JobInfo], None] | None = None) -> None:
+    def stop(
+        self,
+        job_id: str,
+        on_yielded: Callable[[JobInfo], None] | None = None,
+        *,
+        force: bool = False,
+    ) -> None:
         """Ask a job to stop, or cancel it if its lease has just ended.
 
         This waits for the caller's commit, because a lock on the job would block its worker.
         A job that has yielded is marked to fail, and then passed to ``on_yielded``.
         """
         if self.store.in_transaction:
-            after_commit(self.store.alias, lambda: self._stop(job_id, on_yielded))
+            after_commit(self.store.alias, lambda: self._stop(job_id, on_yielded, force))
         else:
-            self._stop(job_id, on_yielded)
+            self._stop(job_id, on_yielded, force)
 
-    def _stop(self, job_id: str, on_yielded: Callable[[JobInfo], None] | None = None) -> None:
+    def _stop(self, job_id: str, on_yielded: Callable[[JobInfo], None] | None, force: bool) -> None:
         while (job := self.engine.job(job_id)) is not None:
             if job.state is State.LEASED:
-                is_done = self._request(job)
+                is_done = self._request(job, force)
             elif has_yielded(job):
                 is_done = self._mark(job)
                 if is_done and on_yielded is not None:
@@ -112,10 +119,12 @@ class RunningJobs:
         ]
         return bool(waiting) and all(self.engine.change_jobs(waiting))
 
-    def _request(self, job: JobInfo) -> bool:
+    def _request(self, job: JobInfo, force: bool) -> bool:
         """Ask a running job, and its later attempts, to stop. Return False if its lease ended."""
         enqueued_at = job.enqueued_at or UNKNOWN_TIME
         payload = change_options(job.payload, {STOP_OPTION: enqueued_at.isoformat()})
+        if force and forced_stop_of(job) is None:
+            payload = change_options(payload, ForcedStop(enqueued_at, datetime.now(UTC)).options())
         if payload != job.payload and not self.engine.replace_payload(job, payload):
             return False
         row = self._columns(job.id, job.partition_key, enqueued_at)

@@ -61,7 +61,8 @@ class Lease:
     Timestamps come from ``time.monotonic()``.
 
     Attributes:
-        overdue: The job exceeded its hard time limit, so its result is discarded.
+        overdue: A hard time limit or a forced stop is ending the job, so its result is discarded.
+        forced: The worker has answered a forced stop.
         lost: The store refused to renew or finish the lease.
         committing: An atomic job is about to end its own lease.
         saved: The store already has the outcome.
@@ -79,6 +80,7 @@ class Lease:
     runtime: float | None = None
     outcome: Outcome | None = None
     overdue: bool = False
+    forced: bool = False
     lost: bool = False
     committing: bool = False
     saved: bool = False
@@ -96,6 +98,12 @@ class Lease:
     @property
     def log_extra(self) -> dict[str, str]:
         return job_extra(self.job, self.tracker.worker_id)
+
+    @property
+    def why_overdue(self) -> str:
+        return (
+            "was forced to stop" if self in self.tracker.ending else "exceeded its hard time limit"
+        )
 
     def ended_by_own_call(self) -> bool:
         """Return whether the outcome was sent without a reply, and the lease can't have expired."""
@@ -131,6 +139,8 @@ class LeaseTracker:
         on_wait: Called when the store reports that a rate limit or throttle is holding jobs back.
         before_mark: Called with leases before the worker's shutdown is recorded on them.
         renew_if_late: Renews the leases in the calling thread, if the renewer has not.
+        end_process: Ends the process for a job's forced stop. It is None if the runner cannot.
+        ending: The leases of those jobs. They are renewed until then, so they keep their locks.
         grants_grace: Whether other workers get time to reconnect after a possible outage.
         slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
         is_stopping: Returns whether resumable jobs should yield, so that the worker can exit.
@@ -153,6 +163,8 @@ class LeaseTracker:
         self.on_wait: Callable[[Wait], object] = lambda wait: None
         self.before_mark: Callable[[Collection[Lease]], object] = lambda leases: None
         self.renew_if_late: Callable[[], object] = lambda: None
+        self.end_process: Callable[[Lease], object] | None = None
+        self.ending: list[Lease] = []
         self.grants_grace = False
         self.slots = 0
         self.is_stopping: Callable[[], bool] = lambda: False

@@ -19,6 +19,7 @@ from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.leasing.request import REPORT_SECONDS
 from vtrr_django.domain.values import pluralize
+from vtrr_django.execution.forced_stops import ForcedStops
 from vtrr_django.execution.groups import in_group
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -130,6 +131,7 @@ def create_steps(
     if (queue := source.maintained) is None:
         return {}
     extra = {"queue": source.name} | ({"worker_id": worker_id} if worker_id else {})
+    steps: dict[str, MaintenanceStep] = {}
     call = run or (lambda source, action: action())
 
     def reclaim(deadline: float) -> int:
@@ -164,14 +166,17 @@ def create_steps(
         "reclaim": (reclaim_with_grace, 0.0, interval),
         "fire": (fire if queue.scheduler.schedules else None, 0.0, RETRY_SECONDS),
         "archive": (archive, 0.0, ARCHIVE_INTERVAL),
-        "stop": (tracker.monitor.poll if tracker else None, 0.0, interval),
+        "stop": (
+            partial(_poll_stops, ForcedStops(tracker), steps) if tracker else None,
+            0.0,
+            interval,
+        ),
         "unlock": (partial(call, source, source.repair_locks), 0.0, interval),
         "finish": (finish, 0.0, interval),
         "measure": (partial(queue.measure, worker_id, beat=beat), FIRST_MEASURE, MEASURE_INTERVAL),
         "inventory": (source.record_inventory, FIRST_MEASURE, INVENTORY_INTERVAL),
         "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
     }
-    steps: dict[str, MaintenanceStep] = {}
     for name, (action, first_delay, every) in actions.items():
         if action is not None:
             outage = Outage(f"{STEPS[name]} for queue {source.name}", extra, logging.WARNING)
@@ -185,6 +190,10 @@ def create_steps(
                 claim if name in CLAIMED_STEPS else None,
             )
     return steps
+
+
+def _poll_stops(stops: ForcedStops, steps: dict[str, MaintenanceStep]) -> None:
+    steps["stop"].due = min(steps["stop"].due, stops.poll())
 
 
 class MaintenanceThread(BackgroundThread):

@@ -120,11 +120,11 @@ class RenewalSchedule:
     def renew(self) -> bool:
         """Renew the leases now. After an error, log it and return False."""
         now = time.monotonic()
+        held = [lease for lease in self._tracker.held() if not lease.overdue]
         leases = [
             lease
-            for lease in self._tracker.held()
-            if not lease.overdue
-            and now - lease.renewed_at >= self._interval / 2
+            for lease in (*held, *self._tracker.ending)
+            if now - lease.renewed_at >= self._interval / 2
             # An atomic job locks its row to commit. Waiting for it would delay the other renewals.
             and not (lease.committing and lease.outcome is None)
         ]

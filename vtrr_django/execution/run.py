@@ -135,8 +135,9 @@ class Runner:
             if outcome is not None:
                 return _ended(lease, runnable, outcome)
         logger.warning(
-            "Job %s finished after its hard time limit. Its result was discarded.",
+            "Job %s finished after its %s. Its result was discarded.",
             label(job),
+            "forced stop" if lease.forced else "hard time limit",
             extra=lease.log_extra,
         )
         return None

@@ -131,6 +131,10 @@ class JobSource(ABC):
     def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]:
         """Map ids to ``enqueued_at`` for the jobs that should stop. Other jobs may be included."""
 
+    def answer_forced_stop(self, job_id: str, *, accepted: bool, worker_id: str = "") -> bool:
+        """Record whether a worker can end a job. Return False if no forced stop was requested."""
+        return False
+
     def with_grace(self, operation: Callable[[float], T]) -> T:
         """Call ``operation``, which reclaims leases. After an outage, first extend the leases.
 

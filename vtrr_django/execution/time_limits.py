@@ -143,8 +143,10 @@ class Guard:
         """Mark the job as past its hard time limit. Return False if it has already finished."""
         with self._lock:
             self.hard_at = self.soft_at = math.inf
-            self.lease.overdue = not self._closed
-            return self.lease.overdue
+            if self._closed or self.lease.overdue:  # A forced stop may have come first.
+                return False
+            self.lease.overdue = True
+            return True
 
 
 class Watchdog(threading.Thread):

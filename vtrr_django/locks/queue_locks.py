@@ -63,6 +63,14 @@ class QueueLocks:
         if any(stored_lock(job.payload) for job in jobs):
             self._follow_up(NewRequests(self._granter, jobs, stored=True).submit)
 
+    def make_due(self, job_id: str) -> None:
+        """Call this before a job's delay is ended early.
+
+        Its worker would otherwise also end the delays of the lock's jobs that were due before it.
+        """
+        own = self._granter.call(rows.of_own_jobs, self._queue.engine, [job_id])
+        self._granter.call(rows.make_due, own)
+
     def acquire(self, job: LeasedJob, lock: Lock) -> bool:
         """Return whether a leased job may start. Otherwise, the caller must hold it."""
         self._has_leased_any = True

@@ -57,6 +57,12 @@ def end_delays(cursor: Cursor, last: Request) -> None:
     insert_rows(cursor, [_TABLE], list(map(attrgetter(*_TABLE.columns), waiting)))
 
 
+def make_due(cursor: Cursor, requests: Collection[Request]) -> None:
+    """Move the due time of delayed requests to now."""
+    assignments, params = f", due_at = {cursor.dialect.clock}", cursor.dialect.clock_params()
+    move(cursor, requests, Stage.DELAYED, Stage.DELAYED, assignments, params=params)
+
+
 def of_jobs(cursor: Cursor, queue: str, ids: Iterable[str]) -> list[Request]:
     """Return the requests of these jobs."""
     return sorted(map(Request._make, _BY_JOB.rows(cursor, queue, ids)))

@@ -31,6 +31,7 @@ from vtrr_django.queues.batches import BatchingQueue
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.requeue import copy_failed_job, failed_ids, requeue_failed
+from vtrr_django.queues.run_now import run_all_now
 from vtrr_django.queues.source import LocalSource
 
 MAX_PER_REQUEUE = 1_000_000
@@ -141,11 +142,25 @@ class ControlledQueue(BatchingQueue):
         self._finish_changed_batches()
         return count
 
-    def stop(self, job_id: Key) -> Literal["cancelled", "requested"] | None:
+    def run_now(self, job_id: Key) -> bool:
+        """End a job's delay, snooze or wait for a retry, and return whether it had one.
+
+        The job still waits for its lock, for pauses and limits, and for its tenant's turn. This
+        uses no retry. Inside a transaction, it takes effect after the commit.
+        """
+        job = self.find(job_id)  # This also follows a unique job that was merged into another.
+        return job is not None and bool(run_all_now(self, [job.id]))
+
+    def stop(self, job_id: Key, *, force: bool = False) -> Literal["cancelled", "requested"] | None:
         """Cancel a waiting job, or ask a running one to stop. Return None if it is neither.
 
         A job that stops fails with ``JobStopped``. If it completes first, it stays completed. A
         resumable job that has yielded fails at once and keeps its steps. That returns "requested".
+
+        Args:
+            job_id: The job.
+            force: Also end a running job that doesn't check, as its hard time limit would. That
+                replaces its process. :meth:`explain` reports whether its worker can do so.
 
         Raises:
             ValidationError: The id is invalid, or the job is a running task of ``make_fair()``.
@@ -157,11 +172,21 @@ class ControlledQueue(BatchingQueue):
             return "cancelled"
         if not self.engine.live_ids([job_id]):
             other = self._merged_into([job_id]).get(job_id, job_id)
-            return self.stop(other) if other != job_id and self.engine.live_ids([other]) else None
+            is_live = other != job_id and self.engine.live_ids([other])
+            return self.stop(other, force=force) if is_live else None
         if self.holds_for:
-            raise ValidationError("job_id", "Celery is running this task. Use Celery's revoke().")
-        self.source.running_jobs().stop(job_id, self._fail_yielded)
+            raise ValidationError("job_id", self._celery_advice(job_id))
+        dispatcher = self.dispatcher if force else None
+        self.source.running_jobs().stop(job_id, self._fail_yielded, force=force)
+        if dispatcher is not None:
+            after_commit(self.config.database, partial(dispatcher.kill, job_id))
         return "requested"
+
+    def _celery_advice(self, job_id: str) -> str:
+        advice = "Celery is running this task. Use Celery's revoke()."
+        if (job := self.engine.job(job_id)) and job.worker_id:
+            advice += f" If it hangs, pass terminate=True or restart worker {job.worker_id}."
+        return advice
 
     def _fail_yielded(self, job: JobInfo) -> None:
         """Fail a stopped job now. If a worker has just leased it, that worker fails it instead."""

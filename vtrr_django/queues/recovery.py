@@ -52,6 +52,19 @@ class QueueRecovery:
             if queue.config.heartbeat:
                 _try_to_renew(queue, renewal, queue.config.lease_seconds)
 
+    def accept_forced_stops(self, prefix: str) -> list[str]:
+        """Answer for the frozen process with this token prefix. Return the tokens to end."""
+        tokens = []
+        for queue in self._queues.values():
+            try:
+                for token, job_id in queue.engine.leases_with_prefix(prefix).items():
+                    if queue.source.answer_forced_stop(job_id, accepted=True):
+                        tokens.append(token)
+            except Exception as error:  # noqa: BLE001 - the parent asks again
+                message = "Could not read the stop requests of queue %s: %s"
+                logger.warning(message, queue.name, error, extra={"queue": queue.name})
+        return tokens
+
     def hand_over(self, job: LeasedJob, prefix: str) -> None:
         """Give a lease to the process with this token prefix, which has not started yet."""
         queue = self._queues[job.queue]
@@ -88,6 +101,8 @@ def _end_leases(queue: Queue, death: Death) -> None:
     outcomes, expiries = [], []
     # The store has the complete list. The process may have died while it was leasing.
     for token, job_id in queue.engine.leases_with_prefix(death.prefix).items():
+        if token in death.interrupted and queue.source.fail_forced(token, job_id):
+            continue
         reason, runtime = death.interrupted.get(token), death.ended.get(token)
         if reason and queue.config.max_timeouts is None:
             continue  # It can never fail, so its lease must slow down its crashes.

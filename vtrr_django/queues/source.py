@@ -26,6 +26,7 @@ from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.successors import FAN_OUT_OPTION, is_fan_out
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.job.forced_stop import failure, forced_stop_of
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
@@ -286,6 +287,22 @@ class LocalSource(JobSource):
 
     def stop_requests(self, jobs: Sequence[LeasedJob]) -> Mapping[str, datetime]:
         return self.running_jobs().requests()
+
+    def answer_forced_stop(self, job_id: str, *, accepted: bool, worker_id: str = "") -> bool:
+        if (stop := forced_stop_of(self.queue.engine.job(job_id))) is None:
+            return False
+        answered = stop._replace(accepted=accepted, worker_id=worker_id)
+        set_options(self.queue.engine, job_id, answered.options())
+        return True
+
+    def fail_forced(self, token: str, job_id: str) -> bool:
+        """Fail a job whose process has ended, if it was forced to stop. Return whether it was."""
+        job = self.queue.engine.job(job_id)
+        if job is None or forced_stop_of(job) is None:
+            return False
+        self.queue.recorder.adopt_ended(job, token)
+        self.finish([failure(job, token)])
+        return True
 
     def step_store(self) -> StepRows | None:
         return self.steps() if self.queue.engine.resumes_jobs else None

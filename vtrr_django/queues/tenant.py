@@ -83,6 +83,11 @@ class TenantQueue:
         """Asynchronous version of :meth:`explain`."""
         return await sync_to_async(self.explain)(job_id)
 
+    def run_now(self, job_id: Key) -> bool:
+        """End a job's delay, snooze or wait for a retry, and return whether it had one."""
+        job = self.find(job_id)
+        return job is not None and self._queue.run_now(job.id)
+
     def stop(self, job_id: Key) -> Literal["cancelled", "requested"] | None:
         """Cancel a waiting job, or ask a running one to stop. Return None if it is neither."""
         self._queue.engine.lock_for_writing()

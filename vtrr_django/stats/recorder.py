@@ -14,6 +14,7 @@ from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import (
     LEASE_TIMEOUT,
     Cause,
+    JobInfo,
     LeasedJob,
     Outcome,
     OutcomeKind,
@@ -96,6 +97,14 @@ class Recorder:
         with self._lock:
             held = job.partition_key, worker_id, now, until, 0.0, job.task_name, job.weight
             self._held[job.token] = held
+
+    def adopt_ended(self, job: JobInfo, token: str) -> None:
+        """Track a dead process's lease in order to end it. That process has counted its time."""
+        now = time.monotonic()
+        age = max(0.0, time.time() - job.leased_at.timestamp()) if job.leased_at else 0.0
+        key, worker_id = job.partition_key, job.worker_id or ""
+        with self._lock:
+            self._held[token] = key, worker_id, now - age, now, age, job.task_name, job.weight
 
     def track_lease(
         self, token: str, partition_key: str, worker_id: str, *, age: float, lease_seconds: float

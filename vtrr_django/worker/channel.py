@@ -36,7 +36,7 @@ class Assignment:
         is_only: Whether ``--processes`` is 1. Killing the command then kills its jobs at once.
         first: Whether the process should log warnings about the project's configuration.
         job: A pickled job to run alone, instead of leasing jobs.
-        stopped: The process runs no jobs, and only ends the leases of dead processes.
+        stopped: The process runs no jobs, and only works on the leases of dead or frozen ones.
         on_hold: The process leases no jobs until it receives "begin".
         may_drain: The parent accepts "draining", which reports that the process needs replacing.
         may_pause: The parent accepts "suspect", a request to isolate a job with expired leases.

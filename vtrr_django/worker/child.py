@@ -60,6 +60,7 @@ class Recovery(Protocol):
 
     def end_leases(self, death: Death) -> None: ...
     def renew(self, renewal: Renewal) -> None: ...
+    def accept_forced_stops(self, prefix: str) -> list[str]: ...
     def hand_over(self, job: LeasedJob, prefix: str) -> None: ...
     def adopt(self, job: LeasedJob, prefix: str) -> JobSource: ...
 
@@ -225,6 +226,8 @@ class ParentLink:
                     self._in_thread(self._recover, death)
                 case ("renew", renewal):
                     self._in_thread(self._recovery.renew, renewal)
+                case ("check", prefix):
+                    self._in_thread(self._check_frozen, prefix)
             if message[0] in ("begin", "stop", "abort"):
                 self._hold_ended.set()
 
@@ -232,6 +235,10 @@ class ParentLink:
         self._recovery.end_leases(death)
         self._send("recovered", death.prefix)
         self._worker.wake()
+
+    def _check_frozen(self, prefix: str) -> None:
+        if tokens := self._recovery.accept_forced_stops(prefix):
+            self._send("forced", prefix, tokens)
 
     def _in_thread(self, function: Callable[..., None], *arguments: Any) -> None:
         """Call a function in a new thread with its own connections, because the store may block."""

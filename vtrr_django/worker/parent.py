@@ -23,6 +23,7 @@ from vtrr_django.execution.logs import logger
 from vtrr_django.execution.summary import WorkerSummary
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.channel import Assignment, Death
+from vtrr_django.worker.frozen import FrozenProcesses
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.isolation import Isolation
 from vtrr_django.worker.places import CRASHING, MAX_CRASHES, Place
@@ -72,6 +73,7 @@ class Parent:
         self._processes: dict[int, WatchedProcess] = {}
         self._suspects = Suspects()
         self._isolation = Isolation()
+        self._frozen = FrozenProcesses(self._start)
         self._deaths: list[Death] = []
         self._signals = Signals(self._stop, self._forward, options.shutdown_timeout)
         self._counts: Counter[str] = Counter()
@@ -151,9 +153,8 @@ class Parent:
 
     def _start(self, **details: Any) -> WatchedProcess | None:
         assignment = Assignment(
-            **{"prefix": new_prefix(), **details},
+            **{"prefix": new_prefix(), "on_hold": self._on_hold, **details},
             is_only=len(self._places) == 1,
-            on_hold=self._on_hold,
             may_drain=True,
             may_pause=True,
         )
@@ -215,9 +216,7 @@ class Parent:
         able = [p.process for p in self._places if p.process and p.process in responding]
         able = able or [p for p in responding if p.ready and not (p.done or p.assignment.stopped)]
         helper = max(able, key=lambda process: process.ready, default=None)
-        if helper is not None:
-            for renewal in [one for p in self._processes.values() for one in p.renewals()]:
-                helper.channel.send("renew", renewal)
+        self._frozen.update(list(self._processes.values()), helper)
         if not self._deaths:
             return
         if not responding and not will_start:  # Another process could hold a port that it needs.
@@ -254,6 +253,11 @@ class Parent:
             ending = [one for one in self._processes.values() if one.stuck and not one.alone]
             for oldest in ending[: -len(self._places) - 1]:  # They must not use up the memory.
                 oldest.channel.send("abort")
+
+    def _on_forced(self, process: WatchedProcess, prefix: str, tokens: list[str]) -> None:
+        for other in self._processes.values():
+            if other.assignment.prefix == prefix:
+                other.forced.update(tokens)
 
     def _on_draining(self, process: WatchedProcess) -> None:
         if not self._has_room_to_drain():

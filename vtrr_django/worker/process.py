@@ -116,6 +116,14 @@ def kill_descendants(pid: int) -> None:
             os.kill(descendant, signal.SIGKILL)
 
 
+def kill_with_descendants(pid: int) -> None:
+    """Kill another process and the programs that it has started."""
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGSTOP)  # It must not notice their deaths and fail its jobs.
+        kill_descendants(pid)
+        os.kill(pid, signal.SIGKILL)
+
+
 def is_computing(pid: int, thread: int) -> bool:
     """Return whether a thread stays on a CPU, unlike one that wakes briefly to await the GIL."""
     for _ in range(5):

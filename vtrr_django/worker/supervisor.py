@@ -65,6 +65,7 @@ class Supervisor:
         concurrency: int,
         burst: bool,
         replace_grace: float,
+        is_replaceable: bool,
         heartbeat: HeartbeatFile | None,
         parent: WatchingParent | None,
     ) -> None:
@@ -80,6 +81,7 @@ class Supervisor:
         hooks = trackers[0].hooks
         for tracker in trackers:
             tracker.slots, tracker.is_stopping = concurrency, lambda: fetcher.stopping
+            tracker.end_process = self._on_overdue if is_replaceable else None
         fetcher.is_paused = lambda: parent is not None and parent.is_paused
         watchdog = Watchdog(self._on_overdue, hooks, self._worker_id)
         runner = Runner(watchdog) if parent is None else parent.start(trackers, watchdog)
@@ -195,9 +197,10 @@ class Supervisor:
             self._heartbeat = None  # The replacement writes it.
             self._parent.on_overdue(lease)
         logger.error(
-            "Job %s exceeded its hard time limit. Its thread cannot be stopped, so this process "
-            "will take no new jobs, and will end when its other jobs have finished.",
+            "Job %s %s. Its thread cannot be stopped, so this process will take no new jobs, and "
+            "will end when its other jobs have finished.",
             label(lease.job),
+            lease.why_overdue,
             extra=lease.log_extra,
         )
         self.mailbox.put(Notice.STUCK)

@@ -16,13 +16,16 @@ from vtrr_django.domain.job import Renewal
 from vtrr_django.worker.channel import Assignment, Channel, Death
 from vtrr_django.worker.forked_threads import fork_with_log_listeners
 from vtrr_django.worker.ledger import Ledger, Running
-from vtrr_django.worker.process import SIGNALS, is_computing, kill_descendants
+from vtrr_django.worker.process import SIGNALS, is_computing, kill_with_descendants
 
 FROZEN_SECONDS = 1.0
 """A process that runs no Python code for this long is *frozen*, and can't enforce time limits."""
 
 MIN_FREEZE = 5.0
 """A job may block other threads for half a lease, or for this long if leases are short."""
+
+CHECK_FROZEN_SECONDS = 10.0
+"""How often another process checks whether a frozen one's jobs were forced to stop."""
 
 EXIT_SECONDS = 2.0
 """How long a process that has abandoned jobs gets to flush its logs."""
@@ -47,6 +50,7 @@ class WatchedProcess:
         stop_level: 1 if it was told to stop, and 2 if it was told to abort.
         lease_seconds: The shortest lease of its queues.
         stuck: The tokens of jobs that it has reported as past their hard time limit.
+        forced: The tokens of jobs whose forced stop another process has noticed for it.
         deaths: The dead processes whose leases it was asked to end, until it confirms that.
         alone: The id and ``group_of()`` hash of the job that it runs alone.
     """
@@ -58,9 +62,10 @@ class WatchedProcess:
         self.stop_level = 0
         self.lease_seconds = math.inf
         self._is_shared = threads > 1 and assignment.job is None
-        self._renewed_at = self._useful_at = 0.0
+        self._renewed_at = self._useful_at = self._checked_at = 0.0
         self.counts: dict[str, int] = {}
         self.stuck: set[str] = set()
+        self.forced: set[str] = set()
         self.deaths: list[Death] = []
         self.alone: tuple[str, int] | None = None
         self.suspects: frozenset[str | int] = frozenset()
@@ -96,9 +101,7 @@ class WatchedProcess:
             os.kill(self.pid, number)
 
     def kill(self) -> None:
-        self.signal(signal.SIGSTOP)  # It must not notice their deaths and fail its jobs.
-        kill_descendants(self.pid)
-        self.signal(signal.SIGKILL)
+        kill_with_descendants(self.pid)
 
     def kill_group(self) -> None:
         """Kill the programs that outlived the process."""
@@ -122,6 +125,7 @@ class WatchedProcess:
             running = self.ledger.running()
             # The margin is for a job that has only just released the GIL.
             late = [job for job in running if 0 < job.deadline < now - FROZEN_SECONDS / 2]
+            late = late or [job for job in running if job.token in self.forced]
             longest = max(MIN_FREEZE, self.lease_seconds / 2) if self._is_shared else math.inf
             if late or now > self.ledger.times[-1] + longest:
                 # A job can be late because another one holds the GIL.
@@ -139,6 +143,17 @@ class WatchedProcess:
             return []
         self._renewed_at = now
         return [Renewal(job_id=job.job_id, token=job.token) for job in self.ledger.running()]
+
+    def claim_check(self) -> bool:
+        """Return whether it is time for another process to read this frozen one's stop requests."""
+        now = time.monotonic()
+        if (
+            not self.ready
+            or now < max(self.ledger.times[-1], self._checked_at) + CHECK_FROZEN_SECONDS
+        ):
+            return False
+        self._checked_at = now
+        return bool(self.ledger.running())
 
     def post_mortem(self, status: int, *, stopped: bool) -> tuple[Death, list[Running]]:
         """Return a report for ending this dead process's leases, and the jobs that may be to blame.
@@ -163,7 +178,8 @@ class WatchedProcess:
             message = f"Worker process {self.pid} was killed because a job blocked all its threads."
         elif self._frozen:
             suspects, reason = self._frozen, overdue.format("killed with SIGKILL")
-            message = f"Worker process {self.pid} did not respond after a job's hard time limit."
+            event = "forced stop" if self.forced else "hard time limit"
+            message = f"Worker process {self.pid} did not respond after a job's {event}."
         elif slot := re.search(rf" in {SLOT_FRAME}(\d+)$", traceback, re.MULTILINE):
             suspects = [job for job in running if job.slot == int(slot[1])]
         interrupted = {job.token: reason if len(running) == 1 else "" for job in running}

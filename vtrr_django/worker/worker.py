@@ -194,6 +194,7 @@ class Worker:
             concurrency=self.concurrency,
             burst=burst,
             replace_grace=self.replace_grace,
+            is_replaceable=self.parent is not None or self.replace is not None,
             heartbeat=heartbeat,
             parent=self.parent,
         )

@@ -29,6 +29,7 @@ from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError, VTRRError, count_progress
 from vtrr_django.models import QueueState
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.run_now import run_all_now
 from vtrr_django.reports.activity import count_history
 
 T = TypeVar("T")
@@ -43,6 +44,8 @@ ACTION_PERMISSIONS: Final = {
     "requeue": REQUEUE,
     "cancel": PURGE,
     "stop": PURGE,
+    "force_stop": PURGE,
+    "run_now": STEER,
     "cancel_batch": PURGE,
 }
 """The methods of ``ActionView`` that a URL can name, and their permissions."""
@@ -262,14 +265,38 @@ class ActionView(ButtonView):
         else:
             self.notify(gettext("No jobs were cancelled.") + f" {detail}")
 
-    def stop(self) -> None:
+    def run_now(self) -> None:
+        ids, detail = list(dict.fromkeys(self.request.POST.getlist("id"))), ""
+        if not ids:
+            self.notify(gettext("Select the jobs to run first."), messages.WARNING)
+            return
+        result = self.attempt(lambda: run_all_now(self.queue, ids))
+        n = result if isinstance(result, int) else len(result)
+        if not self.interrupted_by and (missed := len(ids) - n):
+            detail = ngettext(
+                "%s job is waiting for its lock, or is no longer delayed.",
+                "%s jobs are waiting for their locks, or are no longer delayed.",
+                missed,
+            ) % number(missed)
+        if n:
+            text = ngettext("Ended the delay of %s job.", "Ended the delays of %s jobs.", n)
+            self.changed(text % number(n), detail, result)
+        else:
+            self.notify(detail)
+
+    def force_stop(self) -> None:
+        self.stop(force=True)
+
+    def stop(self, *, force: bool = False) -> None:
         job_id = self.request.POST.get("id", "")
-        if (result := self.queue.stop(job_id)) is None:
+        if (result := self.queue.stop(job_id, force=force)) is None:
             self.notify(gettext("The job had already ended."))
         elif result == "cancelled":
             self.changed(gettext("Cancelled 1 job."), ids=[job_id])
         elif (job := self.queue.find(job_id)) and job.stopped:
             self.changed(gettext("Stopped 1 job."), ids=[job_id])
+        elif force:
+            self.changed(gettext("Requested a forced stop."), ids=[job_id])
         else:
             detail = gettext("A job that doesn't check for this runs until it ends.")
             self.changed(gettext("Asked a job to stop."), detail, [job_id])

@@ -1,4 +1,4 @@
-"""The pages that confirm an action on all tenants. Their forms are sent to the action's view."""
+"""The pages that confirm an action on many tenants. Their forms are sent to the action's view."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
-from vtrr_django.admin.permissions import REQUEUE, STEER, has_perm
+from vtrr_django.admin.links import unquote_job_id
+from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.actions import count_failed
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.exceptions import OUTAGE_ERRORS
@@ -61,5 +62,28 @@ class RunScheduleView(QueueView):
             "action": self.links.url(QueueState, "schedule", self.queue.name),
             "fields": {"schedule": schedule.name, "action": "run_now"},
             "back_url": self.links.queue(self.queue.name),
+        }
+        return self.render("confirm.html", context)
+
+
+class ForceStopView(QueueView):
+    """Confirm "Force stop", which also affects the other jobs of the process."""
+
+    def has_permission(self) -> bool:
+        return super().has_permission() and has_perm(self.request, PURGE)
+
+    def get(self, request: HttpRequest, quoted_id: str) -> HttpResponse:
+        name, job_id = self.queue.name, unquote_job_id(quoted_id)
+        context = {
+            "title": gettext("Force job %(id)s to stop") % {"id": markup.plain_name(job_id)},
+            "text": gettext(
+                "The job's process will be ended, so the job cannot clean up. It will fail without "
+                "a retry. Other jobs in that process get up to a minute to finish, and otherwise "
+                "start again."
+            ),
+            "button": gettext("Force stop"),
+            "action": self.links.url(QueueState, "do", name, "force_stop"),
+            "fields": {"id": job_id},
+            "back_url": self.links.job(name, job_id),
         }
         return self.render("confirm.html", context)

@@ -21,7 +21,7 @@ from vtrr_django.admin.history.job_detail import (
 )
 from vtrr_django.admin.history.lineage import Lineage
 from vtrr_django.admin.history_queries import FinishedJob, HistoryModel
-from vtrr_django.admin.links import job_key, unquote_job_id
+from vtrr_django.admin.links import job_key, quote_job_id, unquote_job_id
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.explanation import badge_state, reason_rows
@@ -38,9 +38,10 @@ from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
-from vtrr_django.models import Batch, CompletedJob, FailedJob, JobResult
+from vtrr_django.models import Batch, CompletedJob, FailedJob, JobResult, QueueState
 from vtrr_django.queues.explain import explain_job
 from vtrr_django.queues.explain.snapshot import Snapshot
+from vtrr_django.queues.run_now import has_delay
 from vtrr_django.redact import arguments_for_people, context_for_people
 
 MAX_TEXT_LENGTH: Final = 100_000
@@ -83,7 +84,10 @@ class JobDetailView(QueueView):
             explanation = explain_job(snapshot, job)
         except OUTAGE_ERRORS as error:
             return {"error": str(error)}
+        force_url = self.links.url(QueueState, "force_stop", job.queue, quote_job_id(job.id))
         return {
+            "has_delay": has_delay(explanation.reasons),
+            "force_url": "stop_requested" in explanation.codes and force_url,
             "badge": markup.state_badge(badge_state(job, explanation)),
             "reasons": reason_rows(self, snapshot, job, explanation),
         }
@@ -108,6 +112,7 @@ class JobDetailView(QueueView):
         if isinstance(job, JobInfo):
             state, fields = job.state.name.lower(), _unfinished_fields(job, now, is_held)
             context["list_url"] = self.links.jobs(name, state, key)
+            context["worker"] = markup.name(job.worker_id)
             context["has_yielded"] = has_yielded(job)
         else:
             state = "failed" if isinstance(job, FailedJob) else "completed"

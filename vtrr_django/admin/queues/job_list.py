@@ -14,7 +14,7 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.arguments import task_cell
 from vtrr_django.admin.history.job_detail import retries_used
 from vtrr_django.admin.markup import number, state_label
-from vtrr_django.admin.permissions import PURGE, SEE_PAYLOADS, has_perm
+from vtrr_django.admin.permissions import PURGE, SEE_PAYLOADS, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.locks import held_ids
 from vtrr_django.admin.queues.progress import progress_cells, stop_badge
@@ -81,6 +81,7 @@ class JobListView(QueueView):
             "notes": notes,
             "jobs": [self._row(job, now, progress, job.id in held) for job in page.jobs],
             "may_cancel": state != "leased" and has_perm(request, PURGE),
+            "may_run": state == "scheduled" and has_perm(request, STEER),
         }
         return self.render("jobs.html", context)
 

@@ -18,7 +18,7 @@ from vtrr_django.admin.permissions import ReadOnlyMixin
 from vtrr_django.admin.queues.actions import ActionView
 from vtrr_django.admin.queues.base import configured_queue
 from vtrr_django.admin.queues.batches import BatchDetailView, BatchListView
-from vtrr_django.admin.queues.confirmations import RequeueAllView, RunScheduleView
+from vtrr_django.admin.queues.confirmations import ForceStopView, RequeueAllView, RunScheduleView
 from vtrr_django.admin.queues.erase import EraseView
 from vtrr_django.admin.queues.job_detail import JobDetailView
 from vtrr_django.admin.queues.job_list import JobListView
@@ -73,6 +73,7 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
             url("<slug:name>/partition/", TenantDetailView, "partition"),
             url("<slug:name>/jobs/<slug:state>/", JobListView, "jobs"),
             url("<slug:name>/job/<str:quoted_id>/", JobDetailView, "job"),
+            url("<slug:name>/job/<str:quoted_id>/force/", ForceStopView, "force_stop"),
             url("<slug:name>/search/", JobSearchView, "search"),
             url("<slug:name>/tasks/", TaskListView, "tasks"),
             url("<slug:name>/batches/", BatchListView, "batches"),

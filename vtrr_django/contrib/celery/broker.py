@@ -25,6 +25,9 @@ WAKEUP: Final = "vtrr_wakeup"
 CRASHED: Final = "vtrr_crashed"
 """The header of a trigger that follows a crash. It has the prefix of the lost leases' tokens."""
 
+KILL: Final = "vtrr_kill"
+"""The remote control command that kills the pool process of a job that was forced to stop."""
+
 UNRECORDED: Final = 1
 """The ``WAKEUP`` header of a trigger that is not recorded in the database."""
 

@@ -204,6 +204,16 @@ def send_acknowledgements(consumer: Any) -> None:
     consumer.perform_pending_operations()
 
 
+def ignore_eta(request: Any) -> None:
+    """Keep the worker from holding a request that it has just received until its ETA."""
+    request._eta = None
+
+
+def active_requests() -> list[Any]:
+    """Return the requests that this worker's pool is running."""
+    return list(state.active_requests)
+
+
 def forget_request(request: Any) -> None:
     """Remove a request from the worker's lists of reserved and active tasks."""
     state.task_ready(request)

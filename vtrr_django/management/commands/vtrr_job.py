@@ -20,7 +20,8 @@ from vtrr_django.locks.removed_queues import advice
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
 from vtrr_django.management.commands._messages import display_key
 from vtrr_django.management.commands._options import select_queues
-from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.queue import Queue, get_queue
+from vtrr_django.queues.run_now import has_delay
 from vtrr_django.redact import visible_arguments
 from vtrr_django.reports.job_search import find_celery_task
 
@@ -51,11 +52,11 @@ _CELERY_ADVICE = (
 
 
 class Command(QueueCommand):
-    """Print a job, and why it is waiting."""
+    """Print a job and why it is waiting, or run or stop it."""
 
     help = (
-        "Shows a job in any state, and why it has not started. Exits with status 1 if the job was "
-        "not found or a queue is unavailable."
+        "Shows a job in any state, and why it has not started. It can also run or stop the job. "
+        "Exits with status 1 if the job was not found or changed, or a queue is unavailable."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -66,8 +67,27 @@ class Command(QueueCommand):
             "--queue", metavar="NAME", help="The job's queue. Default: search all queues."
         )
         parser.add_argument("--json", action="store_true", help="Print JSON. Default: text.")
+        parser.add_argument(
+            "--run-now",
+            action="store_true",
+            help="End the job's delay, snooze or wait for a retry.",
+        )
+        parser.add_argument(
+            "--stop",
+            action="store_true",
+            help="Cancel a waiting job, or ask a running one to stop.",
+        )
+        parser.add_argument(
+            "--force",
+            action="store_true",
+            help="With --stop, end a hung job's process, as its hard time limit would.",
+        )
 
     def handle(self, *args: Any, **options: Any) -> None:
+        if options["force"] and not options["stop"]:
+            raise CommandError("--force requires --stop.")
+        if sum(options[name] for name in ("run_now", "stop", "json")) > 1:
+            raise CommandError("Specify only one of --run-now, --stop and --json.")
         job_id, queues = check_lookup_id(options["id"], "ID"), select_queues(options["queue"])
         found: list[tuple[JobStatus, Explanation]] = []
 
@@ -83,7 +103,11 @@ class Command(QueueCommand):
             names = ", ".join(job.queue for job, _ in found)
             raise CommandError(f"Several queues have job {job_id!r}: {names}. Use --queue.")
         for job, explanation in found:
-            self.stdout.write((_json if options["json"] else _text)(job, explanation))
+            if options["run_now"] or options["stop"]:
+                runner.raise_errors()  # An unavailable queue may have another job with this id.
+                self.info(_change(job, explanation, options), options)
+            else:
+                self.stdout.write((_json if options["json"] else _text)(job, explanation))
         runner.raise_errors()
         if not found:
             _report_removed_queue(queues, job_id)
@@ -93,6 +117,24 @@ class Command(QueueCommand):
                 "pruned, or the transaction that enqueued it has not been committed."
                 + (_CELERY_ADVICE if any(queue.holds_for for queue in queues) else "")
             )
+
+
+def _change(job: JobStatus, explanation: Explanation, options: dict[str, Any]) -> str:
+    """Run or stop a job, and describe the result. Raise CommandError if nothing was changed."""
+    queue = get_queue(job.queue)
+    if options["run_now"]:
+        if not queue.run_now(job.id):
+            why = str(explanation) or f"Its status is {explanation.status}."
+            raise CommandError(f"Job {job.id!r} has no delay to end. {why}")
+        result = f"Ended the delay of job {job.id}."
+    elif (stopped := queue.stop(job.id, force=options["force"])) is None:
+        raise CommandError(f"Job {job.id!r} has already ended.")
+    elif stopped == "cancelled":
+        result = f"Cancelled job {job.id}."
+    else:
+        result = f"Requested a {'forced ' if options['force'] else ''}stop of job {job.id}."
+    current = queue.explain(job.id)
+    return "\n".join([result, *(_reasons(job, current) if current else ())])
 
 
 def _report_removed_queue(queues: list[Queue], job_id: str) -> None:
@@ -126,13 +168,16 @@ def _text(job: JobStatus, explanation: Explanation) -> str:
     values = _values(job, explanation) | {"partition_key": display_key(job.partition_key)}
     labels = _FIELDS | {"args": "Args", "kwargs": "Kwargs"}
     lines = [f"{labels[name] + ':':<16}{_shown(value)}" for name, value in values.items() if value]
+    return "\n".join([*lines, *_reasons(job, explanation)])
+
+
+def _reasons(job: JobStatus, explanation: Explanation) -> Iterator[str]:
     for reason in explanation.reasons:
-        lines += ["", f"{reason.message} [{reason.code}]"]
-        lines += [f"  {line}" for line in _details(job, reason)]
-    return "\n".join(lines)
+        yield from ("", f"{reason.message} [{reason.code}]")
+        yield from (f"  {line}" for line in (*_details(reason), *_remedies(job, reason)))
 
 
-def _details(job: JobStatus, reason: Reason) -> Iterator[str]:
+def _details(reason: Reason) -> Iterator[str]:
     if reason.until:
         yield f"Not before: {_shown(reason.until)}"
     for other in reason.jobs:
@@ -141,8 +186,18 @@ def _details(job: JobStatus, reason: Reason) -> Iterator[str]:
         yield _shown(error)
     if reason.hint:
         yield reason.hint
+
+
+def _remedies(job: JobStatus, reason: Reason) -> Iterator[str]:
     queue, tenant = f"--queue={job.queue}", f"--tenant={shlex.quote(job.partition_key)}"
-    if reason.code in ("queue_paused", "queue_throttled"):
+    command = f"manage.py vtrr_job {shlex.quote(job.id)} {queue}"
+    if has_delay([reason]):
+        yield f"To end the wait: {command} --run-now"
+    elif reason.code == "stop_requested":
+        yield f"To force it: {command} --stop --force"
+    elif reason.code == "stop_forced":
+        yield f"To see the result: {command}"
+    elif reason.code in ("queue_paused", "queue_throttled"):
         yield f"To resume: manage.py vtrr_resume {queue}"
     elif reason.code in ("tenant_paused", "tenant_throttled"):
         yield f"To resume: manage.py vtrr_resume {queue} {tenant}"

@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 from typing import Any, Protocol
 from weakref import WeakValueDictionary
@@ -25,6 +26,8 @@ from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.execution import error_text
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.run import fail, make_outcome
+
+_ETA_PRECISION = timedelta(seconds=1)
 
 _by_tag: WeakValueDictionary[str, Delivery] = WeakValueDictionary()
 
@@ -109,6 +112,8 @@ class Delivery:
         job = replace(job, options=None)
         run = Run(job.partition_key, True, job, worker_id, count, valid_until)
         self._request = request
+        if request.eta and job.ready_at and job.ready_at < request.eta - _ETA_PRECISION:
+            internals.ignore_eta(request)  # run_now() has ended the delay.
         internals.watch_requeue(request, partial(setattr, self, "_requeue", True))
         internals.intercept_execution(request, partial(self._submit, run))
 

@@ -42,6 +42,7 @@ from vtrr_django.execution.threads import RETRY_SECONDS
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.queues.queue import Queue
+from vtrr_django.worker.process import kill_descendants
 
 
 class CeleryMaintenanceThread(MaintenanceThread):
@@ -113,6 +114,7 @@ class Consumer:
         with _lock:
             if self.renewer.ident is None:
                 self.tracker.slots = _slots
+                self.tracker.end_process = _on_overdue if is_prefork() else None
                 self._threads.start()
 
     def stop(self) -> None:
@@ -137,12 +139,13 @@ class Consumer:
 
 
 def _on_overdue(lease: Lease) -> None:
-    """Enforce a hard time limit by killing the process, if it runs no other jobs."""
+    """Kill the process for a hard time limit or a forced stop, if it runs no other jobs."""
     shared_loop.replace_if_blocked_by(lease.job)
     prefork = is_prefork()
     logger.error(
-        "Job %s exceeded its hard time limit and will be reclaimed when its lease expires. %s",
+        "Job %s %s and will be reclaimed when its lease expires. %s",
         label(lease.job),
+        lease.why_overdue,
         "Its process will be killed."
         if prefork
         else "Its thread cannot be stopped and is still running.",
@@ -151,6 +154,8 @@ def _on_overdue(lease: Lease) -> None:
     if prefork:
         for handler in logging.getLogger().handlers:
             handler.flush()
+        if lease.forced:
+            kill_descendants(os.getpid())
         os.kill(os.getpid(), signal.SIGKILL)
 
 

@@ -1,7 +1,7 @@
-"""End the lease of a prefork process that has died, if its queue has a ``LIMIT``.
+"""End the lease of a prefork process that has died, for a ``LIMIT`` or after a forced stop.
 
-The lease would otherwise keep other tenants' jobs from starting until it expired. The worker's main
-process must not use the store, so it names the lease in a trigger.
+The lease would otherwise keep other jobs from starting until it expired. The worker's main process
+must not use the store, so it names the lease in a trigger.
 """
 
 from __future__ import annotations
@@ -9,9 +9,13 @@ from __future__ import annotations
 import hashlib
 from typing import Any, Final
 
-from vtrr_django.contrib.celery.broker import CRASHED
+from celery.worker.control import control_command
+
+from vtrr_django.contrib.celery.broker import CRASHED, KILL, logger
+from vtrr_django.contrib.celery.internals import active_requests
 from vtrr_django.domain.job import Renewal
 from vtrr_django.queues.queue import Queue
+from vtrr_django.worker.process import kill_with_descendants
 
 KILL_SECONDS: Final = 2.0
 """How long that trigger waits, because Celery reports a time limit before it kills the process."""
@@ -22,15 +26,30 @@ def token_prefix(trigger_id: str, pid: int | None) -> str:
     return hashlib.sha256(f"{trigger_id} {pid}".encode()).hexdigest()[:12]
 
 
-def end_lost_leases(queue: Queue, request: Any) -> None:
-    """Reclaim the leases that a trigger names, exactly as if they had expired."""
-    prefix = request.get(CRASHED) or (request.headers or {}).get(CRASHED, "")
+def crashed_prefix(request: Any) -> str:
+    """Return the token prefix of the lost leases that a trigger names, or ""."""
+    return str(request.get(CRASHED) or (request.headers or {}).get(CRASHED, ""))
+
+
+def end_lost_leases(queue: Queue, prefix: str) -> None:
+    """Fail the jobs that were forced to stop. Reclaim other leases as if they had expired."""
 
     def reclaim(deadline: float) -> None:
-        leases = queue.engine.leases_with_prefix(prefix)
-        renewals = [Renewal(job_id=job_id, token=token) for token, job_id in leases.items()]
-        queue.engine.renew(renewals, lease_seconds=0)
+        for token, job_id in queue.engine.leases_with_prefix(prefix).items():
+            if not queue.source.fail_forced(token, job_id):
+                queue.engine.renew([Renewal(job_id=job_id, token=token)], lease_seconds=0)
         queue.source.reclaim_before(deadline)
 
-    if prefix:  # A new process first extends all leases, which must not include these afterwards.
-        queue.source.with_grace(reclaim)
+    # A new process first extends all leases, which must not include these afterwards.
+    queue.source.with_grace(reclaim)
+
+
+@control_command(name=KILL, visible=False)
+def _kill(state: Any, token: str, **kwargs: Any) -> None:
+    """Kill the pool process that has the lease with this token, if it belongs to this worker."""
+    for request in active_requests():
+        pid, prefix = request.worker_pid, token_prefix(request.id, request.worker_pid)
+        if token.startswith(prefix):  # Only the processes of a prefork pool use this prefix.
+            logger.error("Killing pool process %s, because its job was forced to stop.", pid)
+            kill_with_descendants(pid)
+            request.task.vtrr_queue.dispatcher.send_later(KILL_SECONDS, crashed=prefix)

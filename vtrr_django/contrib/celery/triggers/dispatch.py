@@ -11,6 +11,7 @@ from celery.exceptions import CeleryError
 
 from vtrr_django.contrib.celery.broker import (
     CRASHED,
+    KILL,
     KIND,
     RETRY_POLICY,
     TRIGGER,
@@ -160,6 +161,25 @@ class TriggerSender(ABC):
     def send_after_crash(self) -> bool:
         """Send a trigger that arrives when an abandoned lease has expired, and reclaims it."""
         return self.send_later(self._queue.config.lease_seconds + 1)
+
+    def kill(self, job_id: str) -> None:
+        """Ask the main process of a job's worker to kill its pool process.
+
+        Without this, the pool process notices the forced stop later, unless C code holds its GIL.
+        """
+        app = self.app
+        if app.conf.task_always_eager or not app.conf.worker_enable_remote_control:
+            return
+        try:
+            if token := self._queue.engine.lease_tokens([job_id]).get(job_id):
+                with acquire_producer(app) as producer:
+                    if producer.connection.supports_exchange_type("fanout"):
+                        app.control.broadcast(
+                            KILL, {"token": token}, connection=producer.connection
+                        )
+        except Exception as error:  # noqa: BLE001 - the request is already stored
+            message = "Could not send the forced stop of job %s to the Celery broker: %s"
+            logger.warning(message, job_id, error, extra={"queue": self._queue.name})
 
     def _send_directly(self, task: Any, count: int | None) -> int | None:
         """Use the Redis fast path. Return None if it is unavailable."""

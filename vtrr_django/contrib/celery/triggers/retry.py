@@ -266,7 +266,7 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
     The lease gets a new token, so only one delivery of the message can run the job.
     """
     queue, retries = task.vtrr_queue, task.request.retries
-    job, token = load_job(message), secrets.token_hex(16)
+    job, token = load_job(message), tracker.prefix + secrets.token_hex(16)
     renewal = Renewal(job_id=job.id, token=job.token, delivery_count=retries, new_token=token)
     try:
         tracker.hooks.before_store()

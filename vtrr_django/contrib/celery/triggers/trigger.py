@@ -18,7 +18,11 @@ from vtrr_django.contrib.celery.gate import Gate, Slot, gate, longest_wait
 from vtrr_django.contrib.celery.internals import is_terminating
 from vtrr_django.contrib.celery.prefork_gate import PreforkGate
 from vtrr_django.contrib.celery.triggers.consumer import Consumer, get_consumer
-from vtrr_django.contrib.celery.triggers.crashes import end_lost_leases, token_prefix
+from vtrr_django.contrib.celery.triggers.crashes import (
+    crashed_prefix,
+    end_lost_leases,
+    token_prefix,
+)
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.retry import postpone_message, resume_lease
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, TASK, CeleryAttempt
@@ -126,9 +130,11 @@ class _Trigger:
         """End a crashed process's leases, and make it possible to find this one's."""
         if pool.is_prefork():
             self._tracker.prefix = token_prefix(self._task.request.id, os.getpid())
+        if not (prefix := crashed_prefix(self._task.request)):
+            return
         try:
             self._tracker.hooks.before_store()
-            end_lost_leases(self._task.vtrr_queue, self._task.request)
+            end_lost_leases(self._task.vtrr_queue, prefix)
         except Exception as error:  # noqa: BLE001 - the leases expire instead
             self._tracker.outage.failed(error)
 
@@ -160,7 +166,7 @@ class _Trigger:
         raise Ignore
 
     def _first_lease(self, retried: Mapping[str, Any] | None) -> Lease | None:
-        if self._tracker.config.limit is not None and not self._eager:
+        if not self._eager:
             self._handle_crashes()
         if self._gate is not None and not self._gate.enter(self._slot):
             self._pass_on(self._gate, retried)

@@ -1,0 +1,57 @@
+"""Notice the forced stops of this process's jobs, and pass them on to the runner.
+
+Only jobs that go on running after a stop request cost a query.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import Final
+
+from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.logs import label, logger
+
+RECHECK_SECONDS: Final = 2.0
+"""How often to check such a job. Until the second check, it can still stop by itself."""
+
+
+class ForcedStops:
+    """Checks one queue's running jobs that were asked to stop."""
+
+    def __init__(self, tracker: LeaseTracker) -> None:
+        self._tracker = tracker
+        self._asked: set[Lease] = set()
+
+    def poll(self) -> float:
+        """Read the stop requests. Return the monotonic time by which to call this again."""
+        self._tracker.monitor.poll()
+        before, self._asked = self._asked, set(filter(self._ignores_stop, self._tracker.held()))
+        for lease in before & self._asked:
+            self._force_if_requested(lease)
+        return time.monotonic() + RECHECK_SECONDS if self._asked else math.inf
+
+    def _ignores_stop(self, lease: Lease) -> bool:
+        is_running = lease.started_at is not None and lease.outcome is None
+        return is_running and not lease.forced and self._tracker.monitor.should_stop(lease.job)
+
+    def _force_if_requested(self, lease: Lease) -> None:
+        tracker, end = self._tracker, self._tracker.end_process
+        is_requested = tracker.source.answer_forced_stop(
+            lease.job.id, accepted=end is not None, worker_id=tracker.worker_id
+        )
+        if not is_requested or lease.outcome is not None or lease not in tracker.held():
+            return  # The job may have ended during that call.
+        lease.forced = True
+        if end is None:
+            logger.error(
+                "Job %s cannot be forced to stop, because worker %s cannot replace its own "
+                "process. Restart it.",
+                label(lease.job),
+                tracker.worker_id,
+                extra=lease.log_extra,
+            )
+        else:
+            tracker.ending.append(lease)
+            lease.overdue = True
+            end(lease)

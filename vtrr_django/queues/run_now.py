@@ -1,0 +1,81 @@
+"""End the delay of a waiting job. It then takes its turn like any job that has become due."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+
+from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.job import JobInfo, Outcome, OutcomeKind
+from vtrr_django.domain.job.explanation import Reason
+from vtrr_django.domain.job.locks import stored_lock
+from vtrr_django.domain.job.states import State
+from vtrr_django.exceptions import ConfigurationError, count_progress
+from vtrr_django.queues.explain import job_reasons
+from vtrr_django.queues.explain.snapshot import Snapshot
+from vtrr_django.queues.inspect import InspectableQueue, checked_ids
+
+
+def run_all_now(queue: InspectableQueue, ids: Iterable[str]) -> list[str]:
+    """Implement ``Queue.run_now()`` for several jobs. Return the ids of those that had a delay."""
+    if not queue.engine.has_locks:
+        raise ConfigurationError(f"The ENGINE of queue {queue.name!r} doesn't support run_now().")
+    wanted, snapshot = checked_ids(ids), Snapshot(queue)
+    done: list[str] = []
+    with count_progress(lambda: len(done)):
+        for job_id in wanted:
+            if _run_now(snapshot, job_id):
+                done.append(job_id)
+    return done
+
+
+def _run_now(snapshot: Snapshot, job_id: str) -> bool:
+    queue = snapshot.queue
+    dispatcher = queue.dispatcher  # Fail before the first write if Celery is missing.
+    if (job := queue.job(job_id)) is None:
+        return False
+    if job.state is State.LEASED:
+        token = _token_of_retry_message(queue, job_id)
+        make_ready = partial(_end_retry_message, queue, job_id, token) if token else None
+    else:
+        is_delayed = has_delay(job_reasons.obstacles(snapshot, job))
+        make_ready = partial(_end_delay, queue, job) if is_delayed else None
+    if make_ready is None:
+        return False
+    is_done = True  # In a transaction, the result is only known after the commit.
+
+    def apply() -> None:
+        nonlocal is_done
+        is_done = make_ready()
+        if is_done and dispatcher is not None:
+            after_commit(queue.engine.transaction_alias, partial(dispatcher.dispatch, 1))
+
+    queue.locks.after_commit(apply)
+    return is_done
+
+
+def has_delay(reasons: Iterable[Reason]) -> bool:
+    """Return whether ``run_now()`` would end one of a job's reasons."""
+    return any(reason.code in ("delayed", "snoozed", "retry") for reason in reasons)
+
+
+def _end_delay(queue: InspectableQueue, job: JobInfo) -> bool:
+    if stored_lock(job.payload):
+        queue.locks.make_due(job.id)
+    return bool(queue.engine.reschedule([job.id], 0.0))
+
+
+def _token_of_retry_message(queue: InspectableQueue, job_id: str) -> str | None:
+    """Return a job's token if it only keeps its lease for a delayed Celery message.
+
+    The token is read before the job, because the message replaces it when it starts the job.
+    """
+    token = queue.engine.lease_tokens([job_id]).get(job_id)
+    job = queue.job(job_id)
+    return token if job and has_delay(job_reasons.lease(Snapshot(queue), job)) else None
+
+
+def _end_retry_message(queue: InspectableQueue, job_id: str, token: str) -> bool:
+    """Count the retry, as its message would have. Workers then ignore that message."""
+    retry = Outcome(kind=OutcomeKind.RETRY, job_id=job_id, token=token, runtime=0.0)
+    return all(queue.engine.finish([retry]))
