@@ -84,6 +84,7 @@ def send_summary(self: Any, batch: dict[str, Any]) -> None:
     owner_id = self.request.vtrr_job.partition_key
     failures = queue.for_tenant(owner_id).batch_failures(batch["id"])
     given_up = unfinished.filter(pk__in=[job.args[0] for job in failures if not job.stopped])
+    # job.reason is for operators. It can contain a path, a query or a URL with an API key.
     given_up.update(state=Upload.State.FAILED, reason=GIVEN_UP)
     unfinished.update(state=Upload.State.CANCELLED)
 

@@ -39,6 +39,8 @@ QUEUE_ACTIONS = {
     "requeue": "requeue_jobs",
     "cancel": "purge_queues",
     "stop": "purge_queues",
+    "force_stop": "purge_queues",
+    "run_now": "steer_queues",
     "cancel_batch": "purge_queues",
     "purge": "purge_queues",
 }

@@ -399,6 +399,17 @@ class Machine(RuleBasedStateMachine):
         if getattr(self.queue, action)(job_id):
             self._withdraw(lambda one: one in joined)
 
+    @precondition(lambda self: self.queue.depth().scheduled)
+    @rule(pick=picks, atomic=st.booleans())
+    def run_now(self, pick, atomic):
+        job = one_of(self.queue.jobs("scheduled").jobs, pick)
+        delays = {"delayed", "snoozed", "retry"}
+        had_delay = bool(delays.intersection(self.queue.explain(job.id).codes))
+        with self._transaction(atomic):
+            assert self.queue.run_now(job.id) == had_delay
+        assert delays.isdisjoint(self.queue.explain(job.id).codes)
+        assert self.queue.job(job.id).delivery_count == job.delivery_count
+
     @precondition(lambda self: self.batches)
     @rule(pick=picks, atomic=st.booleans())
     def cancel_batch(self, pick, atomic):

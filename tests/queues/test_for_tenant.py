@@ -69,6 +69,7 @@ CASES = {
     "afind": lambda view, work: list(filter(None, map(async_to_sync(view.afind), work.all))),
     "explain": lambda view, work: list(filter(None, map(view.explain, work.all))),
     "aexplain": lambda view, work: list(filter(None, map(async_to_sync(view.aexplain), work.all))),
+    "run_now": lambda view, work: list(filter(view.run_now, work.all)),
     "stop": lambda view, work: list(filter(None, map(view.stop, work.all))),
     "cancel": lambda view, work: view.cancel(work.all),
     "requeue": lambda view, work: view.requeue(work.all, restart=True) + view.requeue(),

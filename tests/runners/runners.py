@@ -69,7 +69,7 @@ class Runner:
             self.plan.queue_name(kind): STORES[self.store]().settings(
                 CELERY_QUEUE=self.plan.queue_name(kind) if self.uses_triggers else None,
                 LEASE_SECONDS=jobs.lease_seconds(kind),
-                RECLAIM_INTERVAL=0.25 if kind == "hard" else 10,
+                RECLAIM_INTERVAL=0.25 if kind in ("hard", "hung") else 10,
                 RETRY=jobs.RETRY,
                 PREFETCH=1,
                 EVENT_LOOP=jobs.event_loop(kind),

@@ -16,7 +16,7 @@ from tests.contrib.celery.conftest import _django_db_helper  # noqa: F401 - a fi
 from tests.errors import invalid
 from tests.runners import runners
 from tests.runners.project import jobs
-from vtrr_django import tenant
+from vtrr_django import ValidationError, tenant
 from vtrr_django.client import RemoteQueue
 from vtrr_django.models import QueueTotals
 
@@ -361,6 +361,59 @@ def test_a_job_that_notices_a_request_to_stop_fails(runner, key):
 def test_a_request_to_stop_is_rejected(runner, key):
     with runner.running(key) as job_id, invalid("job_id"):
         runner.queue.stop(job_id)
+
+
+def hanging_process(runner, label):
+    return runner.until(lambda: dict(runner.journal.said("hanging")).get(label))
+
+
+@supported("Forced stops")
+@pytest.mark.parametrize("how", ["a blocking call", "C code that holds the GIL"])
+def test_a_forced_stop_ends_the_process_before_the_lock_passes_on(runner, key, how):
+    job_id = runner.enqueue(key, ["hang", key, how], kind="hung", lock="file")
+    check = ["check process", hanging_process(runner, key)]
+    next_id = runner.enqueue(f"next {key}", check, kind="hung", lock="file")
+    assert runner.queues["hung"].stop(job_id, force=True) == "requested"
+    job = runner.finished(job_id, "hung")
+    assert (job.stopped, "forced" in job.reason, len(runner.attempts(key))) == (True, True, 1)
+    assert runner.finished(next_id, "hung").status == "completed"
+
+
+@supported("Forced stops")
+def test_a_retry_can_be_forced_to_stop_and_be_requeued(runner, key):
+    job_id = runner.enqueue(key, RETRY, ["hang", key, "a loop"], kind="hung")
+    hanging_process(runner, key)
+    runner.queues["hung"].stop(job_id, force=True)
+    assert runner.finished(job_id, "hung").stopped
+    assert runner.queues["hung"].requeue(job_id) == [job_id]
+    assert runner.finished(job_id, "hung").status == "completed"
+
+
+@unsupported("Forced stops")
+def test_a_forced_stop_names_the_worker_to_restart(runner, key, monkeypatch):
+    monkeypatch.setattr("vtrr_django.queues.explain.stop_reasons.ANSWER_SECONDS", -10)
+    with runner.running(key) as job_id:
+        try:
+            runner.queue.stop(job_id, force=True)
+            advice = runner.queue.explain(job_id).reasons[0].hint
+        except ValidationError as error:
+            advice = str(error)
+        assert runner.queue.find(job_id).worker_id in advice
+        assert "restart" in advice.lower()
+    assert runner.finished(job_id).status == "completed"
+
+
+@supported("run_now()")
+def test_a_retry_can_run_now(runner, key):
+    job_id = runner.enqueue(key, ["retry later"])
+
+    def run_now():
+        # Under make_fair(), the retry is a new job.
+        scheduled = runner.queue.jobs("scheduled", partition_key=key).jobs
+        return runner.queue.run_now(scheduled[0].id if scheduled else job_id)
+
+    runner.until(run_now)
+    assert seen(runner, key, "retries", 2) == [0, 1]
 
 
 @supported("Resumable jobs")

@@ -282,11 +282,13 @@ def plain_name(text: str) -> str:
     return f"\u2068{escape_invisible(truncate_middle(text or NO_KEY))}\u2069"
 
 
-def error(error_class: str, reason: str) -> SafeString:
-    """Return an error's class, with the start of its message below it."""
+def error(error_class: str, reason: str, *, is_latest: bool = False) -> SafeString:
+    """Return an error's class above the start of its message, which may be a group's latest."""
+    label = format_html('<div class="vtrr-quiet">{}</div>', gettext("Latest message:"))
     shown = f"{reason[:REASON_LENGTH]}…" if len(reason) > REASON_LENGTH else reason
     return format_html(
-        '<div>{}<bdi dir="auto" class="vtrr-reason">{}</bdi></div>',
+        '<div>{}{}<bdi dir="auto" class="vtrr-reason">{}</bdi></div>',
         long_name(error_class),
+        label if is_latest and reason else "",
         shown.removeprefix(f"{error_class.rpartition('.')[2]}: "),
     )

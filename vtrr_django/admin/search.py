@@ -13,8 +13,7 @@ from typing import Any, Final
 from django.conf import settings
 from django.contrib.admin.views.main import SEARCH_VAR
 from django.db.models import Exists, Q
-from django.db.models.functions import Coalesce, Lower
-from django.db.models.lookups import Contains
+from django.db.models.functions import Coalesce
 from django.utils import dateparse, timezone
 from django.utils.translation import gettext
 
@@ -27,7 +26,9 @@ from vtrr_django.admin.history_queries import (
     queue_names,
 )
 from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.execution.error_text import MAX_REASON
 from vtrr_django.models import FailedJob
+from vtrr_django.reports.errors import class_contains, message_contains
 
 FILTERS: Final[Mapping[str, str]] = {
     "queue": "queue",
@@ -38,6 +39,9 @@ FILTERS: Final[Mapping[str, str]] = {
 }
 """Query parameters and their model fields."""
 
+MESSAGE_VAR: Final = "message"
+"""The parameter for part of an error's message. It needs the permission to see those."""
+
 MAX_ID_MATCHES: Final = 1000
 _DATE_LOOKUPS: Final = ("gte", "lt", "year", "month", "day")
 MAX_KEY_LENGTH: Final = 255
@@ -45,7 +49,8 @@ MAX_KEY_LENGTH: Final = 255
 
 def allowed_lookups(model: HistoryModel) -> set[str]:
     """Return the allowed filters. Others, such as ``payload__contains``, could leak payloads."""
-    return {*FILTERS, *(f"{finished_field(model)}__{part}" for part in _DATE_LOOKUPS)}
+    dates = (f"{finished_field(model)}__{part}" for part in _DATE_LOOKUPS)
+    return {*FILTERS, *dates, *([MESSAGE_VAR] if model is FailedJob else ())}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -53,15 +58,18 @@ class Selection:
     """A serializable set of filters. None means that a filter is not applied.
 
     Attributes:
+        message: Part of the error's message.
         term: The search term.
         tasks: The task names that contain ``term``.
         search_errors: Whether ``term`` is matched against error classes instead of keys.
+        search_messages: True if it is also matched against their messages.
         seqs: The primary keys of individually selected rows.
     """
 
     queue: str | None = None
     task: str | None = None
     error_class: str | None = None
+    message: str | None = None
     partition: str | None = None
     parent: str | None = None
     since: datetime | None = None
@@ -69,6 +77,7 @@ class Selection:
     term: str = ""
     tasks: tuple[str, ...] = ()
     search_errors: bool = False
+    search_messages: bool | None = None
     seqs: tuple[int, ...] | None = None
 
     @classmethod
@@ -77,6 +86,8 @@ class Selection:
         filters: dict[str, Any] = {name: params[name] for name in FILTERS if name in params}
         if model is not FailedJob:
             filters.pop("error_class", None)
+        elif message := params.get(MESSAGE_VAR, "").strip():
+            filters["message"] = message
         if any("\0" in value for value in filters.values()):
             raise ValueError("Filters must not contain null characters.")
         since, until = _period(finished_field(model), params)
@@ -86,18 +97,19 @@ class Selection:
         return cls(**filters, since=since, until=until, term=term)
 
     def resolve_search(
-        self, model: HistoryModel, tasks: Iterable[str], queues: Sequence[str]
+        self, model: HistoryModel, tasks: Iterable[str], queues: Sequence[str], *, messages: bool
     ) -> Selection:
-        """Decide which tasks the search term matches, and whether to search error classes.
+        """Decide which tasks the search term matches, and whether to search errors.
 
-        Error classes need a scan, so they are skipped if the term is a job ID, msg_id or tenant
-        key. A number is always a key: tenant "3" must not match s3_upload or urllib3 errors.
+        Errors need a scan, so they are skipped if the term is a job ID, msg_id or tenant key. Their
+        ``messages`` are only for users who may see them. Tenant "3" must not match s3_upload.
         """
         term = self.term.strip()
-        if not term or term.isdecimal():
+        if not term or (term.isdecimal() and not messages):
             return self
+        tasks = () if term.isdecimal() else tasks
         matches = tuple(sorted(task for task in tasks if term.lower() in task.lower()))
-        if model is not FailedJob or len(term) > MAX_KEY_LENGTH:
+        if model is not FailedJob or len(term) > MAX_REASON:
             return replace(self, tasks=matches)
         table = all_rows(model, self.database)
         rows = table.filter(_any_queue(queues if self.queue is None else [self.queue]))
@@ -105,8 +117,9 @@ class Selection:
             Exists(rows.filter(**{f"{column}__in": {self.term, term}}))
             for column in ("id", "msg_id", "partition_key")
         ]
-        is_key = any(table.values_list(*exact).first() or ())
-        return replace(self, tasks=matches, search_errors=not is_key)
+        if any(table.values_list(*exact).first() or ()):
+            return replace(self, tasks=matches)
+        return replace(self, tasks=matches, search_errors=True, search_messages=messages or None)
 
     @property
     def database(self) -> str:
@@ -135,9 +148,10 @@ class Selection:
 
     def indexed(self) -> Selection:
         """Return a selection with only the filters that use an index."""
+        known = replace(self, task=None, error_class=None, message=None)
         if not self.uses_lookup:
-            return replace(self, task=None, error_class=None, term="", tasks=())
-        known = replace(self, task=None, error_class=None, since=None, until=None)
+            return replace(known, term="", tasks=())
+        known = replace(known, since=None, until=None)
         return replace(known, term="", tasks=()) if self.narrow else known
 
     def rows(self, model: HistoryModel, queues: Sequence[str] | None = None) -> Any:
@@ -148,6 +162,8 @@ class Selection:
             value = getattr(self, name)
             if value is not None:
                 rows = rows.filter(**{column: value})
+        if self.message is not None:
+            rows = rows.filter(message_contains(self.message))
         rows = self._in_period(rows, finished_field(model))
         if self.seqs is not None:
             return rows.filter(seq__in=self.seqs)
@@ -173,7 +189,8 @@ class Selection:
         IDs are looked up first, because databases don't reliably use an index on each side of OR.
         """
         if self.search_errors:
-            return _error_class_contains(self.term) | Q(task_name__in=self.tasks)
+            found = class_contains(self.term) | Q(task_name__in=self.tasks)
+            return found | message_contains(self.term) if self.search_messages else found
         terms = [value for value in {self.term, self.term.strip()} if len(value) <= MAX_KEY_LENGTH]
         indexed = all_rows(model, alias).filter(in_queues)
         seqs = indexed.values_list("seq", flat=True)
@@ -188,15 +205,16 @@ class Selection:
     def describe(self) -> list[str]:
         """Return a label for each filter."""
         key = self.partition
-        search = (
-            gettext("error class or task contains")
-            if self.search_errors
-            else gettext("search term")
-        )
+        search = gettext("search term")
+        if self.search_messages:
+            search = gettext("error or task contains")
+        elif self.search_errors:
+            search = gettext("error class or task contains")
         filters = [
             (gettext("queue"), self.queue),
             (gettext("task"), self.task),
             (gettext("error class"), self.error_class),
+            (gettext("error message contains"), self.message),
             (gettext("tenant"), None if key is None else TenantNames([key]).label(key)),
             (gettext("parent job"), self.parent),
             (gettext("failed since"), self.since and f"{self.since:%Y-%m-%d %H:%M}"),
@@ -222,20 +240,6 @@ class Selection:
             if name in data:
                 data[name] = tuple(data[name])
         return cls(**data)
-
-
-def _error_class_contains(term: str) -> Q:
-    """Match part of an error class, ignoring case.
-
-    The module and the name are matched separately, so that ``json.JSONDecodeError`` finds
-    ``json.decoder.JSONDecodeError``.
-    """
-    module, dot, name = term.strip().rpartition(".")
-    parts = [module + dot, dot + name] if dot else [name]
-    # icontains would be case-sensitive with the column's binary collation on MariaDB.
-    lowered = Q(*(Contains(Lower("error_class"), part.lower()) for part in parts))
-    # Some databases only lowercase ASCII letters.
-    return lowered if term.isascii() else lowered | Q(error_class__icontains=term.strip())
 
 
 def _any_queue(queues: Sequence[str]) -> Q:

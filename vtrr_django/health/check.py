@@ -13,6 +13,7 @@ from vtrr_django.health.beat import beat_finding
 from vtrr_django.health.locks import locks_finding
 from vtrr_django.health.orphans import orphans_finding
 from vtrr_django.health.probe import Probe, ProbeSession
+from vtrr_django.health.rates import rate_finding
 from vtrr_django.health.reclaim import overdue_after, reclaim_finding
 from vtrr_django.health.report import Fact, Finding, HealthReport, QueueHealth, Status, finding
 from vtrr_django.health.schedules import schedules_finding
@@ -81,6 +82,7 @@ def _run_checks(
         yield starving_finding(probe, depth)
         yield limits_finding(probe)
         if totals is not None:
+            yield rate_finding(probe, depth)
             yield locks_finding(probe, depth)
             yield workers_finding(probe, depth, totals)
             yield reclaim_finding(probe, depth, totals)

@@ -109,11 +109,14 @@ class Limiter:
         return replace(stats, **own) if is_later else stats
 
     def has_debt(self) -> bool:
-        """Return whether :meth:`end_debt` would shorten a wait."""
+        return self.debt_seconds() > 0
+
+    def debt_seconds(self) -> float:
+        """Return by how much :meth:`end_debt` would shorten the wait."""
         if not self._rate.rate.by_weight:
-            return False
+            return 0.0
         bucket, now = self._row.read()
-        return bucket.empty_at is not None and bucket.empty_at > now
+        return max(0, (bucket.empty_at or 0) - now) / SECOND
 
     def end_debt(self) -> None:
         """End the wait after a job that was larger than the tokens left, with a rate by weight."""

@@ -21,7 +21,7 @@ _WORD_END = r"(?![^\W_])(?!(?<=\d)[.:]\d)"
 
 
 class SearchTerms:
-    """Part of a task's name, and an ID or a value. Each matches every job if it is empty.
+    """Part of a task's name, and an ID, value or error. Each matches every job if it is empty.
 
     Only what the admin would show is compared, so a search cannot confirm a hidden value.
 
@@ -41,8 +41,12 @@ class SearchTerms:
 
     def match(self, job: JobInfo | JobStatus) -> bool:
         return self.match_task(job) and (
-            not self._text or self._has_id(job) or self._has_value(job)
+            not self._text or self._has_id(job) or self.match_error(job) or self._has_value(job)
         )
+
+    def match_error(self, job: JobInfo | JobStatus) -> bool:
+        reason = job.reason if isinstance(job, JobStatus) else ""
+        return bool(reason and self._text and self._values) and self._values[0].match("", reason)
 
     def match_task(self, job: JobInfo | JobStatus) -> bool:
         return self._task in job.task_name.casefold()

@@ -47,6 +47,9 @@ class SilentDispatcher:
     def dispatch_waiting(self) -> int:
         return 0
 
+    def kill(self, job_id: str) -> None:
+        pass
+
     def wake(self, delay: float) -> None:
         pass
 

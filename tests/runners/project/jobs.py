@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import time
 from contextlib import closing, contextmanager
 from contextvars import ContextVar
@@ -29,6 +30,7 @@ KINDS = {
     "atomic": {"atomic": True},
     "unique": {"unique": "until_started"},
     "ordered": {"lock": "endpoint", "ordered": True},
+    "hung": {"max_retries": 2},
 }
 
 request_id = ContextVar("request_id", default=None)
@@ -209,7 +211,24 @@ def _retry_a_refused_step(self):
         self.retry(exc=error, countdown=0)
 
 
+def _check_process(self, pid):
+    from tests.management.manage import is_running  # Settings import this module.
+
+    if is_running(pid):
+        raise Discard(f"Process {pid} is still running.")
+
+
+def _hang(self, label, how):
+    record("hanging", label, os.getpid())
+    if how == "C code that holds the GIL":
+        re.match("(a+)+$", "a" * 100 + "b")
+    while True:
+        time.sleep(3600 if how == "a blocking call" else 0.01)
+
+
 STEPS = {
+    "hang": _hang,
+    "check process": _check_process,
     "crash": lambda self: os._exit(1),
     "retry a refused step": _retry_a_refused_step,
     "resume": _resume,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 from django.contrib import messages
@@ -18,6 +19,7 @@ from vtrr_django.admin.bulk.actions import Action, skip_reason, skipped_message
 from vtrr_django.admin.history_queries import queue_names, recent_names
 from vtrr_django.admin.links import job_key
 from vtrr_django.admin.markup import number
+from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.rendering import render
 from vtrr_django.admin.search import Selection
 from vtrr_django.models import BulkAction, FailedJob
@@ -32,10 +34,13 @@ def confirm(
 ) -> HttpResponse:
     """Count the selected jobs and ask for confirmation. Nothing is saved yet."""
     alias, queues = selection.database, None
+    names: list[str] = []
     if selection.term:
         queues = queue_names(FailedJob, alias)
-        tasks, _ = recent_names(FailedJob, alias, selection.queue)
-        selection = selection.resolve_search(FailedJob, tasks, queues)
+        tasks, error_classes = recent_names(FailedJob, alias, selection.queue)
+        names += [*tasks, *error_classes]
+        may_see = has_perm(request, SEE_PAYLOADS)
+        selection = selection.resolve_search(FailedJob, tasks, queues, messages=may_see)
     rows = selection.rows(FailedJob, queues)
     # If rows must be read, Coalesce makes MariaDB scan the table instead of the queue index.
     name = Coalesce("queue", Value("")) if selection.needs_scan else F("queue")
@@ -55,7 +60,7 @@ def confirm(
         "action": action.name,
         "user": str(request.user.pk),
         "selection": selection.to_json(),
-        "description": _describe(selection, total, rows, excluded),
+        "description": _describe(_without_messages(selection, names), total, rows, excluded),
         "list_query": request.GET.urlencode(),
         "selected": selected,
         "excluded": excluded,
@@ -65,7 +70,9 @@ def confirm(
         "title": action.label,
         "action": action,
         "confirm": action.confirm(total),
-        "description": fields["description"],
+        "description": fields["description"]
+        if selection.seqs
+        else _describe(selection, total, rows, excluded),
         "counts": [(queue, number(n)) for queue, n in selected.items()],
         "excluded": [(n, number(n), skip_reason(queue, alias)) for queue, n in excluded.items()],
         "token": signing.dumps(fields, salt=SALT, compress=True),
@@ -76,6 +83,18 @@ def confirm(
 def read(request: HttpRequest) -> BulkAction:
     """Return the unsaved action that a form confirms, or raise BadSignature."""
     return BulkAction(**signing.loads(request.POST.get("run", ""), salt=SALT, max_age=MAX_AGE))
+
+
+def _without_messages(selection: Selection, names: list[str]) -> Selection:
+    """Hide text from an error's message, because reading the log doesn't need ``see_payloads``."""
+
+    def shown(text: str) -> str:
+        text = text.strip()
+        is_public = text.isdecimal() or any(text.lower() in name.lower() for name in names)
+        return text if is_public else gettext("(hidden)")
+
+    term = shown(selection.term) if selection.search_messages else selection.term
+    return replace(selection, term=term, message=selection.message and shown(selection.message))
 
 
 def _describe(selection: Selection, total: int, rows: Any, excluded: Mapping[str, int]) -> str:

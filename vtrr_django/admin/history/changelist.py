@@ -8,7 +8,8 @@ from typing import Any, Final
 from django.contrib import messages
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.utils import quote
-from django.contrib.admin.views.main import ERROR_FLAG, PAGE_VAR, ChangeList
+from django.contrib.admin.views.main import ERROR_FLAG, PAGE_VAR, SEARCH_VAR, ChangeList
+from django.core.exceptions import PermissionDenied
 from django.core.paginator import InvalidPage, Paginator
 from django.db.models.functions import Left
 from django.http import HttpRequest
@@ -21,7 +22,7 @@ from vtrr_django.admin.history_queries import HistoryModel, all_rows, queue_span
 from vtrr_django.admin.links import Links, admin_url, job_key
 from vtrr_django.admin.markup import REASON_LENGTH, number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
-from vtrr_django.admin.search import Selection
+from vtrr_django.admin.search import MESSAGE_VAR, Selection
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.conf import get_settings
 from vtrr_django.models import FailedJob
@@ -36,6 +37,8 @@ def parse_query(model: HistoryModel, request: HttpRequest) -> tuple[Selection, P
     """Return a list's filters and its starting position, or raise ValueError."""
     params = request.GET.dict()
     selection = Selection.from_params(model, params)
+    if selection.message is not None and not has_perm(request, SEE_PAYLOADS):
+        raise PermissionDenied
     before = Position.parse(params[BEFORE_VAR]) if BEFORE_VAR in params else None
     if before is not None and before.at is None and selection.sorted_by_time:
         raise ValueError("The 'before' parameter must include a timestamp.")
@@ -58,12 +61,14 @@ class HistoryChangeList(ChangeList):
         self.other_queues = [name for name in configured if configured[name].database != alias]
         self.spans = queue_spans(model, alias)
         tasks, error_classes = recent_names(model, alias, selection.queue)
-        self.selection = selection.resolve_search(model, tasks, list(self.spans))
+        self._see_payloads = has_perm(request, SEE_PAYLOADS)
+        self.selection = selection.resolve_search(
+            model, tasks, list(self.spans), messages=self._see_payloads
+        )
         queues = {*configured, *self.spans}
         self.filter_choices = {"queue": queues, "task": tasks, "error_class": error_classes}
         # With a tenant filter, every row has this key and needs no second lookup.
         self.tenant_names = TenantNames([selection.partition])
-        self._see_payloads = has_perm(request, SEE_PAYLOADS)
         request.vtrr_changelist = self  # type: ignore[attr-defined]
         super().__init__(request, model, *args, **kwargs)
         self.search_urls = self._search_urls(Links(request, self.model_admin.admin_site))
@@ -73,6 +78,20 @@ class HistoryChangeList(ChangeList):
         queue, key, term = self.selection.queue, self.selection.partition, self.selection.term
         names = [name for name in get_settings().queues if term and queue in (None, name)]
         return {name: url for name in names if (url := links.search(name, key, q=term))}
+
+    @property
+    def messages_url(self) -> str:
+        """A link that searches error messages, if the term was taken as an ID or a tenant's key."""
+        term = self.selection.term.strip()
+        is_key = self.model is FailedJob and term and not self.selection.search_errors
+        if not (is_key and self._see_payloads):
+            return ""
+        return self.get_query_string({MESSAGE_VAR: term, SEARCH_VAR: None})
+
+    @property
+    def has_matches_to_requeue(self) -> bool:
+        is_search = self.selection.term.strip() or self.selection.message
+        return bool(self.model is FailedJob and is_search and self.result_count)
 
     def get_filters_params(self, params: Any = None) -> Any:
         params = super().get_filters_params(params)

@@ -57,6 +57,13 @@ class ErrorClassFilter(_Filter):
     parameter_name = "error_class"
 
 
+class MessageFilter(_Filter):
+    """Filter by the part of an error's message that another page linked to."""
+
+    title = gettext_lazy("error message")
+    parameter_name = "message"
+
+
 class TenantFilter(_Filter):
     """Filter by the tenant that another page linked to."""
 

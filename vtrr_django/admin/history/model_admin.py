@@ -179,7 +179,7 @@ class FailedJobAdmin(HistoryAdmin):
     """List, search, requeue, copy and discard failed jobs."""
 
     search_help_text = gettext_lazy(
-        "Search by exact job ID, msg_id or tenant key, or by part of a task name or error class."
+        "Search by exact job ID, msg_id or tenant key, or by part of a task name or error."
     )
     date_hierarchy = "failed_at"
     list_display = ("job", "failed", "queue_name", "task", "partition", "error_class_name")
@@ -187,6 +187,7 @@ class FailedJobAdmin(HistoryAdmin):
         filters.QueueFilter,
         filters.TaskFilter,
         filters.ErrorClassFilter,
+        filters.MessageFilter,
         filters.TenantFilter,
         filters.ParentFilter,
         ("failed_at", admin.DateFieldListFilter),

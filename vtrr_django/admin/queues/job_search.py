@@ -1,4 +1,4 @@
-"""The page that finds jobs by their task and an argument or ID."""
+"""The page that finds jobs by their task and an argument, error or ID."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.arguments import task_cell
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.search import MESSAGE_VAR
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
@@ -57,6 +58,7 @@ class JobSearchView(QueueView):
             "notes": notes + self._notes(search, states),
             "has_searched": has_searched,
             "jobs": [self._row(job) for job in jobs],
+            "failed_url": any(map(terms.match_error, jobs)) and self._failed_url(search, typed),
             "scanned": search.scanned,
             "scanned_text": markup.number(search.scanned),
             "more_url": search.remaining and self.links.search(self.queue.name, key, **query),
@@ -64,6 +66,16 @@ class JobSearchView(QueueView):
             "per_tenant": markup.number(spared) if spared else "",
         }
         return self.render("search.html", context)
+
+    def _failed_url(self, search: JobSearch, typed: dict[str, str]) -> str:
+        """Return the list of failed jobs with this message, from which they can be requeued."""
+        query = {"queue": self.queue.name, MESSAGE_VAR: typed["q"]}
+        if search.key is not None:
+            query["partition"] = search.key
+        tasks = {job.task_name for job in search.jobs if search.terms.match_error(job)}
+        if typed["task"].strip():  # The list's filter takes a whole name.
+            query |= {"task": tasks.pop()} if len(tasks) == 1 else {"q": typed["task"]}
+        return self.links.url(FailedJob, "changelist", **query)
 
     def _states(self) -> list[str]:
         """Return the states that the user may list."""
@@ -88,10 +100,11 @@ class JobSearchView(QueueView):
 
     def _row(self, job: JobInfo | JobStatus) -> dict[str, Any]:
         if isinstance(job, JobInfo):
-            state, finished_at, error_class = job.state.name.lower(), None, ""
+            state, finished_at, error = job.state.name.lower(), None, ""
         else:
             state = "stopped" if job.stopped else job.status
-            finished_at, error_class = job.finished_at, job.error_class
+            finished_at, reason = job.finished_at, job.reason if self.see_payloads else ""
+            error = markup.error(job.error_class, reason) if job.error_class or reason else ""
         return {
             "name": markup.name(job.id),
             "url": self.links.job(self.queue.name, job.id),
@@ -99,7 +112,7 @@ class JobSearchView(QueueView):
             "tenant": self.names.html(job.partition_key),
             "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
             "state": markup.state_badge(state),
-            "error": error_class and markup.long_name(error_class),
+            "error": error,
             "enqueued_at": markup.absolute_time(job.enqueued_at),
             "finished_at": markup.absolute_time(finished_at),
         }

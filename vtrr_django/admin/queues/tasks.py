@@ -65,7 +65,7 @@ class TaskListView(QueueView):
         show_reason = has_perm(self.request, SEE_PAYLOADS)
         return [
             {
-                "error": markup.error(error, attempt.reason if show_reason else ""),
+                "error": markup.error(error, attempt.reason if show_reason else "", is_latest=True),
                 "at": markup.absolute_time(attempt.at),
                 "url": self.links.job(self.queue.name, attempt.job_id),
             }
@@ -103,7 +103,7 @@ class TaskListView(QueueView):
         show_reason = job and has_perm(self.request, SEE_PAYLOADS)
         return {
             "task": markup.long_name(task),
-            "error": markup.error(error, job.reason_start if show_reason else ""),
+            "error": markup.error(error, job.reason_start if show_reason else "", is_latest=True),
             "label": f"{markup.plain_name(task)}, {markup.plain_name(error)}",
             "count": number(tenants.total()),
             "url": self.links.url(

@@ -54,6 +54,7 @@ class Rate:
     A job spends one token, unless the rate is by weight. ``tokens_per_weight`` is then 1, or less
     if ``interval`` was rounded up, which would waste much of a rate of millions per minute.
     ``warning`` is set if the unit was written in a way that may have meant another one.
+    ``period`` is the time after the slash, in microseconds.
     """
 
     text: str
@@ -61,6 +62,7 @@ class Rate:
     burst: int
     tokens_per_weight: Fraction | None = None
     warning: str | None = field(default=None, compare=False, repr=False)
+    period: int = field(default=0, compare=False, repr=False)
 
     def __str__(self) -> str:
         return self.text
@@ -137,12 +139,14 @@ def check_queue_rate(value: object, path: str) -> Rate | None:
             "tenant or queue to stop its jobs.",
         )
     unit = SHORT_UNITS[match["unit"]]
-    interval = Fraction(periods or 1) * UNITS[unit][0] / Fraction(count)
+    period = Fraction(periods or 1) * UNITS[unit][0]
+    interval = period / Fraction(count)
     text = f"{count}/{'' if periods == '1' else periods}{unit}" + (burst and f" burst {burst}")
     rate = Rate(text, math.ceil(interval), int(burst or math.ceil(SECOND / interval)))
     if by_weight:
         scale = interval / rate.interval
         rate = Rate(f"{text} by weight", rate.interval, math.ceil(rate.burst * scale), scale)
+    rate = replace(rate, period=round(period))
     if (interval < 1 and not by_weight) or rate.refill > MAX_REFILL:
         raise ValidationError(
             path,

@@ -13,7 +13,7 @@ from vtrr_django.engines.sql.find import COLUMNS, find_finished, finished_status
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
 
 _TABLES: Final = {"completed": COMPLETED, "failed": FAILED}
-_DETAILS: Final = ("reason", "traceback", "attempts")
+_DETAILS: Final = ("traceback", "attempts")
 _LATEST: Final = 200_000_000_000_000_000
 """A time in the year 8307, in microseconds. Every database and time zone can represent it."""
 
@@ -29,7 +29,7 @@ class HistoryPages:
     def page(
         self, status: str, after: str | None, limit: int, *, details: bool = True
     ) -> StatusPage:
-        """Return "completed" or "failed" jobs. ``details`` adds their errors, which can be long."""
+        """Return "completed" or "failed" jobs. ``details`` adds tracebacks and earlier attempts."""
         table = _TABLES[status]
         names = ["seq", "id", *(name for name in COLUMNS[table] if details or name not in _DETAILS)]
         position = None if after is None else read_cursor(after, status, int, int)

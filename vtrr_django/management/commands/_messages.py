@@ -57,3 +57,9 @@ def prune_history(queue: Queue) -> str:
         f"Removed {pluralize(removed['completed'], 'completed job')} and "
         f"{pluralize(removed['failed'], 'failed job')} from queue {queue.name}."
     )
+
+
+def printable(text: str, length: int = 500) -> str:
+    """Return the start of a text on one line, without characters that control the terminal."""
+    text = "".join(one if one.isprintable() else repr(one)[1:-1] for one in text)
+    return text if len(text) <= length else f"{text[:length]}..."

@@ -18,7 +18,7 @@ from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.values import check_lookup_id
 from vtrr_django.locks.removed_queues import advice
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
-from vtrr_django.management.commands._messages import display_key
+from vtrr_django.management.commands._messages import display_key, printable
 from vtrr_django.management.commands._options import select_queues
 from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.queues.run_now import has_delay
@@ -42,8 +42,6 @@ _FIELDS = {
     "reason": "Error",
 }
 """The attributes of a job that are printed, and their labels."""
-
-_MAX_VALUE_LENGTH = 500
 
 _CELERY_ADVICE = (
     " In a long queue, only some jobs are searched for a Celery task id. The admin's search of "
@@ -208,8 +206,4 @@ def _remedies(job: JobStatus, reason: Reason) -> Iterator[str]:
 
 
 def _shown(value: object) -> str:
-    """Return a value on one line, without characters that would control the terminal."""
-    if isinstance(value, datetime):
-        return f"{value:%Y-%m-%d %H:%M:%S %Z}"
-    text = "".join(one if one.isprintable() else repr(one)[1:-1] for one in str(value))
-    return text if len(text) <= _MAX_VALUE_LENGTH else f"{text[:_MAX_VALUE_LENGTH]}..."
+    return f"{value:%Y-%m-%d %H:%M:%S %Z}" if isinstance(value, datetime) else printable(str(value))

@@ -9,9 +9,11 @@ from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import count_progress
 from vtrr_django.management.commands._base import QueueCommand
+from vtrr_django.management.commands._failed_jobs import select, summary
 from vtrr_django.management.commands._messages import quoted
 from vtrr_django.management.commands._options import (
     add_queue_argument,
@@ -19,6 +21,7 @@ from vtrr_django.management.commands._options import (
     select_queue,
 )
 from vtrr_django.queues.controls import MAX_PER_REQUEUE
+from vtrr_django.queues.queue import Queue
 
 CHUNK = 1000
 
@@ -26,7 +29,7 @@ Requeue = Callable[..., list[str]]
 
 
 class Command(QueueCommand):
-    """Requeue failed jobs by id, by tenant or for a whole queue."""
+    """Requeue failed jobs by id, tenant, task or error, or for a whole queue."""
 
     progress = ("job", "requeued")
     help = "Requeues failed jobs and resets their retry counts."
@@ -41,47 +44,99 @@ class Command(QueueCommand):
             'Requeue the failed jobs of this tenant. Use "" for jobs without a tenant.',
         )
         parser.add_argument(
+            "--task",
+            metavar="NAME",
+            help="Requeue the failed jobs of this task. You can omit its module.",
+        )
+        parser.add_argument(
+            "--error",
+            metavar="TEXT",
+            help="Requeue the failed jobs whose error class or message contains this text.",
+        )
+        parser.add_argument(
             "--all", action="store_true", help="Requeue all failed jobs, oldest first."
         )
         parser.add_argument(
             "--limit",
             type=int,
             metavar="N",
-            help="Requeue at most N jobs, oldest first. Requires --all or --tenant.",
+            help="Requeue at most N jobs, oldest first. It cannot be combined with ids.",
         )
         parser.add_argument(
             "--restart",
             action="store_true",
             help="Run resumable jobs from the beginning, instead of resuming them.",
         )
+        parser.add_argument(
+            "--dry-run",
+            action="store_true",
+            help="Show what would be requeued, and change nothing.",
+        )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        ids, limit, key = options["ids"], options["limit"], options["partition"]
-        if ids and (options["all"] or key is not None or limit is not None):
-            raise CommandError("Job ids cannot be combined with --all, --tenant or --limit.")
-        if not ids and not options["all"] and key is None:
-            raise CommandError("Specify job ids, --tenant or --all.")
-        if limit is not None and limit < 1:
-            raise CommandError(f"--limit must be at least 1, not {limit}.")
-        queue = select_queue(options["queue"])
-        requeue = partial(queue.requeue, restart=options["restart"])
-        if key is None:
-            done = requeue(ids) if ids else _requeue_all(requeue, limit or queue.stats()["failed"])
-            scope = f"in queue {queue.name}"
+        _check_options(options)
+        queue, key = select_queue(options["queue"]), options["partition"]
+        scope = f"in queue {queue.name}"
+        if key is not None:
+            scope = f"for tenant {quoted(key)} {scope}"
+        if options["dry_run"]:
+            matches = select(queue, options)
+            done = [one.id for one in matches]
+            heading = f"Would requeue {pluralize(len(done), 'job')} {scope}."
+            result = "\n".join([heading, *summary(queue, matches)])
         else:
-            done = _requeue_tenant(requeue, key, limit)
-            scope = f"for tenant {quoted(key)} in queue {queue.name}"
-        if done or key is None:
-            self.info(f"Requeued {pluralize(len(done), 'job')} {scope}.", options)
-        else:
+            done = _requeue(queue, options)
+            result = f"Requeued {pluralize(len(done), 'job')} {scope}."
+        if not done and key is not None:
             self.warn_if_unknown(queue, key, options)
-            self.info(f"There are no failed jobs to requeue {scope}.", options)
-        missed = sorted(set(ids) - set(done))
-        if missed:
+            result = f"There are no failed jobs to requeue {scope}."
+        if not done and (options["task"] or options["error"]):
+            result = f"No failed jobs match {scope}. To list the others, use --all --dry-run."
+        self.info(result, options)
+        if missed := sorted(set(options["ids"]) - set(done)):
             raise CommandError(
                 f"These ids are not failed jobs in queue {queue.name}: "
                 f"{', '.join(map(repr, missed))}. To select a tenant, use --tenant."
             )
+
+
+def _check_options(options: dict[str, Any]) -> None:
+    ids, limit = options["ids"], options["limit"]
+    selects_many = options["all"] or options["partition"] is not None
+    for name in ("task", "error"):
+        if options[name] is None:
+            continue
+        options[name] = text = str(options[name]).strip()
+        if not text:  # An unset shell variable must not select every job.
+            raise CommandError(f"--{name} must not be empty.")
+        if ids:
+            raise CommandError(f"Job ids cannot be combined with --{name}.")
+        selects_many = True
+    if ids and (selects_many or limit is not None):
+        raise CommandError("Job ids cannot be combined with --all, --tenant or --limit.")
+    if not ids and not selects_many:
+        raise CommandError("Specify job ids, --task, --error, --tenant or --all.")
+    if limit is not None and limit < 1:
+        raise CommandError(f"--limit must be at least 1, not {limit}.")
+
+
+def _requeue(queue: Queue, options: dict[str, Any]) -> list[str]:
+    requeue = partial(queue.requeue, restart=options["restart"])
+    if options["task"] or options["error"]:
+        return _requeue_ids(requeue, [one.id for one in select(queue, options)])
+    if options["ids"]:
+        return requeue(options["ids"])
+    if options["partition"] is not None:
+        return _requeue_tenant(requeue, options["partition"], options["limit"])
+    return _requeue_all(requeue, options["limit"] or queue.stats()["failed"])
+
+
+def _requeue_ids(requeue: Requeue, ids: list[str]) -> list[str]:
+    done: list[str] = []
+    with count_progress(lambda: len(done)):
+        for chunk in chunked(ids, CHUNK):
+            done += requeue(chunk)
+    return done
 
 
 def _requeue_tenant(requeue: Requeue, key: str, limit: int | None) -> list[str]:

@@ -44,7 +44,7 @@ def end_lost_leases(queue: Queue, prefix: str) -> None:
     queue.source.with_grace(reclaim)
 
 
-@control_command(name=KILL, visible=False)
+@control_command(name=KILL, visible=False)  # type: ignore[untyped-decorator]
 def _kill(state: Any, token: str, **kwargs: Any) -> None:
     """Kill the pool process that has the lease with this token, if it belongs to this worker."""
     for request in active_requests():

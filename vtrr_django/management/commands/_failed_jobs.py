@@ -1,0 +1,67 @@
+"""Select failed jobs for ``vtrr_requeue``, and summarize them for its dry run."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from django.db.models import Q, QuerySet
+from django.db.models.functions import Right
+from django.db.models.lookups import Exact
+
+from vtrr_django.db.cursor import MAX_KEYS
+from vtrr_django.db.store import Store
+from vtrr_django.domain.chunks import chunked
+from vtrr_django.management.commands._messages import printable
+from vtrr_django.models import FailedJob
+from vtrr_django.queues.inspect import checked_ids, checked_key
+from vtrr_django.queues.queue import Queue
+from vtrr_django.reports.errors import class_contains, message_contains
+
+MAX_GROUPS: Final = 20
+
+
+class Match(NamedTuple):
+    """A selected job."""
+
+    id: str
+    task_name: str
+    error_class: str
+
+
+def select(queue: Queue, options: dict[str, Any]) -> list[Match]:
+    """Return the failed jobs that match the command's options, oldest first."""
+    rows = _rows(queue).order_by("failed_at", "seq").values_list(*Match._fields)
+    if (key := checked_key(options["partition"])) is not None:
+        rows = rows.filter(partition_key=key)
+    if task := options["task"]:
+        # endswith would ignore case on SQLite.
+        is_short_name = Exact(Right("task_name", len(task) + 1), f".{task}")
+        rows = rows.filter(Q(task_name=task) | Q(is_short_name))
+    if error := options["error"]:
+        rows = rows.filter(class_contains(error) | message_contains(error))
+    by_id = [rows.filter(id__in=ids) for ids in chunked(checked_ids(options["ids"]), MAX_KEYS)]
+    queue.archive()  # Include the failed jobs that are still in Redis.
+    store, matches = Store(queue.config.database), list[Match]()
+    for part in by_id or [rows[: options["limit"]]]:
+        matches += map(Match._make, store.with_retries(partial(list, part)))
+    return matches
+
+
+def summary(queue: Queue, matches: Sequence[Match]) -> Iterator[str]:
+    """Yield the number of jobs and the latest message for each task and error class."""
+    counts = Counter((one.task_name, one.error_class) for one in matches)
+    latest = {(one.task_name, one.error_class): one.id for one in matches}
+    for group, count in counts.most_common(MAX_GROUPS):
+        reasons = _rows(queue).filter(id=latest[group]).values_list("reason", flat=True)
+        yield f"{count:>9,}  {printable(', '.join(filter(None, group)))}"
+        if reason := Store(queue.config.database).with_retries(reasons.first):
+            yield f"{'':>9}  Latest message: {printable(reason)}"
+    if len(counts) > MAX_GROUPS:
+        yield f"Only the {MAX_GROUPS} largest of {len(counts):,} groups are listed."
+
+
+def _rows(queue: Queue) -> QuerySet[FailedJob]:
+    return FailedJob.objects.using(queue.config.database).filter(queue=queue.name)
