@@ -123,6 +123,8 @@ def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, 
         queue.pause("acme")
     if action == "cancel_batch":
         job_ids = Tasks(queue).batch("ok")[0]
+    if action == "run_now":
+        job_ids = put(queue.engine, "acme", delay=3600)
     data = {"partition": "acme", "share": 5, "limit": 5, "rate": "5/s", "id": job_ids, "seen": 1}
     url, before = action_url(queue, action), state()
 
@@ -235,7 +237,7 @@ def test_with_permission_arguments_are_shown_redacted(queue, staff, settings):
         is_job_page = "/job/" in url or "/change/" in url
         assert ('"password": "***"' in page.text) == is_job_page, url
         assert ("no such file" in page.text) == (
-            is_job_page or url.endswith((FAILED, "/tasks/"))
+            is_job_page or url.endswith((FAILED, "/tasks/", "/search/?partition=acme"))
         ), url
 
 
@@ -266,7 +268,7 @@ def test_typed_arguments_and_context_are_redacted_and_need_the_permission(queue,
 @pytest.mark.extended
 def test_filters_and_search_cannot_probe_hidden_fields(alias, root):
     payload = '{"args": ["CANARY"], "kwargs": {}}'
-    hidden = dict.fromkeys(("reason", "traceback", "worker_id"), "CANARY")
+    hidden = dict.fromkeys(("traceback", "worker_id"), "CANARY")
     [row] = add_failed(alias, "one", payload=payload, **hidden)
 
     for lookup in (

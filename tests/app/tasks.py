@@ -14,6 +14,7 @@ import warnings
 from pathlib import Path
 from typing import Any
 
+from tests.races.gil import hold_the_gil
 from tests.services import has_proc
 from vtrr_django import Discard, get_queue
 
@@ -84,6 +85,8 @@ def _misbehave(how, path, after):
             os._exit(0)
         case "regex":
             re.match(r"(a+)+$", "a" * 60 + "!")
+        case "freeze":
+            hold_the_gil()
         case "block":
             with contextlib.chdir("/"):
                 programs[0].wait()
@@ -126,6 +129,15 @@ def terminate_a_fork(self: Any, path: str) -> None:
 def give_up(self: Any) -> None:
     """Become a dead letter at once."""
     raise Discard("as told")
+
+
+@default.task
+def deliver(self, endpoint, status=503, retry_after=None):
+    """Fail with an HTTP status until a file exists. Status 400 never succeeds."""
+    if status == 400 or not Path(endpoint).exists():
+        if retry_after:
+            self.retry(countdown=retry_after)
+        raise Discard(f"{status} for /orders/15030")
 
 
 @undeclared.task

@@ -209,3 +209,22 @@ for content in {list(SPREADSHEETS)!r}:
     results = [line for line in run_code(project, code).splitlines() if line.startswith("Result:")]
     for expected, result in zip(SPREADSHEETS.values(), results, strict=True):
         assert expected in result
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("engine", ["orm", "redis"])
+def test_the_batch_summary_only_shows_messages_for_customers(project, engine, own_redis):
+    add_files(project, "guides/batches")
+    config = {"ENGINE": engine, **({"URL": own_redis().url()} if engine == "redis" else {})}
+    code = f"""
+from django.test import override_settings
+from vtrr_django import Discard
+override_settings(VTRR={{"QUEUES": {{"default": {config!r}}}}}).enable()
+@queue.task(max_retries=0)
+def fetch(self, name):
+    raise Discard("It needs a password.") if name == "a.pdf" else OSError("503 for /?key=s3cret")
+with queue.batch(then=send_summary, partition_key="acme"):
+    fetch.enqueue("a.pdf"), fetch.enqueue("b.pdf")
+"""
+    lines = run_code(project, code + WORK).splitlines()
+    assert {"a.pdf It needs a password.", "b.pdf This file was not read."} <= set(lines)

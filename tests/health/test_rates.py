@@ -97,3 +97,20 @@ def test_an_unreadable_rate_does_not_hide_the_jobs(make_queue, monkeypatch):
     [overview] = overviews([queue])
     assert (overview.stats.ready, overview.history_error) == (1, "timed out")
     assert problems(queue) == {"database": "critical"}
+
+
+@pytest.mark.stores("sqlite", "redis", "postgres")
+@pytest.mark.parametrize(("weight", "warns"), [(1_000_000, True), (55_000, False)])
+def test_a_rate_that_is_overdrawn_by_more_than_its_period(make_queue, weight, warns):
+    queue = make_queue(RATE="60000/m by weight")
+    put(queue.engine, "large", weight=weight)
+    assert queue.ack(*queue.lease())
+    watched(queue)
+    assert problems(queue) == {}
+    queue.pause("paused")
+    put(queue.engine, "paused")
+    assert problems(queue) == {}
+    put(queue.engine, "acme")
+    assert problems(queue) == ({"rate": "warning"} if warns else {})
+    queue.resume()
+    assert problems(queue) == {}

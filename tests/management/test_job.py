@@ -21,6 +21,26 @@ def test_the_suggested_command_ends_the_wait(shop):
     assert shop.uploads.explain(job_id).codes == ["no_worker"]
 
 
+def test_the_suggested_commands_run_a_job_and_force_it_to_stop(shop):
+    def follow(text, flag):
+        return call(*shlex.split(line_with(text, flag).partition("manage.py")[2]))
+
+    [job_id] = put(shop.uploads.engine, "a", delay=3600)
+    assert "[no_worker]" in follow(call("vtrr_job", job_id), "--run-now")
+    assert "no delay" in error_of("vtrr_job", job_id, "--run-now")
+    [job] = shop.uploads.lease(1, "worker-7")
+    assert "worker-7" in follow(call("vtrr_job", job_id, "--stop"), "--force")
+    assert shop.uploads.ack(job)
+    assert "ended" in error_of("vtrr_job", job_id, "--stop")
+
+
+@pytest.mark.parametrize("flag", ["--force", "--stop", "--json"])
+def test_conflicting_flags_change_nothing(shop, flag):
+    [job_id] = put(shop.uploads.engine, "a", delay=3600)
+    assert flag in error_of("vtrr_job", job_id, "--run-now", flag)
+    assert shop.uploads.explain(job_id).codes == ["delayed"]
+
+
 def test_json_has_redacted_arguments_and_reasons(shop, settings):
     settings.VTRR = {**settings.VTRR, "REDACT": lambda task, args, kwargs: (["hidden"], {})}
     holder, job_id = (shop.send.using(lock="x", partition_key="a").enqueue(7) for _ in range(2))

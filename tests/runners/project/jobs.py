@@ -3,7 +3,6 @@
 import asyncio
 import json
 import os
-import re
 import time
 from contextlib import closing, contextmanager
 from contextvars import ContextVar
@@ -13,6 +12,7 @@ from pathlib import Path
 from asgiref.sync import sync_to_async
 from celery import Celery
 
+from tests.races.gil import hold_the_gil
 from tests.races.journal import Journal
 from tests.races.waiting import until
 from vtrr_django import Discard, Snooze, current_job, current_tenant, get_queue, signals, tenant
@@ -221,7 +221,7 @@ def _check_process(self, pid):
 def _hang(self, label, how):
     record("hanging", label, os.getpid())
     if how == "C code that holds the GIL":
-        re.match("(a+)+$", "a" * 100 + "b")
+        hold_the_gil()
     while True:
         time.sleep(3600 if how == "a blocking call" else 0.01)
 

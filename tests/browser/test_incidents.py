@@ -1,0 +1,82 @@
+"""End three incidents with a real worker and default settings, in at most three clicks each."""
+
+from contextlib import closing
+
+import pytest
+
+from tests.admin.helpers import FAILED, job_url
+from tests.app import tasks
+from tests.browser.site_process import Site
+from tests.management.manage import is_running, start_worker
+from tests.races.waiting import until
+
+queue = tasks.default
+
+
+@pytest.fixture(scope="module", params=["orm", "redis"])
+def vtrr(request, redis_server):
+    url = {"URL": redis_server.url()} if request.param == "redis" else {}
+    return {"QUEUES": {"default": {"ENGINE": request.param, **url}, "orders": {}, "uploads": {}}}
+
+
+@pytest.fixture(scope="module")
+def site(django_db_setup, vtrr):
+    with closing(Site(vtrr)) as site:
+        yield site
+
+
+@pytest.fixture
+def wait(fresh, tmp_path, vtrr):
+    with start_worker(tmp_path, "--queue=default", vtrr=vtrr) as worker:
+        yield lambda condition: until(condition, lambda: worker.err)
+
+
+def have_status(status, *ids):
+    return lambda: {queue.find(job_id).status for job_id in ids} == {status}
+
+
+def test_a_distant_retry_blocks_an_ordered_lock(boss, wait, tmp_path):
+    deliver = tasks.deliver.using(lock="endpoint", ordered=True, partition_key="acme")
+    ids = [deliver.enqueue(str(tmp_path / "up"), retry_after=6 * 3600) for _ in range(3)]
+    wait(lambda: "retry" in queue.explain(ids[0]).codes)
+    (tmp_path / "up").touch()
+
+    boss.open(job_url(queue, ids[-1]))
+    boss.follow(".vtrr-why a")
+    boss.follow("[action$='run_now/'] button")
+
+    wait(have_status("completed", *ids))
+
+
+def test_a_hung_job_holds_its_slot_and_its_lock(boss, wait, tmp_path):
+    began, options = tmp_path / "began", {"lock": "file", "partition_key": "acme"}
+    hung = tasks.wait.using(**options).enqueue(str(began), "/missing")
+    behind = tasks.write.using(**options).enqueue(str(tmp_path / "done"))
+    pid = int(wait(lambda: began.exists() and began.read_text()))
+
+    boss.open(job_url(queue, hung))
+    for _ in ("Stop job", "Force stop…", "Force stop"):
+        boss.follow(".vtrr-danger")
+
+    wait(have_status("completed", behind))
+    assert (queue.find(hung).stopped, is_running(pid)) == (True, False)
+
+
+def test_two_kinds_of_failure_have_the_same_class(boss, wait, tmp_path):
+    unavailable, bad = (
+        tasks.deliver.queue("acme", [{"args": [str(tmp_path / "up"), status]}] * 60)
+        for status in (503, 400)
+    )
+    wait(have_status("failed", *unavailable, *bad))
+    queue.archive()
+    failed_at = [queue.find(job_id).finished_at for job_id in bad]
+    (tmp_path / "up").touch()
+
+    boss.open(FAILED)
+    boss.fill("#searchbar", "503")
+    boss.follow("#changelist-search [type=submit]")
+    boss.follow("[form=vtrr-requeue]")
+    boss.follow(".vtrr-bulk button")
+
+    wait(have_status("completed", *unavailable))
+    assert [queue.find(job_id).finished_at for job_id in bad] == failed_at

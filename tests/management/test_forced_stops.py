@@ -1,0 +1,90 @@
+"""``vtrr_worker`` with a hung job that has no time limit."""
+
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.app import tasks
+from tests.management.manage import is_running, run
+from tests.management.test_crashes import Site
+from tests.races.waiting import until
+from vtrr_django.connections import DjangoHooks
+
+# The queue's name is fixed, so Redis needs a server that no other test process uses.
+pytestmark = [pytest.mark.extended, pytest.mark.disrupts_store, pytest.mark.stores("sqlite")]
+
+queue = tasks.default
+
+
+@pytest.fixture
+def site(store, tmp_path, settings):
+    return Site(store, tmp_path, settings)
+
+
+def hang(site, worker, how):
+    """Start a job that holds a lock. Return its id and its process's."""
+    job_id = tasks.crash.using(lock="x", partition_key="bad").enqueue(how, str(site.bad_log))
+    [[pid, _]] = until(lambda: site.runs(site.bad_log), lambda: worker.err)
+    return job_id, int(pid)
+
+
+def wait_for_renewals(job_id, worker, count):
+    times = set()
+    until(
+        lambda: times.add(queue.job(job_id).lease_expires_at) or len(times) > count,
+        lambda: worker.err,
+    )
+    assert (queue.find(job_id).status, queue.find(job_id).timeouts) == ("running", 0)
+
+
+@pytest.mark.stores("postgres", "redis")
+def test_the_lock_is_kept_while_the_other_jobs_finish(site):
+    site.configure(LEASE_SECONDS=4, RECLAIM_INTERVAL=0.25, MAX_TIMEOUTS=1)
+    [beside] = site.good(after=[site.go])
+    with site.worker("--concurrency=2") as worker:
+        job_id, pid = hang(site, worker, "block")
+        behind = tasks.record.using(lock="x", partition_key="bad").enqueue(str(site.log))
+        ended = run(site.folder, "vtrr_job", job_id, "--stop", "--force", vtrr=site.settings.VTRR)
+        assert (ended.status, "[stop_forced]" in ended.out) == (0, True), ended.err
+        [new] = site.good(tenant="new")
+        until(lambda: queue.find(new).finished_at, lambda: worker.err)
+        wait_for_renewals(job_id, worker, 2)
+        assert (is_running(pid), queue.explain(behind).codes) == (True, ["lock"])
+        site.go.touch()
+        until(lambda: queue.find(behind).finished_at, lambda: worker.err)
+        site.assert_programs_ended()
+    assert queue.find(job_id).stopped
+    assert [one[0] for one in site.runs()] == [beside, new, behind]
+
+
+def test_the_only_process_keeps_its_lease_in_c_code_until_it_is_forced(site):
+    site.configure(LEASE_SECONDS=60)
+    with site.command() as worker:
+        job_id, pid = hang(site, worker, "freeze")
+        queue.stop(job_id)
+        queue.pause("bad")
+        wait_for_renewals(job_id, worker, 1)
+        assert is_running(pid)
+        queue.stop(job_id, force=True)
+        until(lambda: queue.find(job_id).stopped, lambda: worker.err)
+        site.assert_programs_ended()
+        worker.wait_for("stopped after 0 jobs")  # This is the standby.
+        worker.signal(signal.SIGTERM)
+        assert worker.end().status == 0
+
+
+def test_a_worker_that_cannot_replace_its_process_refuses(site, caplog):
+    site.configure(RECLAIM_INTERVAL=0.25)
+    [job_id] = site.good(after=[site.go])
+    with ThreadPoolExecutor() as pool:
+        summary = pool.submit(queue.worker(burst=True, worker_id="w7", hooks=DjangoHooks()).run)
+        try:
+            until(site.runs, "the job")
+            queue.stop(job_id, force=True)
+            until(lambda: "worker w7 cannot" in caplog.text, "the refusal")
+            [reason] = queue.explain(job_id).reasons
+        finally:
+            site.go.touch()
+    assert (reason.code, "w7 cannot" in reason.hint) == ("stop_failed", True)
+    assert summary.result().succeeded == 1

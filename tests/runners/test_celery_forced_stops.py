@@ -1,0 +1,48 @@
+"""Forced stops in other Celery setups than those of the table's columns."""
+
+from contextlib import ExitStack
+
+import pytest
+
+from tests.contrib.celery.conftest import _django_db_helper  # noqa: F401 - a fixture
+from tests.management.manage import is_running
+from tests.runners import runners
+from tests.runners.test_runners import hanging_process
+
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.extended]
+
+
+@pytest.fixture
+def start(tmp_path, django_db_setup, django_db_blocker):
+    with django_db_blocker.unblock(), ExitStack() as stack:
+        yield lambda **own: type("Celery", (runners.OneCeleryTask,), own)(tmp_path, stack)
+
+
+def test_the_threads_pool_refuses(start):
+    celery = start(pool="threads")
+    queue = celery.queues["hung"]
+    with celery.running("job", kind="hung", partition_key="a") as job_id:
+        queue.stop(job_id, force=True)
+        celery.until(lambda: "cannot end" in queue.explain(job_id).reasons[0].hint)
+    assert celery.finished(job_id, "hung").status == "completed"
+
+
+def test_without_remote_control_a_pool_process_kills_itself(start):
+    celery = start(plain={"LEASE_SECONDS": 3, "RECLAIM_INTERVAL": 0.25})
+    celery.app.conf.worker_enable_remote_control = False
+    job_id = celery.enqueue("job", ["hang", "job", "a loop"], partition_key="a")
+    pid = hanging_process(celery, "job")
+    celery.queue.stop(job_id, force=True)
+    assert (celery.finished(job_id).stopped, is_running(pid)) == (True, False)
+
+
+@pytest.mark.service("rabbitmq")
+def test_only_the_jobs_own_process_is_killed(start):
+    celery = start(broker="rabbitmq", store="redis")
+    with celery.running("other", partition_key="b") as other:
+        hang = ["hang", "job", "C code that holds the GIL"]
+        job_id = celery.enqueue("job", hang, partition_key="a")
+        hanging_process(celery, "job")
+        celery.queue.stop(job_id, force=True)
+        assert celery.finished(job_id).stopped
+    assert (celery.finished(other).status, len(celery.attempts("other"))) == ("completed", 1)
