@@ -54,6 +54,14 @@ def test_selected_jobs_run_now_unless_they_wait_for_a_lock(queue, staff):
 
 
 @both_engines
+def test_the_page_after_run_now_shows_a_job_that_has_just_finished(queue, root):
+    [job_id] = put(queue.engine, "acme", delay=3600)
+    response = submit(root, get_page(root, job_url(queue, job_id)), "run_now")
+    assert queue.ack(*queue.lease())
+    assert "Completed at" in get_page(root, response.url).text
+
+
+@both_engines
 def test_a_forced_stop_is_offered_after_a_stop_and_needs_confirmation(queue, root, staff):
     [job_id] = put(queue.engine, "acme")
     queue.lease(1, "<b>worker-7")

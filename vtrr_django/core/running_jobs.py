@@ -98,7 +98,9 @@ class RunningJobs:
         else:
             self._stop(job_id, on_yielded, force)
 
-    def _stop(self, job_id: str, on_yielded: Callable[[JobInfo], None] | None, force: bool) -> None:
+    def _stop(
+        self, job_id: str, on_yielded: Callable[[JobInfo], None] | None = None, force: bool = False
+    ) -> None:
         while (job := self.engine.job(job_id)) is not None:
             if job.state is State.LEASED:
                 is_done = self._request(job, force)

@@ -57,7 +57,8 @@ class JobDetailView(QueueView):
         job: Any = None
         now = None
         try:
-            job = self.queue.job(job_id)
+            if (job := self.queue.job(job_id)) is None:
+                self.queue.archive()  # On Redis, it may have only just finished.
         except OUTAGE_ERRORS as error:
             context["error"] = str(error)
         except ValidationError as error:
