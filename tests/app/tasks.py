@@ -14,6 +14,8 @@ import warnings
 from pathlib import Path
 from typing import Any
 
+from django.db import connections
+
 from tests.races.gil import hold_the_gil
 from tests.services import has_proc
 from vtrr_django import Discard, get_queue
@@ -138,6 +140,17 @@ def deliver(self, endpoint, status=503, retry_after=None):
         if retry_after:
             self.retry(countdown=retry_after)
         raise Discard(f"{status} for /orders/15030")
+
+
+@default.task
+def query(self, sql):
+    """Repeat a query, even after an error."""
+    for _ in range(3):
+        with (
+            contextlib.suppress(Exception),
+            connections[default.config.database].cursor() as cursor,
+        ):
+            cursor.execute(sql)
 
 
 @undeclared.task

@@ -1,11 +1,15 @@
 """When a worker acts on a forced stop. tests/management has the cases with real processes."""
 
+import sqlite3
 import time
+from contextlib import closing
 
 import pytest
+from django.db import connection
 
 from tests.combined.conftest import clock  # noqa: F401 - a fixture
 from tests.contract.jobs import put
+from vtrr_django import StoreUnavailable
 from vtrr_django.execution.forced_stops import ForcedStops
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -77,3 +81,12 @@ def test_a_silent_worker_is_named_to_operators(process, clock, answers):  # noqa
     assert reason.code == ("stop_forced" if answers else "stop_failed")
     assert "worker-7" in reason.hint
     assert "worker-7" not in repr(process.queue.for_tenant("acme").explain(process.id))
+
+
+@pytest.mark.stores("sqlite")
+def test_the_worker_is_named_if_sqlite_stays_locked(process):
+    connection.cursor().execute("PRAGMA busy_timeout = 1")
+    with closing(connection), closing(sqlite3.connect(connection.settings_dict["NAME"])) as job:
+        job.execute("BEGIN IMMEDIATE")
+        with pytest.raises(StoreUnavailable, match="worker-7"):
+            process.queue.stop(process.id, force=True)

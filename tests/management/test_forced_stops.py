@@ -2,11 +2,14 @@
 
 import signal
 from concurrent.futures import ThreadPoolExecutor
+from uuid import uuid4
 
 import pytest
+from django.db import connections
 
 from tests.app import tasks
 from tests.management.manage import is_running, run
+from tests.management.output import error_of
 from tests.management.test_crashes import Site
 from tests.races.waiting import until
 from vtrr_django.connections import DjangoHooks
@@ -58,6 +61,31 @@ def test_the_lock_is_kept_while_the_other_jobs_finish(site):
     assert [one[0] for one in site.runs()] == [beside, new, behind]
 
 
+@pytest.mark.stores("postgres", "mariadb")
+def test_only_the_jobs_own_query_is_cancelled(site):
+    def running():
+        with connection.cursor() as cursor:
+            cursor.execute(listing)
+            return {text for (text,) in cursor.fetchall()} & {hung, healthy}
+
+    site.configure(RECLAIM_INTERVAL=0.25)
+    connection = connections[queue.config.database]
+    sleep, listing = {
+        "postgresql": ("pg_sleep", "SELECT query FROM pg_stat_activity WHERE state = 'active'"),
+        "mysql": ("SLEEP", "SELECT info FROM information_schema.processlist"),
+    }[connection.vendor]
+    hung, healthy = (f"SELECT {sleep}(600), '{uuid4()}'" for _ in range(2))
+    ids = [tasks.query.enqueue(sql, partition_key="a") for sql in (hung, healthy)]
+    with site.worker("--concurrency=2") as worker:
+        until(lambda: len(running()) == 2, lambda: worker.err)
+        queue.stop(ids[0], force=True)
+        worker.wait_for("finished after its forced stop")
+        assert running() == {healthy}
+        queue.stop(ids[1], force=True)
+        until(lambda: all(queue.find(one).stopped for one in ids), lambda: worker.err)
+    until(lambda: not running(), "the second query to end")
+
+
 def test_the_only_process_keeps_its_lease_in_c_code_until_it_is_forced(site):
     site.configure(LEASE_SECONDS=60)
     with site.command() as worker:
@@ -83,8 +111,8 @@ def test_a_worker_that_cannot_replace_its_process_refuses(site, caplog):
             until(site.runs, "the job")
             queue.stop(job_id, force=True)
             until(lambda: "worker w7 cannot" in caplog.text, "the refusal")
-            [reason] = queue.explain(job_id).reasons
+            error = error_of("vtrr_job", job_id, "--stop", "--force")
         finally:
             site.go.touch()
-    assert (reason.code, "w7 cannot" in reason.hint) == ("stop_failed", True)
+    assert "w7 cannot" in error
     assert summary.result().succeeded == 1

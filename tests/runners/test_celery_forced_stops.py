@@ -8,6 +8,7 @@ from tests.contrib.celery.conftest import _django_db_helper  # noqa: F401 - a fi
 from tests.management.manage import is_running
 from tests.runners import runners
 from tests.runners.test_runners import hanging_process
+from vtrr_django.domain.job import Renewal
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.extended]
 
@@ -28,7 +29,7 @@ def test_the_threads_pool_refuses(start):
 
 
 def test_without_remote_control_a_pool_process_kills_itself(start):
-    celery = start(plain={"LEASE_SECONDS": 3, "RECLAIM_INTERVAL": 0.25})
+    celery = start(plain={"RECLAIM_INTERVAL": 0.25})
     celery.app.conf.worker_enable_remote_control = False
     job_id = celery.enqueue("job", ["hang", "job", "a loop"], partition_key="a")
     pid = hanging_process(celery, "job")
@@ -38,11 +39,14 @@ def test_without_remote_control_a_pool_process_kills_itself(start):
 
 @pytest.mark.service("rabbitmq")
 def test_only_the_jobs_own_process_is_killed(start):
-    celery = start(broker="rabbitmq", store="redis")
+    celery = start(broker="rabbitmq", store="redis", plain={"RECLAIM_INTERVAL": 0.25})
     with celery.running("other", partition_key="b") as other:
         hang = ["hang", "job", "C code that holds the GIL"]
         job_id = celery.enqueue("job", hang, partition_key="a")
         hanging_process(celery, "job")
-        celery.queue.stop(job_id, force=True)
-        assert celery.finished(job_id).stopped
+        [token] = celery.queue.engine.lease_tokens([job_id]).values()
+        celery.queue.engine.renew([Renewal(job_id=job_id, token=token)], lease_seconds=4)
+        celery.queue.stop(job_id, force=True)  # The lease would expire before the kill.
+        job = celery.finished(job_id)
+        assert (job.stopped, job.timeouts) == (True, 0)
     assert (celery.finished(other).status, len(celery.attempts("other"))) == ("completed", 1)

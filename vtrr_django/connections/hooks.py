@@ -26,7 +26,8 @@ from vtrr_django.connections.pools import (
     queue_for_pools,
     return_pooled_connections,
 )
-from vtrr_django.db import deadlines, failover
+from vtrr_django.connections.running_queries import end_queries, track_query
+from vtrr_django.db import deadlines, failover, sessions
 from vtrr_django.db.transactions import take_callbacks
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import NoHooks
@@ -138,6 +139,10 @@ class DjangoHooks(NoHooks):
             else:
                 _refresh(connection)
 
+    def end_queries(self, thread: int) -> None:
+        """Cancel the query of a job's thread for a forced stop, and refuse its later ones."""
+        end_queries(thread)
+
     def thread_exit(self) -> None:
         """Close the thread's connections."""
         _keeping_threads.discard(threading.current_thread())
@@ -159,20 +164,23 @@ def prepare_thread() -> None:
             connections[alias] = unpooled
         _thread.has_connected = True  # It may use a connection that another thread opened.
     for connection in connections.all(initialized_only=True):
-        _watch_for_failover(connection)
+        _watch_connection(connection)
 
 
-def _watch_for_failover(connection: BaseDatabaseWrapper) -> None:
-    """Detect a silent connection before a job, and a read-only one even if it catches errors."""
+def _watch_connection(connection: BaseDatabaseWrapper) -> None:
+    """Track queries, and detect a silent or read-only connection even if a job catches errors."""
     wrappers = connection.execute_wrappers
     if _thread.prepared and connection.vendor != "sqlite" and _expire_if_read_only not in wrappers:
-        wrappers.insert(0, _expire_if_read_only)  # execute_wrapper() removes the last one on exit.
+        # execute_wrapper() removes the last one on exit.
+        wrappers[:0] = _expire_if_read_only, track_query
         deadlines.watch_health_checks(connection)
+    if _thread.prepared:
+        sessions.remember(connection.connection)
 
 
 def _on_connection_created(connection: BaseDatabaseWrapper, **_: Any) -> None:
     _thread.has_connected = True
-    _watch_for_failover(connection)
+    _watch_connection(connection)
 
 
 connection_created.connect(_on_connection_created)

@@ -54,4 +54,6 @@ class ForcedStops:
         else:
             tracker.ending.append(lease)
             lease.overdue = True
+            if end_queries := getattr(tracker.hooks, "end_queries", None):
+                end_queries(lease.thread)
             end(lease)

@@ -63,6 +63,7 @@ class Lease:
     Attributes:
         overdue: A hard time limit or a forced stop is ending the job, so its result is discarded.
         forced: The worker has answered a forced stop.
+        thread: The identifier of the thread that has started the job.
         lost: The store refused to renew or finish the lease.
         committing: An atomic job is about to end its own lease.
         saved: The store already has the outcome.
@@ -81,6 +82,7 @@ class Lease:
     outcome: Outcome | None = None
     overdue: bool = False
     forced: bool = False
+    thread: int = 0
     lost: bool = False
     committing: bool = False
     saved: bool = False
@@ -98,12 +100,6 @@ class Lease:
     @property
     def log_extra(self) -> dict[str, str]:
         return job_extra(self.job, self.tracker.worker_id)
-
-    @property
-    def why_overdue(self) -> str:
-        return (
-            "was forced to stop" if self in self.tracker.ending else "exceeded its hard time limit"
-        )
 
     def ended_by_own_call(self) -> bool:
         """Return whether the outcome was sent without a reply, and the lease can't have expired."""

@@ -89,9 +89,12 @@ class Runner:
         LISTENERS[job.token] = monitor = tracker.monitor
         RESUMABLE[job.token] = partial(open_steps, lease, runnable)
         restored = RestoredContext(lease) if tracker.propagators else None
+        lease.thread = threading.get_ident()
         try:
             return self._decide(lease, runnable, context, restored)
         finally:
+            if lease in tracker.ending:  # Another job of this thread would end with the process.
+                threading.Event().wait()
             RESUMABLE.pop(job.token, None)
             if restored is not None:
                 restored.leave()

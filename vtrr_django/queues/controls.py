@@ -9,6 +9,7 @@ from functools import partial
 from typing import Literal
 
 from asgiref.sync import sync_to_async
+from django.db import Error
 
 from vtrr_django.core import events
 from vtrr_django.core.enqueue import Exempt, store
@@ -166,6 +167,16 @@ class ControlledQueue(BatchingQueue):
             ValidationError: The id is invalid, or the job is a running task of ``make_fair()``.
         """
         job_id = checks.check_lookup_id(job_id, "job_id")
+        try:
+            return self._stop(job_id, force)
+        except StoreUnavailable as error:
+            is_sqlite = isinstance(error.__cause__, Error) and self._database().dialect.serial
+            if not (is_sqlite and (worker_id := self._worker_of(job_id))):
+                raise
+            advice = f"If the job hangs with SQLite's write lock, kill worker {worker_id}."
+            raise StoreUnavailable(f"{str(error).rstrip('.')}. {advice}") from error
+
+    def _stop(self, job_id: str, force: bool) -> Literal["cancelled", "requested"] | None:
         self.engine.lock_for_writing()
         if not has_yielded(self.engine.job(job_id)) and self.engine.cancel([job_id]):
             self._finish_changed_batches()
@@ -173,20 +184,22 @@ class ControlledQueue(BatchingQueue):
         if not self.engine.live_ids([job_id]):
             other = self._merged_into([job_id]).get(job_id, job_id)
             is_live = other != job_id and self.engine.live_ids([other])
-            return self.stop(other, force=force) if is_live else None
+            return self._stop(other, force) if is_live else None
         if self.holds_for:
-            raise ValidationError("job_id", self._celery_advice(job_id))
+            raise ValidationError(
+                "job_id",
+                "Celery is running this task. Use Celery's revoke(). If it hangs, pass "
+                f"terminate=True or restart worker {self._worker_of(job_id)}.",
+            )
         dispatcher = self.dispatcher if force else None
         self.source.running_jobs().stop(job_id, self._fail_yielded, force=force)
         if dispatcher is not None:
             after_commit(self.config.database, partial(dispatcher.kill, job_id))
         return "requested"
 
-    def _celery_advice(self, job_id: str) -> str:
-        advice = "Celery is running this task. Use Celery's revoke()."
-        if (job := self.engine.job(job_id)) and job.worker_id:
-            advice += f" If it hangs, pass terminate=True or restart worker {job.worker_id}."
-        return advice
+    def _worker_of(self, job_id: str) -> str:
+        job = self.engine.job(job_id)
+        return (job.worker_id or "") if job else ""
 
     def _fail_yielded(self, job: JobInfo) -> None:
         """Fail a stopped job now. If a worker has just leased it, that worker fails it instead."""

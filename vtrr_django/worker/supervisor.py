@@ -196,11 +196,12 @@ class Supervisor:
         if self._parent is not None:
             self._heartbeat = None  # The replacement writes it.
             self._parent.on_overdue(lease)
+        is_forced = lease in lease.tracker.ending
         logger.error(
             "Job %s %s. Its thread cannot be stopped, so this process will take no new jobs, and "
             "will end when its other jobs have finished.",
             label(lease.job),
-            lease.why_overdue,
+            "was forced to stop" if is_forced else "exceeded its hard time limit",
             extra=lease.log_extra,
         )
         self.mailbox.put(Notice.STUCK)
@@ -303,7 +304,9 @@ class Supervisor:
             threads.renewer.wake()
 
     def _unfinished_executors(self) -> list[Executor]:
-        return [one for one in self._executors if not (one in self._exited or one.is_stuck)]
+        # A forced job is already stuck while its query is cancelled, but is only reported later.
+        stuck = {one for one in self._executors if one.is_stuck and one.running in self._overdue}
+        return [one for one in self._executors if one not in self._exited and one not in stuck]
 
     def _running(self) -> int:
         return sum(executor.running is not None for executor in self._executors)

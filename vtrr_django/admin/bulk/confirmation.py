@@ -55,12 +55,14 @@ def confirm(
         return HttpResponseRedirect(request.get_full_path())
 
     total = sum(selected.values())
+    public = _without_messages(selection, names)
+    descriptions = {one: _describe(one, total, rows, excluded) for one in {selection, public}}
     fields = {
         "key": secrets.token_urlsafe(9),
         "action": action.name,
         "user": str(request.user.pk),
         "selection": selection.to_json(),
-        "description": _describe(_without_messages(selection, names), total, rows, excluded),
+        "description": descriptions[public],
         "list_query": request.GET.urlencode(),
         "selected": selected,
         "excluded": excluded,
@@ -70,9 +72,7 @@ def confirm(
         "title": action.label,
         "action": action,
         "confirm": action.confirm(total),
-        "description": fields["description"]
-        if selection.seqs
-        else _describe(selection, total, rows, excluded),
+        "description": descriptions[selection],
         "counts": [(queue, number(n)) for queue, n in selected.items()],
         "excluded": [(n, number(n), skip_reason(queue, alias)) for queue, n in excluded.items()],
         "token": signing.dumps(fields, salt=SALT, compress=True),

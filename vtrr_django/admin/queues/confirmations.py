@@ -77,9 +77,9 @@ class ForceStopView(QueueView):
         context = {
             "title": gettext("Force job %(id)s to stop") % {"id": markup.plain_name(job_id)},
             "text": gettext(
-                "The job's process will be ended, so the job cannot clean up. It will fail without "
-                "a retry. Other jobs in that process get up to a minute to finish, and otherwise "
-                "start again."
+                "The job's process will be ended, and the job will fail without a retry. Other "
+                "jobs in that process first get up to a minute to finish, and otherwise start "
+                "again. Until then, this job may keep running too."
             ),
             "button": gettext("Force stop"),
             "action": self.links.url(QueueState, "do", name, "force_stop"),

@@ -49,7 +49,7 @@ def failure(job: JobInfo, token: str) -> Outcome:
         kind=OutcomeKind.FAIL,
         job_id=job.id,
         token=token,
-        reason="JobStopped: The job was forced to stop, and its process was ended.",
+        reason="JobStopped: The job was forced to stop. It may have done some or all of its work.",
         error_class=STOPPED,
         cause=Cause.STOPPED,
         has_lock=stored_lock(job.payload) is not None,

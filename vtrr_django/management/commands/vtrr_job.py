@@ -81,6 +81,11 @@ class Command(QueueCommand):
             help="With --stop, end a hung job's process, as its hard time limit would.",
         )
 
+    def execute(self, *args: Any, **options: Any) -> str | None:
+        if options.get("stop"):  # Django's checks need SQLite's write lock, which the job may hold.
+            options["skip_checks"] = True
+        return super().execute(*args, **options)
+
     def handle(self, *args: Any, **options: Any) -> None:
         if options["force"] and not options["stop"]:
             raise CommandError("--force requires --stop.")
@@ -132,6 +137,8 @@ def _change(job: JobStatus, explanation: Explanation, options: dict[str, Any]) -
     else:
         result = f"Requested a {'forced ' if options['force'] else ''}stop of job {job.id}."
     current = queue.explain(job.id)
+    if current and "stop_failed" in current.codes:
+        raise CommandError("\n".join(_reasons(job, current)).strip())
     return "\n".join([result, *(_reasons(job, current) if current else ())])
 
 

@@ -46,12 +46,13 @@ def _forced(snapshot: Snapshot, stop: ForcedStop) -> tuple[str, str, str]:
     if stop.accepted is False:
         return *failed, gettext(
             "Worker %(worker)s cannot end a single job. Restart it, and kill it if it waits for "
-            "this job."
+            "this job. The job fails after its lease has expired."
         )
     waited = (snapshot.now - stop.requested_at).total_seconds()
     if waited < snapshot.queue.config.reclaim_interval + ANSWER_SECONDS:
         return *forced, gettext("Worker %(worker)s should notice the request shortly.")
     return *failed, gettext(
         "Worker %(worker)s has not answered. It may be a remote worker, run an older release, or "
-        "be blocked. Restart it, and kill it if it waits for this job."
+        "be blocked. Restart it, and kill it if it waits for this job. The job fails after its "
+        "lease has expired."
     )

@@ -29,6 +29,7 @@ from vtrr_django.contrib.celery.pool import (
     is_shutting_down,
 )
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
+from vtrr_django.contrib.celery.triggers.forced_stops import kill_own_process
 from vtrr_django.contrib.celery.triggers.runner import CeleryRunner
 from vtrr_django.contrib.celery.triggers.shared import SharedRunner
 from vtrr_django.contrib.celery.triggers.wakeups import WakeupTriggers
@@ -42,7 +43,6 @@ from vtrr_django.execution.threads import RETRY_SECONDS
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.queues.queue import Queue
-from vtrr_django.worker.process import kill_descendants
 
 
 class CeleryMaintenanceThread(MaintenanceThread):
@@ -94,6 +94,8 @@ class Consumer:
         self.tracker = LeaseTracker(queue.source, worker_id, hooks)
         self.tracker.on_wait = WakeupTriggers(queue).on_wait
         watchdog = partial(Watchdog, _on_overdue, hooks, worker_id, SoftTimeLimitExceeded)
+        if is_prefork():
+            self.tracker.end_process = partial(kill_own_process, queue)
         self.runner, self.shared_runner = CeleryRunner(watchdog()), SharedRunner(watchdog())
         self.maintenance = CeleryMaintenanceThread(queue, self.tracker)
         self._threads = StoreThreads(
@@ -114,7 +116,6 @@ class Consumer:
         with _lock:
             if self.renewer.ident is None:
                 self.tracker.slots = _slots
-                self.tracker.end_process = _on_overdue if is_prefork() else None
                 self._threads.start()
 
     def stop(self) -> None:
@@ -139,13 +140,12 @@ class Consumer:
 
 
 def _on_overdue(lease: Lease) -> None:
-    """Kill the process for a hard time limit or a forced stop, if it runs no other jobs."""
+    """Enforce a hard time limit by killing the process, if it runs no other jobs."""
     shared_loop.replace_if_blocked_by(lease.job)
     prefork = is_prefork()
     logger.error(
-        "Job %s %s and will be reclaimed when its lease expires. %s",
+        "Job %s exceeded its hard time limit and will be reclaimed when its lease expires. %s",
         label(lease.job),
-        lease.why_overdue,
         "Its process will be killed."
         if prefork
         else "Its thread cannot be stopped and is still running.",
@@ -154,8 +154,6 @@ def _on_overdue(lease: Lease) -> None:
     if prefork:
         for handler in logging.getLogger().handlers:
             handler.flush()
-        if lease.forced:
-            kill_descendants(os.getpid())
         os.kill(os.getpid(), signal.SIGKILL)
 
 

@@ -9,13 +9,9 @@ from __future__ import annotations
 import hashlib
 from typing import Any, Final
 
-from celery.worker.control import control_command
-
-from vtrr_django.contrib.celery.broker import CRASHED, KILL, logger
-from vtrr_django.contrib.celery.internals import active_requests
+from vtrr_django.contrib.celery.broker import CRASHED
 from vtrr_django.domain.job import Renewal
 from vtrr_django.queues.queue import Queue
-from vtrr_django.worker.process import kill_with_descendants
 
 KILL_SECONDS: Final = 2.0
 """How long that trigger waits, because Celery reports a time limit before it kills the process."""
@@ -42,14 +38,3 @@ def end_lost_leases(queue: Queue, prefix: str) -> None:
 
     # A new process first extends all leases, which must not include these afterwards.
     queue.source.with_grace(reclaim)
-
-
-@control_command(name=KILL, visible=False)  # type: ignore[untyped-decorator]
-def _kill(state: Any, token: str, **kwargs: Any) -> None:
-    """Kill the pool process that has the lease with this token, if it belongs to this worker."""
-    for request in active_requests():
-        pid, prefix = request.worker_pid, token_prefix(request.id, request.worker_pid)
-        if token.startswith(prefix):  # Only the processes of a prefork pool use this prefix.
-            logger.error("Killing pool process %s, because its job was forced to stop.", pid)
-            kill_with_descendants(pid)
-            request.task.vtrr_queue.dispatcher.send_later(KILL_SECONDS, crashed=prefix)

@@ -26,11 +26,14 @@ from vtrr_django.contrib.celery.pool import get_time_limits
 from vtrr_django.contrib.celery.triggers import redis_triggers
 from vtrr_django.core.dispatch import MAX_WAKE_DELAY
 from vtrr_django.domain.forks import fork_safe_lock
-from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.queues.queue import Queue
 
 COUNT_INTERVAL: Final = 1.0
 ERROR_LOG_INTERVAL: Final = 10.0
+
+KILL_MARGIN: Final = 5.0
+"""For a forced stop, how much longer than ``RECLAIM_INTERVAL`` a process gets to kill itself."""
 
 
 class TriggerSender(ABC):
@@ -163,15 +166,13 @@ class TriggerSender(ABC):
         return self.send_later(self._queue.config.lease_seconds + 1)
 
     def kill(self, job_id: str) -> None:
-        """Ask the main process of a job's worker to kill its pool process.
-
-        Without this, the pool process notices the forced stop later, unless C code holds its GIL.
-        """
+        """Ask a job's worker to kill its pool process, in case that cannot kill itself."""
         app = self.app
         if app.conf.task_always_eager or not app.conf.worker_enable_remote_control:
             return
         try:
             if token := self._queue.engine.lease_tokens([job_id]).get(job_id):
+                self._keep_lease(job_id, token)
                 with acquire_producer(app) as producer:
                     if producer.connection.supports_exchange_type("fanout"):
                         app.control.broadcast(
@@ -180,6 +181,14 @@ class TriggerSender(ABC):
         except Exception as error:  # noqa: BLE001 - the request is already stored
             message = "Could not send the forced stop of job %s to the Celery broker: %s"
             logger.warning(message, job_id, error, extra={"queue": self._queue.name})
+
+    def _keep_lease(self, job_id: str, token: str) -> None:
+        """Keep the lease of a process that cannot renew it, and so its lock, until it is killed."""
+        engine = self._queue.engine
+        seconds = self._queue.config.reclaim_interval + 3 * KILL_MARGIN
+        expires_at = job.lease_expires_at if (job := engine.job(job_id)) else None
+        if expires_at and expires_at.timestamp() < time.time() + seconds:
+            engine.renew([Renewal(job_id=job_id, token=token)], lease_seconds=seconds)
 
     def _send_directly(self, task: Any, count: int | None) -> int | None:
         """Use the Redis fast path. Return None if it is unavailable."""

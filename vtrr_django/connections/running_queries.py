@@ -1,0 +1,60 @@
+"""End the queries of a job that was forced to stop.
+
+A server finishes a query whose client has died. It would keep its rows locked meanwhile, and could
+commit after the job's lock has been passed on.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from typing import Any, Final
+
+from vtrr_django.db import activity, sessions
+from vtrr_django.exceptions import JobStopped
+from vtrr_django.execution.logs import logger
+
+CANCEL_SECONDS: Final = 5.0
+
+_running: dict[int, Any] = {}
+"""The connection on which each thread is running a query."""
+
+_stopped: set[int] = set()
+
+
+def track_query(
+    execute: Callable[..., Any], sql: str, params: Any, many: bool, context: dict[str, Any]
+) -> Any:
+    """An execute wrapper that lets :func:`end_queries` find and refuse a thread's queries."""
+    thread = threading.get_ident()
+    try:
+        _running[thread] = context["connection"]
+        if thread in _stopped:
+            raise JobStopped
+        return execute(sql, params, many, context)
+    finally:
+        _running.pop(thread, None)
+
+
+def end_queries(thread: int) -> None:
+    """Cancel a thread's query and refuse its later ones. The thread must run no other job."""
+    _stopped.add(thread)
+    if (connection := _running.get(thread)) is not None:
+        # The job may hang because its server doesn't answer.
+        canceller = threading.Thread(target=_cancel, args=[connection], daemon=True)
+        canceller.start()
+        canceller.join(CANCEL_SECONDS)
+
+
+def _cancel(connection: Any) -> None:
+    driver = connection.connection
+    try:
+        if connection.vendor == "postgresql":  # This also works through a pooler.
+            getattr(driver, "cancel_safe", driver.cancel)()
+        elif connection.vendor == "mysql":
+            with activity.inspect(connection, CANCEL_SECONDS) as server:
+                session = sessions.session_id(driver)
+                if session in server.read() and not server.is_pooled:
+                    server.cancel(session)
+    except Exception:  # noqa: BLE001 - the process must end anyway
+        logger.warning("Could not cancel a query on database %r.", connection.alias, exc_info=True)
