@@ -1,4 +1,4 @@
-"""``vtrr_worker`` with a hung job that has no time limit."""
+"""``vtrr_worker`` with a hung job that is forced to stop."""
 
 import signal
 from concurrent.futures import ThreadPoolExecutor
@@ -116,3 +116,26 @@ def test_a_worker_that_cannot_replace_its_process_refuses(site, caplog):
             site.go.touch()
     assert "w7 cannot" in error
     assert summary.result().succeeded == 1
+
+
+def test_a_job_past_its_hard_limit_keeps_its_lease_until_its_process_ends(site):
+    site.configure(LEASE_SECONDS=4, RECLAIM_INTERVAL=0.25)
+    site.good(after=[site.go])
+    with site.worker("--concurrency=2") as worker:
+        until(site.runs, lambda: worker.err)
+        job_id = site.bad("block")
+        worker.wait_for("exceeded its hard time limit")
+        queue.stop(job_id, force=True)
+        wait_for_renewals(job_id, worker, 2)
+        site.go.touch()
+        until(lambda: queue.find(job_id).stopped, lambda: worker.err)
+
+
+def test_a_worker_without_a_parent_restarts(site):
+    site.configure(LEASE_SECONDS=3, RECLAIM_INTERVAL=0.25)
+    with site.command("--single-process") as worker:
+        [job_id] = site.good(after=[site.go])
+        until(site.runs, lambda: worker.err)
+        queue.stop(job_id, force=True)
+        until(lambda: queue.find(job_id).finished_at, lambda: worker.err)
+    assert (queue.find(job_id).stopped, len(site.runs())) == (True, 1)

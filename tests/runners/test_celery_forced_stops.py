@@ -1,8 +1,10 @@
 """Forced stops in other Celery setups than those of the table's columns."""
 
 from contextlib import ExitStack
+from uuid import uuid4
 
 import pytest
+from django.db import connections
 
 from tests.contrib.celery.conftest import _django_db_helper  # noqa: F401 - a fixture
 from tests.management.manage import is_running
@@ -50,3 +52,18 @@ def test_only_the_jobs_own_process_is_killed(start):
         job = celery.finished(job_id)
         assert (job.stopped, job.timeouts) == (True, 0)
     assert (celery.finished(other).status, len(celery.attempts("other"))) == ("completed", 1)
+
+
+@pytest.mark.service("postgres")
+@pytest.mark.django_db(transaction=True, databases=["default", "postgres"])
+def test_the_jobs_query_is_cancelled(start):
+    def is_active():
+        with connections["postgres"].cursor() as cursor:
+            cursor.execute("SELECT query FROM pg_stat_activity WHERE state = 'active'")
+            return (sql,) in cursor.fetchall()
+
+    celery, sql = start(store="postgres"), f"SELECT pg_sleep(60), '{uuid4()}'"
+    job_id = celery.enqueue("job", ["hang", "job", sql], kind="hung", partition_key="a")
+    celery.until(is_active)
+    celery.queues["hung"].stop(job_id, force=True)
+    assert (celery.finished(job_id, "hung").stopped, is_active()) == (True, False)

@@ -54,7 +54,11 @@ def _cancel(connection: Any) -> None:
         elif connection.vendor == "mysql":
             with activity.inspect(connection, CANCEL_SECONDS) as server:
                 session = sessions.session_id(driver)
-                if session in server.read() and not server.is_pooled:
+                found = server.read()
+                if server.is_pooled:  # The id may be that of another client's session.
+                    message = "Cannot cancel a query on database %r, because it has a pooler."
+                    logger.warning(message, connection.alias)
+                elif session in found:
                     server.cancel(session)
     except Exception:  # noqa: BLE001 - the process must end anyway
         logger.warning("Could not cancel a query on database %r.", connection.alias, exc_info=True)

@@ -22,18 +22,20 @@ class ForcedStops:
     def __init__(self, tracker: LeaseTracker) -> None:
         self._tracker = tracker
         self._asked: set[Lease] = set()
+        self._answered: set[Lease] = set()
 
     def poll(self) -> float:
         """Read the stop requests. Return the monotonic time by which to call this again."""
         self._tracker.monitor.poll()
         before, self._asked = self._asked, set(filter(self._ignores_stop, self._tracker.held()))
-        for lease in before & self._asked:
+        self._answered &= self._asked
+        for lease in (before & self._asked) - self._answered:
             self._force_if_requested(lease)
         return time.monotonic() + RECHECK_SECONDS if self._asked else math.inf
 
     def _ignores_stop(self, lease: Lease) -> bool:
         is_running = lease.started_at is not None and lease.outcome is None
-        return is_running and not lease.forced and self._tracker.monitor.should_stop(lease.job)
+        return is_running and self._tracker.monitor.should_stop(lease.job)
 
     def _force_if_requested(self, lease: Lease) -> None:
         tracker, end = self._tracker, self._tracker.end_process
@@ -42,7 +44,7 @@ class ForcedStops:
         )
         if not is_requested or lease.outcome is not None or lease not in tracker.held():
             return  # The job may have ended during that call.
-        lease.forced = True
+        self._answered.add(lease)
         if end is None:
             logger.error(
                 "Job %s cannot be forced to stop, because worker %s cannot replace its own "
@@ -52,8 +54,8 @@ class ForcedStops:
                 extra=lease.log_extra,
             )
         else:
-            tracker.ending.append(lease)
-            lease.overdue = True
+            tracker.ending.add(lease)
+            lease.forced = lease.overdue = True
             if end_queries := getattr(tracker.hooks, "end_queries", None):
                 end_queries(lease.thread)
             end(lease)

@@ -62,7 +62,7 @@ class Lease:
 
     Attributes:
         overdue: A hard time limit or a forced stop is ending the job, so its result is discarded.
-        forced: The worker has answered a forced stop.
+        forced: The worker has accepted a forced stop.
         thread: The identifier of the thread that has started the job.
         lost: The store refused to renew or finish the lease.
         committing: An atomic job is about to end its own lease.
@@ -136,7 +136,7 @@ class LeaseTracker:
         before_mark: Called with leases before the worker's shutdown is recorded on them.
         renew_if_late: Renews the leases in the calling thread, if the renewer has not.
         end_process: Ends the process for a job's forced stop. It is None if the runner cannot.
-        ending: The leases of those jobs. They are renewed until then, so they keep their locks.
+        ending: Overdue leases that are renewed until the process ends, so they keep their locks.
         grants_grace: Whether other workers get time to reconnect after a possible outage.
         slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
         is_stopping: Returns whether resumable jobs should yield, so that the worker can exit.
@@ -160,7 +160,7 @@ class LeaseTracker:
         self.before_mark: Callable[[Collection[Lease]], object] = lambda leases: None
         self.renew_if_late: Callable[[], object] = lambda: None
         self.end_process: Callable[[Lease], object] | None = None
-        self.ending: list[Lease] = []
+        self.ending: set[Lease] = set()
         self.grants_grace = False
         self.slots = 0
         self.is_stopping: Callable[[], bool] = lambda: False

@@ -93,7 +93,7 @@ class Runner:
         try:
             return self._decide(lease, runnable, context, restored)
         finally:
-            if lease in tracker.ending:  # Another job of this thread would end with the process.
+            if lease.forced:  # Another job of this thread would end with the process.
                 threading.Event().wait()
             RESUMABLE.pop(job.token, None)
             if restored is not None:

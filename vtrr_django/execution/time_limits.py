@@ -4,7 +4,7 @@ A soft limit raises ``SoftTimeLimitExceeded`` in the job's thread between two by
 interrupt a C call such as ``time.sleep()`` or a socket read, and it waits for log handlers and
 finalizers. A coroutine is cancelled at its next ``await`` instead.
 
-A hard limit cannot stop a thread. The lease is left to expire, and the process has to restart.
+A hard limit cannot stop a thread. The process has to end before the job can run again safely.
 """
 
 from __future__ import annotations

@@ -195,13 +195,13 @@ class Supervisor:
         self._overdue.append(lease)
         if self._parent is not None:
             self._heartbeat = None  # The replacement writes it.
+            lease.tracker.ending.add(lease)
             self._parent.on_overdue(lease)
-        is_forced = lease in lease.tracker.ending
         logger.error(
             "Job %s %s. Its thread cannot be stopped, so this process will take no new jobs, and "
             "will end when its other jobs have finished.",
             label(lease.job),
-            "was forced to stop" if is_forced else "exceeded its hard time limit",
+            "was forced to stop" if lease.forced else "exceeded its hard time limit",
             extra=lease.log_extra,
         )
         self.mailbox.put(Notice.STUCK)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from asgiref.sync import sync_to_async
 from celery import Celery
+from django.db import connections
 
 from tests.races.gil import hold_the_gil
 from tests.races.journal import Journal
@@ -222,6 +223,8 @@ def _hang(self, label, how):
     record("hanging", label, os.getpid())
     if how == "C code that holds the GIL":
         hold_the_gil()
+    if how.startswith("SELECT"):
+        connections["postgres"].cursor().execute(how)
     while True:
         time.sleep(3600 if how == "a blocking call" else 0.01)
 
