@@ -11,7 +11,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from vtrr_django.core import integrations as _integrations
+from vtrr_django.domain import integrations as _integrations
 
 if TYPE_CHECKING:
     from vtrr_django.domain.context.current_job import JobLogFilter, current_job
@@ -89,6 +89,12 @@ def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 
 
+def _steps() -> Any:
+    from vtrr_django.steps import calls  # noqa: PLC0415 - it loads Django's ORM
+
+    return calls
+
+
 def _django_tasks() -> Any:
     from vtrr_django.backend import jobs  # noqa: PLC0415 - it needs the Tasks framework
 
@@ -101,4 +107,6 @@ def _celery_dispatcher(queue: Any) -> Any:
     return CeleryDispatcher(queue)
 
 
-_integrations.django_tasks, _integrations.celery_dispatcher = _django_tasks, _celery_dispatcher
+_integrations.steps = _steps
+_integrations.django_tasks = _django_tasks
+_integrations.celery_dispatcher = _celery_dispatcher

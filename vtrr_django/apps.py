@@ -66,13 +66,10 @@ class VTRRConfig(AppConfig):
         from vtrr_django.connections import schemas
         from vtrr_django.core.base import attach_all
         from vtrr_django.db import sqlite_greenlets
-        from vtrr_django.db.steps_orm import DjangoOrm
         from vtrr_django.domain.context.current_tenant import follow
-        from vtrr_django.domain.steps.orm import Orm
         from vtrr_django.reports import job_log
 
         checks.register()
-        Orm.installed = DjangoOrm()
         connection_created.connect(sqlite_greenlets.install)
         post_migrate.connect(_install_procedures, sender=self)
         if fair_backends():

@@ -10,8 +10,8 @@ from typing import Any, Final, cast
 
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.payloads.payload import load_options, load_payload, load_result
-from vtrr_django.domain.steps.state import BATCH_PREFIX, CALL_PREFIX, Saved
 from vtrr_django.domain.values import pluralize
+from vtrr_django.steps.records import BATCH_PREFIX, CALL_PREFIX, Saved
 
 logger = logging.getLogger("vtrr_django.redact")
 

@@ -95,7 +95,7 @@ class Told:
 
 @pytest.fixture
 def celery_queue(make_queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.core.integrations.celery_dispatcher", Told)
+    monkeypatch.setattr("vtrr_django.domain.integrations.celery_dispatcher", Told)
     return make_queue(CELERY_QUEUE="somewhere", RECLAIM_INTERVAL=3600)
 
 

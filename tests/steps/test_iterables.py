@@ -176,7 +176,7 @@ def test_a_failed_item_can_be_corrected_unless_it_has_saved_steps(queue, has_ste
 
 
 def test_a_list_that_the_loop_extends_for_each_run_ends(queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.domain.steps.elements._MIN_GROWTH", 1)
+    monkeypatch.setattr("vtrr_django.steps.readers.elements._MIN_GROWTH", 1)
     rows = [0, 0]
 
     def task(self):
@@ -202,7 +202,7 @@ def test_a_list_that_the_loop_extends_for_each_run_ends(queue, monkeypatch):
     ],
 )
 def test_a_cursor_that_does_not_advance_ends_the_loop(queue, answer, pages, problem, monkeypatch):
-    monkeypatch.setattr("vtrr_django.domain.steps.page_cursors.MAX_STALLS", 3)
+    monkeypatch.setattr("vtrr_django.steps.readers.page_cursors.MAX_STALLS", 3)
     seen, calls = [], itertools.count()
 
     def task(self):

@@ -75,7 +75,7 @@ def test_other_keys_and_a_default_ordering(queue, kind, monkeypatch):
     tables, name = [Row], "pk"
     if kind == "inherited":
         tables, name = [Row, type("Child", (Row,), {"__module__": "tests.app.models"})], "key"
-    monkeypatch.setattr("vtrr_django.db.steps_readers.FIRST_CHUNK", 2)
+    monkeypatch.setattr("vtrr_django.steps.readers.querysets.FIRST_CHUNK", 2)
     with connection.schema_editor() as editor:
         for table in tables:
             editor.create_model(table)
@@ -93,7 +93,7 @@ def test_other_keys_and_a_default_ordering(queue, kind, monkeypatch):
 
 @pytest.mark.parametrize("interrupt", [False, True])
 def test_changing_the_rows_skips_none_that_remain(queue, users, interrupt, monkeypatch):
-    monkeypatch.setattr("vtrr_django.db.steps_readers.FIRST_CHUNK", 1)
+    monkeypatch.setattr("vtrr_django.steps.readers.querysets.FIRST_CHUNK", 1)
     seen = []
 
     def task(self):
@@ -305,8 +305,8 @@ def test_a_stop_request_ends_the_loop_and_a_requeue_resumes_it(queue):
 @pytest.mark.parametrize("order", ["pk", Abs("pk")], ids=["cursor", "keys"])
 def test_memory_is_constant_and_no_item_makes_a_query(make_queue, count, order, monkeypatch):
     queue, queries = make_queue(LEASE_SECONDS=3600, TIME_SLICE=None), itertools.count()
-    monkeypatch.setattr("vtrr_django.execution.steps_saving.MAX_INTERVAL", 3600)
-    monkeypatch.setattr("vtrr_django.db.steps_readers.CHUNK_SECONDS", 3600)
+    monkeypatch.setattr("vtrr_django.steps.saving.MAX_INTERVAL", 3600)
+    monkeypatch.setattr("vtrr_django.steps.readers.querysets.CHUNK_SECONDS", 3600)
     with connection.cursor() as cursor:
         cursor.execute(
             "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < %s) "

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 @pytest.fixture
 def small_pages(monkeypatch):
     for name, size in {"FIRST_CHUNK": 2, "KEYS_PER_PAGE": 3}.items():
-        monkeypatch.setattr(f"vtrr_django.db.steps_readers.{name}", size)
+        monkeypatch.setattr(f"vtrr_django.steps.readers.querysets.{name}", size)
 
 
 @pytest.mark.extended

@@ -11,7 +11,7 @@ import pytest
 from django.contrib.auth.models import Group
 
 from tests.steps.helpers import fails, run
-from vtrr_django.domain.steps.variables import StateVariable
+from vtrr_django.steps.variables import StateVariable
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 

@@ -9,8 +9,8 @@ from tests.contract.stores import every_store
 from tests.races.waiting import until
 from tests.steps.helpers import working
 from vtrr_django import current_job
-from vtrr_django.execution.steps_saving import MIN_INTERVAL, Slices
 from vtrr_django.signals import job_retried
+from vtrr_django.steps.saving import MIN_INTERVAL, Slices
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")

@@ -28,15 +28,15 @@ from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.locks import stored_lock
+from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.payloads.payload import load_payload
-from vtrr_django.domain.steps.blocks import BlockRecord
-from vtrr_django.domain.steps.calls import RESUMABLE
-from vtrr_django.domain.steps.run import Steps
-from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.backlog import check_backlog
 from vtrr_django.limits.pending import JobIndex
 from vtrr_django.limits.unique_drafts import duplicates
+from vtrr_django.steps.blocks import BlockRecord
+from vtrr_django.steps.calls import RESUMABLE
+from vtrr_django.steps.run import Steps
 
 _Call = tuple[BaseQueue, Sequence[NewJob]]
 

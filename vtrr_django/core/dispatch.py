@@ -10,8 +10,8 @@ from typing import Protocol, cast
 from django.db import connections
 from django.utils import timezone
 
-from vtrr_django.core import integrations
 from vtrr_django.db.transactions import after_commit, pending_callbacks
+from vtrr_django.domain import integrations
 from vtrr_django.domain.job import NewJob
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.tasks.registry import TaskRegistry

@@ -11,8 +11,8 @@ from django.dispatch import Signal
 
 from vtrr_django import signals
 from vtrr_django.conf import get_settings
-from vtrr_django.core import integrations
 from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain import integrations
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import traced
 from vtrr_django.domain.job import (

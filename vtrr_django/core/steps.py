@@ -22,11 +22,12 @@ from vtrr_django.db.worker_session import default_session
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LeasedJob, QueueStats
 from vtrr_django.domain.job.merging import Change
+from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.leasing.steps_turns import Standing, Standings, next_turn
-from vtrr_django.domain.steps.state import KEYS_PREFIX, STEPS_OPTION, Saved, dump_saved, load_saved
 from vtrr_django.engines.sql import other_stores
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob, JobStep, YieldClaim
+from vtrr_django.steps.records import KEYS_PREFIX, Saved, dump_saved, load_saved
 
 _COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at", "store")
 _STEPS = Table(JobStep._meta.db_table, (*_COLUMNS, "name", "state"), True, key="queue, id, name")

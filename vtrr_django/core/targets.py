@@ -7,8 +7,8 @@ from dataclasses import dataclass, is_dataclass
 from datetime import datetime
 from typing import Any, cast
 
-from vtrr_django.core import integrations
 from vtrr_django.core.base import BaseQueue
+from vtrr_django.domain import integrations
 from vtrr_django.domain.calls.messages import decode, encode, message_name, refuse_unknown
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.values import describe, describe_kind

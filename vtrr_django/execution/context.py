@@ -11,7 +11,7 @@ from typing import Any, Protocol, cast
 
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.job.progress import LISTENERS, check_progress
-from vtrr_django.domain.steps.calls import StepMethods
+from vtrr_django.domain.job.steps import StepMethods
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import Retry, ValidationError, VTRRError
 from vtrr_django.execution.celery_exceptions import catchable

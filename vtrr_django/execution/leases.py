@@ -17,13 +17,13 @@ from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.batch_status import owners
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait, new_prefix
-from vtrr_django.domain.steps.run import Steps
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage, job_extra, label, logger
 from vtrr_django.execution.monitor import Monitor
 from vtrr_django.execution.rejection import fallback_outcome
 from vtrr_django.execution.source import JobSource
+from vtrr_django.steps.run import Steps
 
 T = TypeVar("T")
 

@@ -20,8 +20,8 @@ from vtrr_django.execution import coroutines, shared_loop
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.source import JobSource
-from vtrr_django.execution.steps_saving import Slices
 from vtrr_django.execution.threads import BackgroundThread
+from vtrr_django.steps.saving import Slices
 
 T = TypeVar("T")
 

@@ -17,11 +17,9 @@ from vtrr_django.domain.context.current_tenant import set_job_tenant
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.progress import LISTENERS
+from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import dump_result
-from vtrr_django.domain.steps.calls import RESUMABLE
-from vtrr_django.domain.steps.run import UNREACHED
-from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.domain.values import check_delay
 from vtrr_django.exceptions import (
     Discard,
@@ -40,8 +38,10 @@ from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.job_options import RestoredContext, check_expiry
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger, omit_discard_traceback
-from vtrr_django.execution.steps_yielding import open_steps
 from vtrr_django.execution.time_limits import Watchdog
+from vtrr_django.execution.yielding import open_steps
+from vtrr_django.steps.calls import RESUMABLE
+from vtrr_django.steps.run import UNREACHED
 
 UNKNOWN_TASK_DELAY = 5.0
 MAX_LOGGED_TASK_NAMES = 1000

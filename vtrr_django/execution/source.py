@@ -20,7 +20,7 @@ from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.steps_saving import StepStore
+from vtrr_django.steps.saving import StepStore
 
 T = TypeVar("T")
 

@@ -60,7 +60,7 @@ class MergedJob(RunningJobFields):
 
 
 class JobStep(RunningJobFields):
-    """A finished step or a loop's position. ``domain.steps.state`` describes the format."""
+    """A finished step or a loop's position. ``steps.records`` describes the format."""
 
     name = KeyField(max_length=values.MAX_TASK_NAME_LENGTH)
     state = ExactTextField()

@@ -13,9 +13,9 @@ from vtrr_django.domain import values as checks
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.merging import revived
+from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import is_unique, request_key
 from vtrr_django.domain.payloads.payload import change_options, load_options, load_payload
-from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError, count_progress
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, cast
 
 from django.db import Error
 
-from vtrr_django.core import events, integrations, lost_replies, scope
+from vtrr_django.core import events, lost_replies, scope
 from vtrr_django.core.atomic import Call
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.unique.merging import set_options
@@ -21,6 +21,7 @@ from vtrr_django.core.unique.starting import settle_postponed
 from vtrr_django.db.failover import last_expiry
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain import integrations
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.context.repeatable import repeatable

@@ -21,8 +21,8 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.statistics.histogram import bucket_of
-from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.stats.counts import Counts, RetriedAttempt, TenantCounts
 
 EndedLeases = dict[str, tuple[str | None, str, int | None, float | None]]

@@ -6,8 +6,8 @@ import time
 from collections.abc import Sequence
 
 from vtrr_django.execution.leases import LeaseTracker
-from vtrr_django.execution.steps_saving import MAX_INTERVAL, StepStore
 from vtrr_django.execution.threads import BackgroundThread
+from vtrr_django.steps.saving import MAX_INTERVAL, StepStore
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.poll_state import PollState
 

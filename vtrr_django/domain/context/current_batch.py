@@ -8,7 +8,6 @@ from contextvars import ContextVar
 from typing import Any, Protocol
 
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.steps.blocks import BlockRecord
 
 logger = logging.getLogger("vtrr_django.queue")
 
@@ -18,14 +17,14 @@ class OpenBatch(Protocol):
 
     ``left_out`` names the tasks that were sent immediately instead, with a warning. ``others`` has
     the results of Django tasks on other backends. ``on_saved`` has callbacks for when the batch is
-    saved. ``record`` keeps a resumed job from enqueuing the batch again.
+    saved. ``record`` is the ``BlockRecord`` that keeps a resumed job from enqueuing it again.
     """
 
     is_open: bool
     left_out: set[str]
     others: Any
     on_saved: list[Callable[[], None]]
-    record: BlockRecord
+    record: Any
 
     @property
     def id(self) -> str: ...

@@ -15,8 +15,8 @@ from vtrr_django.domain.attempts import Attempt
 from vtrr_django.domain.job.batch_status import BATCH_OPTION
 from vtrr_django.domain.job.progress import LISTENERS, check_progress
 from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.steps import StepMethods
 from vtrr_django.domain.payloads.payload import restore_arguments, same_arguments
-from vtrr_django.domain.steps.calls import StepMethods
 from vtrr_django.exceptions import DuplicateJobError, JobStopped
 
 

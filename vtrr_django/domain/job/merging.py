@@ -12,9 +12,9 @@ from vtrr_django.domain.job import JobInfo, NewJob, expiry_time
 from vtrr_django.domain.job.batch_status import owner_options, owners
 from vtrr_django.domain.job.progress import has_stop_option
 from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import draft_key, is_unique
 from vtrr_django.domain.payloads.payload import change_options, load_options
-from vtrr_django.domain.steps.state import STEPS_OPTION
 
 EXPIRED_OPTION: Final = "expired"
 """The payload option of a unique job that a worker is about to fail because it has expired.

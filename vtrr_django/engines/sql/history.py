@@ -18,9 +18,9 @@ from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.job.batch_status import BATCH_MARK, batches_of
 from vtrr_django.domain.job.locks import held_briefly
 from vtrr_django.domain.job.merging import revived
+from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.domain.steps.state import STEPS_OPTION
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.members import Members

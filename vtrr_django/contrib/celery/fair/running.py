@@ -27,11 +27,11 @@ from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.domain.job.progress import LISTENERS, ProgressReceiver
-from vtrr_django.domain.steps.calls import RESUMABLE
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.logs import job_extra, label, logger, omit_discard_traceback
 from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.queue import get_queue
+from vtrr_django.steps.calls import RESUMABLE
 
 NOT_STARTED: Final = "not started"
 """The result that the main process gets instead of the tracer's."""

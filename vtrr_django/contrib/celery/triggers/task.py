@@ -17,7 +17,7 @@ from vtrr_django.contrib.celery.triggers.retry import RetryMixin
 from vtrr_django.contrib.celery.triggers.runner import RUNNING
 from vtrr_django.contrib.celery.triggers.trigger import run_trigger
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.steps.calls import StepMethods
+from vtrr_django.domain.job.steps import StepMethods
 from vtrr_django.execution.context import report_state
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.task import Runnable

@@ -28,7 +28,7 @@ from vtrr_django.contrib.celery.triggers.retry import postpone_message, resume_l
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, TASK, CeleryAttempt
 from vtrr_django.contrib.celery.triggers.shared import call_hooks, switch_task
 from vtrr_django.contrib.celery.triggers.wakeups import wakeup_of
-from vtrr_django.core import integrations
+from vtrr_django.domain import integrations
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution import error_text

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from vtrr_django.domain.steps.identity import identity
+from vtrr_django.steps.identity import identity
 
 _MAX_DEPTH: Final = 4
 _ID: Final = re.compile(r"_?(id|pk|uuid|guid)", re.IGNORECASE)

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final
 
-from vtrr_django.domain.steps.identity import contents, digest, identity
-from vtrr_django.domain.steps.page_records import fields_of, id_of, is_error, lists_in, top_lists
-from vtrr_django.domain.steps.state import refuse
+from vtrr_django.steps.identity import contents, digest, identity
+from vtrr_django.steps.readers.page_records import fields_of, id_of, is_error, lists_in, top_lists
+from vtrr_django.steps.records import refuse
 
 MAX_STALLS: Final = 100
 """How often a cursor may repeat, if its pages are empty or it has advanced before."""

@@ -8,10 +8,10 @@ from dataclasses import replace
 from typing import Any, Final
 
 from vtrr_django.domain.payloads.payload import encode_result
-from vtrr_django.domain.steps.errors import without_errors
-from vtrr_django.domain.steps.state import INTERNAL, Saved, Snapshots, refuse
-from vtrr_django.domain.steps.variables import StateVariable
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.steps.errors import without_errors
+from vtrr_django.steps.records import INTERNAL, Saved, Snapshots, refuse
+from vtrr_django.steps.variables import StateVariable
 
 ENTERED: Final[ContextVar[Scope | None]] = ContextVar("vtrr_scope", default=None)
 """The scope that this thread or asyncio task entered last."""

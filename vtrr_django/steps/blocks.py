@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from vtrr_django.domain.steps.identity import digest
-from vtrr_django.domain.steps.run import Steps
-from vtrr_django.domain.steps.scopes import Scope, entered_scope
-from vtrr_django.domain.steps.state import BATCH_PREFIX, Saved, internal_name
+from vtrr_django.steps.identity import digest
+from vtrr_django.steps.records import BATCH_PREFIX, Saved, internal_name
+from vtrr_django.steps.run import Steps
+from vtrr_django.steps.scopes import Scope, entered_scope
 
 
 class BlockRecord:

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from vtrr_django.domain.steps.identity import identity
-from vtrr_django.domain.steps.page_records import fields_of, has_url, id_of, lists_in
-from vtrr_django.domain.steps.state import Saved
+from vtrr_django.steps.identity import identity
+from vtrr_django.steps.readers.page_records import fields_of, has_url, id_of, lists_in
+from vtrr_django.steps.records import Saved
 
 _EXPIRING: Final = re.compile(r"://|url|link|token|sig|expir", re.IGNORECASE)
 _URL_WITH_QUERY: Final = re.compile(r"://\S+\?")

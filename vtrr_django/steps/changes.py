@@ -16,11 +16,10 @@ from django.db.models import Model
 from django.db.models.fields.files import FieldFile
 from django.db.models.signals import post_save
 
-from vtrr_django.db.querysets import prefetched
-from vtrr_django.domain.steps.codec import CODEC, Unsupported
-from vtrr_django.domain.steps.identity import digest
-from vtrr_django.domain.steps.orm import Arguments, Changes
-from vtrr_django.domain.steps.scopes import Scope, entered_scope
+from vtrr_django.steps.codec import CODEC, Unsupported
+from vtrr_django.steps.identity import digest
+from vtrr_django.steps.rows import prefetched
+from vtrr_django.steps.scopes import Scope, entered_scope
 
 MAX_LENGTH: Final = 10_000
 """A value with a longer text is not saved."""
@@ -30,12 +29,18 @@ _ALIAS: Final = "_state"
 
 _MISSING: Final = object()
 
+Changes = dict[str, dict[str, tuple[int | None, str]]]
+"""For each row and attribute, a checksum of the value to replace, and the new value's text."""
+
 _Objects = dict[str, list[Any]]
 """The instances or dicts of each row. A query can return one related row several times."""
 
 
-class ModelArguments(Arguments):
-    """The model instances that a step gets, and the related ones that they have loaded."""
+class ModelArguments:
+    """Tracks how a step changes the model instances that it gets, and their loaded relations.
+
+    ``keys`` names the rows of those that it gets.
+    """
 
     def __init__(self, inputs: Iterable[Any]) -> None:
         instances = list(filter(_is_instance, inputs))
@@ -45,6 +50,7 @@ class ModelArguments(Arguments):
         self._unsaved = {key for key, copies in self._objects.items() if copies[0]._state.adding}
 
     def changes(self) -> Changes:
+        """Return how the instances have changed since the call began."""
         changes: Changes = defaultdict(dict)
         for key, (instance, *_) in self._objects.items():
             before, after = self._before[key], _texts_of(instance)
@@ -61,6 +67,7 @@ class ModelArguments(Arguments):
         return dict(changes)
 
     def apply(self, changes: Changes) -> None:
+        """Repeat on the instances the changes that an earlier run saved."""
         _apply(self._objects, changes)
 
 

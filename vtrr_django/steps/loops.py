@@ -2,41 +2,20 @@
 
 from __future__ import annotations
 
-import inspect
 import time
-from collections.abc import AsyncIterable, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from enum import EnumType
 from typing import Any
 
-from vtrr_django.domain.steps.assignments import Assignments
-from vtrr_django.domain.steps.elements import Elements, sorted_set
-from vtrr_django.domain.steps.errors import Raised, load_error
-from vtrr_django.domain.steps.exits import CodePosition, Exit, exit_of
-from vtrr_django.domain.steps.items import Awaiting, ItemReader, LoopCall
-from vtrr_django.domain.steps.orm import Orm
-from vtrr_django.domain.steps.pages import Pages
-from vtrr_django.domain.steps.run import Steps
-from vtrr_django.domain.steps.scopes import Scope
-from vtrr_django.domain.steps.state import Saved, Snapshots, refuse
-from vtrr_django.domain.values import describe_kind
 from vtrr_django.exceptions import JobStopped, JobYielded, ValidationError
-
-
-def _reader_of(call: LoopCall, items: Any) -> ItemReader:
-    """Return the object that fetches ``items`` for ``iterate()``, or raise ValidationError."""
-    if (reader := Orm.installed.reader_of(call, items)) is not None:
-        return reader
-    if inspect.isgeneratorfunction(items) or inspect.isasyncgenfunction(items):
-        refuse(call.name, "Call the generator function, and pass its result.")
-    if callable(items) and not isinstance(items, EnumType):
-        return Pages(call, items)
-    if isinstance(items, (set, frozenset)):
-        return Elements(call, sorted_set(call.name, items))
-    if not (isinstance(items, (Iterable, AsyncIterable)) or hasattr(items, "__getitem__")):
-        kind = describe_kind(items)
-        refuse(call.name, f"The items must be an iterable or a function of a cursor, not {kind}.")
-    return Elements(call, items)
+from vtrr_django.steps.errors import Raised, load_error
+from vtrr_django.steps.exits import CodePosition, Exit, exit_of
+from vtrr_django.steps.readers.assignments import Assignments
+from vtrr_django.steps.readers.base import Awaiting, LoopCall
+from vtrr_django.steps.readers.choice import reader_of
+from vtrr_django.steps.records import Saved, Snapshots, refuse
+from vtrr_django.steps.run import Steps
+from vtrr_django.steps.scopes import Scope
 
 
 def _item_of(saved: Saved) -> object:
@@ -67,7 +46,7 @@ class Loop:
             self._scope, self._is_adopted, self._loaded = steps.claim(name, is_loop=True)
             self._saved = self._published = self._loaded or Saved(done=0)
             call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper, assigned)
-            self.reader = _reader_of(call, items)
+            self.reader = reader_of(call, items)
         self._parent = self._scope  # The items' outer scope, which a step may be.
         self._consumer: LoopConsumer | None = None
         self._item: Scope | None = None

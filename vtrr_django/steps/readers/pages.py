@@ -6,16 +6,16 @@ import inspect
 from contextlib import suppress
 from typing import Any, Final
 
-from vtrr_django.domain.steps import page_refresh
-from vtrr_django.domain.steps.codec import CODEC, Unsupported
-from vtrr_django.domain.steps.identity import digest, identity
-from vtrr_django.domain.steps.items import Awaiting, ItemReader
-from vtrr_django.domain.steps.page_cursors import CursorHistory
-from vtrr_django.domain.steps.page_records import is_error, top_lists
-from vtrr_django.domain.steps.scopes import Scope
-from vtrr_django.domain.steps.state import INTERNAL, Saved, load_value
 from vtrr_django.domain.values import describe_kind
 from vtrr_django.exceptions import Discard, JobStopped, Snooze, VTRRError
+from vtrr_django.steps.codec import CODEC, Unsupported
+from vtrr_django.steps.identity import digest, identity
+from vtrr_django.steps.readers import page_refresh
+from vtrr_django.steps.readers.base import Awaiting, ItemReader
+from vtrr_django.steps.readers.page_cursors import CursorHistory
+from vtrr_django.steps.readers.page_records import is_error, top_lists
+from vtrr_django.steps.records import INTERNAL, Saved, load_value
+from vtrr_django.steps.scopes import Scope
 
 MAX_LENGTH: Final = 100_000
 """The maximum length of a saved page's JSON."""

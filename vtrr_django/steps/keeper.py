@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from vtrr_django.domain.steps.scopes import Scope
-from vtrr_django.domain.steps.state import Saved
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.steps.records import Saved
+from vtrr_django.steps.scopes import Scope
 
 
 class Keeper:

@@ -8,10 +8,10 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Any, NoReturn, TypeVar
 
-from vtrr_django.domain.steps.assignments import Assignments
-from vtrr_django.domain.steps.keeper import Keeper
-from vtrr_django.domain.steps.scopes import JobScope, Scope
-from vtrr_django.domain.steps.state import Saved, refuse
+from vtrr_django.steps.keeper import Keeper
+from vtrr_django.steps.readers.assignments import Assignments
+from vtrr_django.steps.records import Saved, refuse
+from vtrr_django.steps.scopes import JobScope, Scope
 
 T = TypeVar("T")
 

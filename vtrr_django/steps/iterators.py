@@ -13,9 +13,9 @@ from typing import Any, Self
 
 from asgiref.sync import sync_to_async
 
-from vtrr_django.domain.steps.exits import CodePosition, caller_of
-from vtrr_django.domain.steps.loops import Loop, LoopConsumer
-from vtrr_django.domain.steps.state import refuse
+from vtrr_django.steps.exits import CodePosition, caller_of
+from vtrr_django.steps.loops import Loop, LoopConsumer
+from vtrr_django.steps.records import refuse
 
 
 class LazyLoop:

@@ -14,9 +14,9 @@ from typing import Any
 from django.db.models import Model
 from django.utils.functional import cached_property
 
-from vtrr_django.db.querysets import Rows, prefetched, set_prefetched
-from vtrr_django.domain.steps.items import LoopCall
-from vtrr_django.domain.steps.state import refuse
+from vtrr_django.steps.readers.base import LoopCall
+from vtrr_django.steps.records import refuse
+from vtrr_django.steps.rows import Rows, prefetched, set_prefetched
 
 _CACHED = (cached_property, functools.cached_property)
 

@@ -11,9 +11,9 @@ from typing import Final, Protocol
 
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.leasing.steps_turns import Standing, Standings
-from vtrr_django.domain.steps.run import Steps
-from vtrr_django.domain.steps.state import Saved
 from vtrr_django.exceptions import DataRejected
+from vtrr_django.steps.records import Saved
+from vtrr_django.steps.run import Steps
 
 MIN_INTERVAL: Final = 0.05
 MAX_INTERVAL: Final = 0.5

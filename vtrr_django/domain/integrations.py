@@ -1,12 +1,15 @@
-"""Loaders for the Celery and Django Tasks integrations.
+"""Loaders for the features that lower layers call: resumable jobs, Celery and Django's tasks.
 
-Those modules import ``Queue``, so ``vtrr_django/__init__.py`` assigns these functions.
+Those modules import their callers, so ``vtrr_django/__init__.py`` assigns these functions.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
+
+steps: Callable[[], Any]
+"""Returns the module ``steps.calls``."""
 
 django_tasks: Callable[[], Any]
 """Returns the module ``backend.jobs``."""

@@ -10,15 +10,9 @@ from typing import Any, Final, NoReturn
 
 from vtrr_django.domain.payloads.payload import load_result
 from vtrr_django.domain.payloads.typed_values import unpack
-from vtrr_django.domain.steps.codec import CODEC
 from vtrr_django.domain.values import MAX_TASK_NAME_LENGTH
 from vtrr_django.exceptions import ValidationError
-
-STEPS_OPTION: Final = "steps"
-"""The payload option of a job that has saved steps. Its value is the first ``enqueued_at``.
-
-The steps' rows have that time too, so they follow a requeued job, but not a new job with its id.
-"""
+from vtrr_django.steps.codec import CODEC
 
 INTERNAL: Final = "\x1f"
 """The prefix of internal names. Steps cannot use control characters, so 0.2.0 ignores them."""

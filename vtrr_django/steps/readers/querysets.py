@@ -13,17 +13,16 @@ from tempfile import SpooledTemporaryFile
 from typing import Any, Final, NamedTuple
 from uuid import uuid4
 
-from vtrr_django.db.querysets import Rows
-from vtrr_django.db.steps_changes import ItemRows, with_changes
-from vtrr_django.db.steps_refresh import LoadedRows
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.steps.codec import CODEC, Unsupported
-from vtrr_django.domain.steps.elements import Elements
-from vtrr_django.domain.steps.identity import identity
-from vtrr_django.domain.steps.items import Awaiting, ItemReader, LoopCall
-from vtrr_django.domain.steps.orm import Changes
-from vtrr_django.domain.steps.scopes import Scope
-from vtrr_django.domain.steps.state import KEYS_PREFIX, Saved, load_value
+from vtrr_django.steps.changes import Changes, ItemRows, with_changes
+from vtrr_django.steps.codec import CODEC, Unsupported
+from vtrr_django.steps.identity import identity
+from vtrr_django.steps.readers.base import Awaiting, ItemReader, LoopCall
+from vtrr_django.steps.readers.elements import Elements
+from vtrr_django.steps.readers.queryset_refresh import LoadedRows
+from vtrr_django.steps.records import KEYS_PREFIX, Saved, load_value
+from vtrr_django.steps.rows import Rows
+from vtrr_django.steps.scopes import Scope
 
 FIRST_CHUNK, MAX_CHUNK = 100, 1000
 

@@ -12,15 +12,16 @@ from vtrr_django.db.transactions import after_commit, open_transactions
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.job.progress import Values
-from vtrr_django.domain.steps.keeper import Keeper
-from vtrr_django.domain.steps.run import Steps
-from vtrr_django.domain.steps.scopes import JobScope, Scope
-from vtrr_django.domain.steps.state import STEPS_OPTION, Saved
+from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.exceptions import JobStopped, JobYielded, StoreUnavailable, ValidationError
 from vtrr_django.execution.context import Runnable
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.steps_saving import ResumableRun, Slices
+from vtrr_django.steps.keeper import Keeper
+from vtrr_django.steps.records import Saved
+from vtrr_django.steps.run import Steps
+from vtrr_django.steps.saving import ResumableRun, Slices
+from vtrr_django.steps.scopes import JobScope, Scope
 
 T = TypeVar("T")
 

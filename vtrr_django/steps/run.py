@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, Protocol
 
-from vtrr_django.domain.steps.errors import ERROR_HINT, Raised
-from vtrr_django.domain.steps.keeper import Keeper
-from vtrr_django.domain.steps.scopes import ENTERED, THREAD_HINT, JobScope, Scope, entered_scope
-from vtrr_django.domain.steps.state import Saved, refuse
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.steps.errors import ERROR_HINT, Raised
+from vtrr_django.steps.keeper import Keeper
+from vtrr_django.steps.records import Saved, refuse
+from vtrr_django.steps.scopes import ENTERED, THREAD_HINT, JobScope, Scope, entered_scope
 
 UNREACHED: Final = (
     "did not reach {}, unlike an earlier run, so it may have skipped work. If a condition around "

@@ -14,10 +14,10 @@ from operator import attrgetter, ne
 from typing import Any, Final, NoReturn
 
 from vtrr_django.domain.payloads.sizes import MAX_DEPTH
-from vtrr_django.domain.steps.codec import CODEC, Unsupported, container_kind
-from vtrr_django.domain.steps.state import Saved, Snapshot
 from vtrr_django.domain.values import describe_kind, simplify
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.steps.codec import CODEC, Unsupported, container_kind
+from vtrr_django.steps.records import Saved, Snapshot
 
 _MUTABLE: Final = (dict, list, set)
 _PLAIN: Final = frozenset((str, int, float, bool, type(None)))

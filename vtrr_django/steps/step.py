@@ -10,13 +10,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from vtrr_django.domain.steps.errors import Raised, load_error
-from vtrr_django.domain.steps.exits import CodePosition
-from vtrr_django.domain.steps.identity import contents, digest, identity
-from vtrr_django.domain.steps.orm import Arguments, Orm
-from vtrr_django.domain.steps.run import Steps
-from vtrr_django.domain.steps.scopes import THREAD_HINT, Scope
-from vtrr_django.domain.steps.state import (
+from vtrr_django.domain.values import describe_kind
+from vtrr_django.exceptions import JobStopped, ValidationError, is_yield
+from vtrr_django.steps.changes import ModelArguments
+from vtrr_django.steps.errors import Raised, load_error
+from vtrr_django.steps.exits import CodePosition
+from vtrr_django.steps.identity import contents, digest, identity
+from vtrr_django.steps.instances import dump_instances, load_instances
+from vtrr_django.steps.records import (
     CALL_PREFIX,
     Saved,
     Snapshots,
@@ -24,8 +25,8 @@ from vtrr_django.domain.steps.state import (
     load_value,
     refuse,
 )
-from vtrr_django.domain.values import describe_kind
-from vtrr_django.exceptions import JobStopped, ValidationError, is_yield
+from vtrr_django.steps.run import Steps
+from vtrr_django.steps.scopes import THREAD_HINT, Scope
 
 
 class Step:
@@ -54,7 +55,7 @@ class Step:
         self._inner: Scope | None = None
         self._states: Snapshots = {}
         self._versions: dict[str, int] = {}
-        self._arguments = Arguments()
+        self._arguments = ModelArguments(())
         self._is_cancelled = False
 
     def _call_name(self, number: int) -> str:
@@ -69,7 +70,7 @@ class Step:
                 steps.settle()
             steps.keeper.reach(scope, self._name)
             if steps.keeper.saves:
-                self._arguments = Orm.installed.arguments_in(self._inputs)
+                self._arguments = ModelArguments(self._inputs)
             if record.error is None and self._saved is None:
                 self._enter(record)
                 return True
@@ -185,7 +186,7 @@ class Step:
         try:
             return self._steps.state.dump_value(self._name, value), details
         except ValidationError:
-            value, details["instances"] = Orm.installed.dump_instances(self._name, value)
+            value, details["instances"] = dump_instances(self._name, value)
             if not details["instances"]:
                 raise
         self._steps.state.check_size(f"step {self._name!r}", len(details["instances"]))
@@ -205,7 +206,7 @@ class Step:
     def result(self) -> Any:
         assert self._saved is not None  # noqa: S101
         value, places = load_value(self._saved.value), self._saved.details.get("instances")
-        return Orm.installed.load_instances(value, places) if places else value
+        return load_instances(value, places) if places else value
 
 
 def _inputs_of(function: Any) -> list[object]:

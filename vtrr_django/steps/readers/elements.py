@@ -6,10 +6,10 @@ from collections.abc import AsyncIterable, Iterable, Sized
 from dataclasses import replace
 from typing import Any, Final
 
-from vtrr_django.domain.steps.identity import digest, identity
-from vtrr_django.domain.steps.items import Awaiting, ItemReader
-from vtrr_django.domain.steps.state import Saved, refuse
 from vtrr_django.domain.values import pluralize
+from vtrr_django.steps.identity import digest, identity
+from vtrr_django.steps.readers.base import Awaiting, ItemReader
+from vtrr_django.steps.records import Saved, refuse
 
 _MIN_GROWTH: Final = 100
 _END: Final = object()

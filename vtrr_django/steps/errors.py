@@ -9,9 +9,9 @@ from pkgutil import resolve_name
 from types import FrameType, FunctionType
 from typing import Any, Final, NoReturn
 
-from vtrr_django.domain.steps.codec import StepCodec, Unsupported
-from vtrr_django.domain.steps.state import Saved, Snapshots, refuse
 from vtrr_django.domain.values import simplify
+from vtrr_django.steps.codec import StepCodec, Unsupported
+from vtrr_django.steps.records import Saved, Snapshots, refuse
 
 MAX_LENGTH: Final = 100_000
 

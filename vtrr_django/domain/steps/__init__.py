@@ -1,1 +1,0 @@
-"""Steps and loops. Each run of a job calls the task from the top, and skips the saved work."""
