@@ -23,15 +23,15 @@ def test_waiting_executors_make_one_call(monkeypatch, error):
     source, counts = MemorySource(), []
     for _ in range(4):
         source.put()
-    original = source.finish_and_lease
+    original = source.exchange
 
-    def finish_and_lease(outcomes, n, *, worker_id):
-        counts.append(n)
+    def exchange(request):
+        counts.append(request.count)
         if error:
             raise error
-        return original(outcomes, n, worker_id=worker_id)
+        return original(request)
 
-    monkeypatch.setattr(source, "finish_and_lease", finish_and_lease)
+    monkeypatch.setattr(source, "exchange", exchange)
     monkeypatch.setattr(shared_store, "CONNECTIONS", 1)
     tracker, shared = LeaseTracker(source, "w", DjangoHooks()), shared_store.SharedStore()
     with ThreadPoolExecutor(3) as pool:

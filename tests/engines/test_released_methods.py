@@ -8,9 +8,11 @@ from unittest import mock
 import pytest
 
 from tests.contract.jobs import exchange, put
-from vtrr_django.domain.leasing.request import LeaseReply, Wait
+from tests.worker.fakes import MemorySource, burst
+from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
+from vtrr_django.execution.source import JobSource
 
 pytestmark = pytest.mark.stores("sqlite", "redis")
 
@@ -109,6 +111,20 @@ def test_a_worker_polls_a_custom_engine_through_finish_and_lease(store):
     with mock.patch.object(engine, "finish_and_lease", return_value=([], [])) as method:
         exchange(engine)
     assert method.call_count == 1
+
+
+def test_a_worker_runs_a_source_that_only_has_finish_and_lease():
+    class Released(MemorySource):
+        exchange = JobSource.exchange
+
+        def finish_and_lease(self, outcomes, n, *, worker_id):
+            reply = super().exchange(LeaseRequest(outcomes, n, worker_id))
+            return reply.accepted, reply.jobs
+
+    source = Released()
+    source.task(lambda context: None)
+    source.put_many(3)
+    assert burst(source).succeeded == source.completed == 3
 
 
 def test_an_overridden_exchange_can_call_finish(store):

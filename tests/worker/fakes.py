@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from tests.races.waiting import WAIT_TIMEOUT, until
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.engines import LeaseReply, LeaseRequest
 from vtrr_django.execution.source import JobSource
 from vtrr_django.worker import TaskContext, Worker, WorkerSummary
 
@@ -69,7 +70,7 @@ class BlockedJob:
 
 
 class Call(NamedTuple):
-    """One call of ``finish_and_lease``."""
+    """One call of ``exchange()``."""
 
     outcomes: tuple[Outcome, ...]
     n: int
@@ -195,9 +196,11 @@ class MemorySource(JobSource):
 
     # -- JobSource -----------------------------------------------------------------
 
-    def finish_and_lease(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
-    ) -> tuple[list[bool], list[LeasedJob]]:
+    def finish_and_lease(self, outcomes, n, *, worker_id):
+        raise NotImplementedError("Workers call exchange().")
+
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
+        outcomes, n = request.outcomes, request.count
         with self._lock:
             if self.down is not None or any(o.job_id in self.poison for o in outcomes):
                 self.failed_calls += 1
@@ -206,7 +209,7 @@ class MemorySource(JobSource):
             jobs = [self.ready.popleft() for _ in range(min(n, len(self.ready)))]
             self.leased.update({job.token: job for job in jobs})
             self.calls.append(Call(tuple(outcomes), n, len(jobs), threading.current_thread().name))
-            return done, jobs
+            return LeaseReply(done, jobs)
 
     def _finish(self, outcome: Outcome) -> bool:
         job = self.leased.pop(outcome.token, None)

@@ -13,11 +13,9 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Sequence
 from pathlib import Path
 
 from tests.worker.fakes import MemorySource, wait_until
-from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.execution import coroutines
 from vtrr_django.worker import NoHooks, TaskContext, Worker, replace_process
 
@@ -27,12 +25,10 @@ def say(*words: object) -> None:
 
 
 class Talking(MemorySource):
-    def finish_and_lease(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        for outcome in outcomes:
+    def exchange(self, request):
+        for outcome in request.outcomes:
             say(outcome.kind.value, outcome.job_id)
-        return super().finish_and_lease(outcomes, n, worker_id=worker_id)
+        return super().exchange(request)
 
 
 def long(context: TaskContext) -> None:

@@ -78,14 +78,14 @@ def with_task(name="memory", **config):
 
 def after_each_call(source, receiver):
     """Call ``receiver(outcomes)`` where a local queue or an HTTP server sends its signals."""
-    finish_and_lease = source.finish_and_lease
+    exchange = source.exchange
 
-    def call(outcomes, n, **options):
-        result = finish_and_lease(outcomes, n, **options)
-        receiver(outcomes)
-        return result
+    def call(request):
+        reply = exchange(request)
+        receiver(request.outcomes)
+        return reply
 
-    source.finish_and_lease = call
+    source.exchange = call
 
 
 def test_a_poll_that_reclaims_enqueues_on_a_queue_that_was_already_empty():

@@ -82,14 +82,14 @@ def test_a_slot_is_not_refilled_while_the_rest_of_its_batch_is_being_released(mo
     overtaken, leased_at_refill = threading.Event(), []
 
     class Distant(MemorySource):
-        def finish_and_lease(self, outcomes, n, *, worker_id):
-            if not n and blocked.began.is_set() and not blocked.go.is_set():
+        def exchange(self, request):
+            if not request.count and blocked.began.is_set() and not blocked.go.is_set():
                 blocked.go.set()
                 overtaken.wait(0.2)
-            elif n and blocked.go.is_set():
-                leased_at_refill.append(len(self.leased) - len(outcomes))
+            elif request.count and blocked.go.is_set():
+                leased_at_refill.append(len(self.leased) - len(request.outcomes))
                 overtaken.set()
-            return super().finish_and_lease(outcomes, n, worker_id=worker_id)
+            return super().exchange(request)
 
     source = Distant(prefetch=8, cost="runtime")
     source.task(lambda context: blocked(context) if len(source.leased) > 1 else None)
@@ -275,7 +275,7 @@ def test_idle_slots_watch_every_source():
 
 
 def test_a_source_that_hangs_leaves_the_others_alone():
-    ill, well = Hanging("finish_and_lease", name="ill"), MemorySource("well")
+    ill, well = Hanging("exchange", name="ill"), MemorySource("well")
     well.task(lambda context: None)
     with running([ill, well], concurrency=2) as run:
         wait_until(lambda: idle_slots(run) == 2)

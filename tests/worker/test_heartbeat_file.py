@@ -158,7 +158,7 @@ def test_a_store_that_is_lost_is_waited_for_alive(source, path, counted):
         counted.is_written()
 
 
-@pytest.fixture(params=["finish_and_lease", "renew_many", "reclaim", "archive", "measure"])
+@pytest.fixture(params=["exchange", "renew_many", "reclaim", "archive", "measure"])
 def hanging(request, monkeypatch):
     """A source with one method that hangs."""
     tune(monkeypatch, archive_interval=0.01, first_measure=0.01, first_reclaim_seconds=0.05)

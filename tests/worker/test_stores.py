@@ -10,6 +10,7 @@ import pytest
 
 from tests.worker.fakes import Hanging, MemorySource, running, tune, wait_until
 from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.engines import LeaseReply
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.renewal import LeaseRenewer
 
@@ -40,7 +41,7 @@ def _quick(monkeypatch):
 @pytest.fixture
 def away(request, go):
     """A store of which some verbs hang; the test's parameters say which, or all."""
-    all_of_them = ("finish_and_lease", "renew_many", "reclaim", "archive", "prune", "measure")
+    all_of_them = ("exchange", "renew_many", "reclaim", "archive", "prune", "measure")
     verbs = getattr(request, "param", all_of_them)
     source = Hanging(
         *verbs, name="away", database="away", lease_seconds=0.05, reclaim_interval=0.01
@@ -111,7 +112,8 @@ def test_a_store_that_hangs_keeps_no_worker_from_its_end(away, near, go):
     job_id = near.put()
     with running([away, near], concurrency=2) as run:
         wait_until(lambda: near.started)
-        away.renew_many = away.finish_and_lease = lambda *args, **options: ([], [])  # type: ignore[method-assign,assignment]
+        away.renew_many = lambda renewals: []
+        away.exchange = lambda request: LeaseReply()
         away.hang.set()
         wait_until(away.hung.is_set)
         archived, measured = near.archives, len(near.measures)
@@ -122,7 +124,7 @@ def test_a_store_that_hangs_keeps_no_worker_from_its_end(away, near, go):
     wait_until(lambda: near.archives > archived and len(near.measures) > measured)
 
 
-@pytest.mark.parametrize("away", [("finish_and_lease",)], indirect=True)
+@pytest.mark.parametrize("away", [("exchange",)], indirect=True)
 def test_abort_releases_what_the_other_stores_take(away, near, monkeypatch):
     tune(monkeypatch, abort_seconds=0.5)
     away.put()
@@ -137,7 +139,7 @@ def test_abort_releases_what_the_other_stores_take(away, near, monkeypatch):
     assert near.kinds_of(job_id) == [OutcomeKind.RELEASE]
 
 
-@pytest.mark.parametrize("away", [("finish_and_lease",)], indirect=True)
+@pytest.mark.parametrize("away", [("exchange",)], indirect=True)
 def test_outcomes_reach_the_other_stores_at_the_end(away, near, go):
     away.put()
     job_id = near.put()

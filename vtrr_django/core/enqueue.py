@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from vtrr_django.locks.enqueuing import NewRequests
 
 CHUNK = 500
-"""The number of jobs that ``Exempt.ALL_OR_NONE`` stores at a time."""
+"""The number of jobs that :func:`store_each` stores at a time."""
 
 _NOTHING_DECLARED = Declared({}, {})
 
@@ -57,8 +57,6 @@ class Exempt(Flag):
     """Reject no job if a per-tenant setting's function fails. Workers read the limits later."""
     RERUN = auto()
     """Ignore ``RERUN_FINISHED_IDS``, because the ids are idempotency keys."""
-    ALL_OR_NONE = auto()
-    """Store jobs in chunks. Raise one tenant's error only after storing the others' jobs."""
     TASK_ENQUEUED = auto()
     """The caller sends Django's ``task_enqueued`` itself."""
 
@@ -88,47 +86,38 @@ def store(
     jobs: Sequence[NewJob],
     on_commit: bool | None = None,
     exempt: Exempt = Exempt.NOTHING,
-    declared: Declared | None = None,
 ) -> list[str]:
-    """Store jobs now, on commit or when ``with batch()`` ends. Return their or duplicates' ids.
+    """Store all jobs or none. Return the id of each, or that of the job that it duplicates.
 
     ``on_commit`` overrides ``ENQUEUE_ON_COMMIT``, and ``exempt`` turns off parts such as the
-    backlog limit. ``declared`` has the tenants' shares and limits, if they were already read.
+    backlog limit.
     """
     if not jobs:
         return []
-    if Exempt.ALL_OR_NONE in exempt:
-        return _store_in_chunks(queue, jobs, exempt & ~Exempt.ALL_OR_NONE | Exempt.BACKLOG)
     engine = queue.engine
     if engine.config.partition_backlog is not None and Exempt.BACKLOG not in exempt:
         check_backlog(engine, jobs)
-    if engine.config.rerun_finished_ids and Exempt.RERUN in exempt:
-        return _store_unknown(queue, jobs, on_commit, exempt & ~Exempt.RERUN | Exempt.BACKLOG)
-    if (batch := OPEN_BATCH.get()) is not None and batch.is_open:
-        return batch.add(queue, jobs)
-    insertion = Insertion(queue, jobs, declared, exempt)
-    if must_wait(engine, engine.config.enqueue_on_commit if on_commit is None else on_commit):
-        return insertion.run_after_commit()
-    return insertion.run()
+    if not (engine.config.rerun_finished_ids and Exempt.RERUN in exempt):
+        return _submit(queue, jobs, on_commit, exempt)
 
-
-def _store_in_chunks(queue: BaseQueue, jobs: Sequence[NewJob], exempt: Exempt) -> list[str]:
-    engine, config = queue.engine, queue.config
-    limits: dict[str, int] = {}
-
-    def read(keys: list[str]) -> dict[str, Declared]:
-        declared = read_declared(config, keys)
-        limits.update(read_limits(config, keys))
-        return dict.fromkeys(keys, declared)
-
+    # This engine would run a finished job's id again, so leave out the jobs that it knows.
     engine.lock_for_writing()
-    settings, unreadable = read_each(read, dict.fromkeys(job.partition_key for job in jobs))
-    full = compare_backlogs(engine, jobs, limits, current_job())
-    errors: dict[str, VTRRError] = unreadable | {error.partition_key: error for error in full}
+    known = engine.known(jobs)
+    new_ids = iter(_submit(queue, _unknown(jobs, known), on_commit, exempt))
+    _warn_of_conflicts(queue, jobs, known)
+    return [str(job_id or next(new_ids)) for job_id in known]
+
+
+def store_each(queue: BaseQueue, jobs: Sequence[NewJob]) -> list[str]:
+    """Store jobs in chunks. Raise one tenant's error only after storing the others' jobs."""
+    if not jobs:
+        return []
+    settings, errors = _check_tenants(queue, jobs)
+    accepted = [job for job in jobs if job.partition_key not in errors]
     ids: list[str] = []
-    for chunk in chunked([job for job in jobs if job.partition_key not in errors], CHUNK):
+    for chunk in chunked(accepted, CHUNK):
         declared = Declared.union([settings[job.partition_key] for job in chunk])
-        ids += store(queue, chunk, None, exempt, declared)
+        ids += _submit(queue, chunk, declared=declared)
     if error := next(iter(errors.values()), None):
         error.done = len(ids)
         error.add_note(f"Skipped tenants: {len(errors):,}. Enqueued jobs: {len(ids):,}.")
@@ -136,14 +125,41 @@ def _store_in_chunks(queue: BaseQueue, jobs: Sequence[NewJob], exempt: Exempt) -
     return ids
 
 
-def _store_unknown(
-    queue: BaseQueue, jobs: Sequence[NewJob], on_commit: bool | None, exempt: Exempt
-) -> list[str]:
+def _check_tenants(
+    queue: BaseQueue, jobs: Sequence[NewJob]
+) -> tuple[dict[str, Declared], dict[str, VTRRError]]:
+    """Return the tenants' settings, and an error for each whose jobs must be skipped."""
+    backlog_limits: dict[str, int] = {}
+
+    def read(keys: list[str]) -> dict[str, Declared]:
+        declared = read_declared(queue.config, keys)
+        backlog_limits.update(read_limits(queue.config, keys))
+        return dict.fromkeys(keys, declared)
+
     queue.engine.lock_for_writing()
-    known = queue.engine.known(jobs)
-    stored = iter(store(queue, _unknown(jobs, known), on_commit, exempt))
-    _warn_of_conflicts(queue, jobs, known)
-    return [str(job_id or next(stored)) for job_id in known]
+    settings, unreadable = read_each(read, dict.fromkeys(job.partition_key for job in jobs))
+    full = compare_backlogs(queue.engine, jobs, backlog_limits, current_job())
+    return settings, unreadable | {error.partition_key: error for error in full}
+
+
+def _submit(
+    queue: BaseQueue,
+    jobs: Sequence[NewJob],
+    on_commit: bool | None = None,
+    exempt: Exempt = Exempt.NOTHING,
+    declared: Declared | None = None,
+) -> list[str]:
+    """Insert accepted jobs when ``with batch()`` ends, after the commit, or now."""
+    if not jobs:
+        return []
+    if (batch := OPEN_BATCH.get()) is not None and batch.is_open:
+        return batch.add(queue, jobs)
+    insertion = Insertion(queue, jobs, declared, exempt)
+    if on_commit is None:
+        on_commit = insertion.engine.config.enqueue_on_commit
+    if must_wait(insertion.engine, on_commit):
+        return insertion.run_after_commit()
+    return insertion.run()
 
 
 def _unknown(jobs: Sequence[NewJob], known: Sequence[str | None]) -> list[NewJob]:
@@ -157,6 +173,8 @@ class Insertion:
     such as ``SHARES``, unless ``declared`` has their results. After :meth:`write`, ``ids`` has each
     job's id, or that of the job it duplicates. ``stored_ids`` is the same, except that a unique
     job's duplicate that is stored until the commit, and only merged then, appears with its own id.
+
+    With ``never_rerun``, :meth:`write` drops the jobs that ``RERUN_FINISHED_IDS`` would run again.
     """
 
     def __init__(
@@ -165,8 +183,14 @@ class Insertion:
         jobs: Sequence[NewJob],
         declared: Declared | None = None,
         exempt: Exempt = Exempt.NOTHING,
+        *,
+        never_rerun: bool = False,
     ) -> None:
-        self.queue, self.engine, self.jobs, self._exempt = queue, queue.engine, jobs, exempt
+        self.queue = queue
+        self.engine = queue.engine
+        self.jobs = jobs
+        self._exempt = exempt
+        self._never_rerun = never_rerun
         self._dispatcher = queue.dispatcher  # Fail now if Celery is missing.
         config = self.engine.config
         if declared is None and (config.shares is not None or config.has_plans):
@@ -211,7 +235,7 @@ class Insertion:
     def write(self) -> None:
         """Insert the jobs. A transaction that is retried calls this again."""
         engine, (shares, plans) = self.engine, self._declared
-        if self.jobs and engine.config.rerun_finished_ids and Exempt.RERUN in self._exempt:
+        if self.jobs and engine.config.rerun_finished_ids and self._never_rerun:
             self.jobs = _unknown(self.jobs, engine.known(self.jobs))
         has_unique = self._has_msg_ids and any(is_unique(job.msg_id) for job in self.jobs)
         if has_unique and not engine.has_unique_jobs:

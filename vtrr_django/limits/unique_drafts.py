@@ -33,6 +33,16 @@ class Drafts:
         self.__qualname__ = "Drafts"  # Django logs it after an error.
         after_commit_once(str(engine.transaction_alias), engine, self)
 
+    def add_new(self, draft_id: str) -> None:
+        """Record a draft whose own id was returned, because no other job has its key."""
+        self.ids[draft_id] = True
+
+    def add_duplicate(self, draft_id: str, partition_key: str) -> None:
+        """Record a draft for which the id of an existing job was returned."""
+        if draft_id not in self.ids:
+            self.ids[draft_id] = False
+            self.repeats[partition_key] += 1
+
     def __call__(self) -> None:
         self._settle(self._engine, self.ids)
 

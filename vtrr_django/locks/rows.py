@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import MAX_KEYS, MAX_UNION, Cursor, placeholders
@@ -31,6 +31,17 @@ _FIRST_READ: Final = 10
 _COLUMNS = ", ".join(Request._fields)
 _TABLE = Table(LOCK, [name for name in Request._fields if name != "seq"], key="permit")
 _BY_JOB = Lookup(LOCK, "id", _COLUMNS)
+
+
+class _Expression(NamedTuple):
+    """The SQL for a column's new value, and its parameters."""
+
+    sql: str
+    params: Sequence[Any] = ()
+
+
+def _now(cursor: Cursor) -> _Expression:
+    return _Expression(cursor.dialect.clock, cursor.dialect.clock_params())
 
 
 def add(cursor: Cursor, engine: Engine, requests: Sequence[NewRequest]) -> None:
@@ -59,8 +70,7 @@ def end_delays(cursor: Cursor, last: Request) -> None:
 
 def make_due(cursor: Cursor, requests: Collection[Request]) -> None:
     """Move the due time of delayed requests to now."""
-    assignments, params = f", due_at = {cursor.dialect.clock}", cursor.dialect.clock_params()
-    move(cursor, requests, Stage.DELAYED, Stage.DELAYED, assignments, params=params)
+    move(cursor, requests, Stage.DELAYED, Stage.DELAYED, due_at=_now(cursor))
 
 
 def of_jobs(cursor: Cursor, queue: str, ids: Iterable[str]) -> list[Request]:
@@ -116,7 +126,7 @@ def top_priorities(cursor: Cursor, holders: Sequence[Request]) -> dict[str, int]
 
 def record_priority(cursor: Cursor, holders: Collection[Request], priority: int) -> None:
     """Record that these jobs have been lent a priority."""
-    move(cursor, holders, Stage.HOLDING, Stage.HOLDING, f", priority = {priority:d}")
+    move(cursor, holders, Stage.HOLDING, Stage.HOLDING, priority=_Expression(f"{priority:d}"))
 
 
 def digests_after(cursor: Cursor, queue: str, stage: Stage, after: str) -> list[str]:
@@ -152,15 +162,20 @@ def move(
     requests: Collection[Request],
     before: int,
     after: Stage,
-    assignments: str = "",
-    *,
-    params: Sequence[Any] = (),
+    **columns: _Expression,
 ) -> bool:
-    """Change the stage of the requests that are still at ``before``. Return whether all were."""
+    """Change the stage and ``columns`` of the requests that are still at the stage ``before``.
+
+    Return whether all were. Passing the same stage twice checks that, and locks the rows.
+    """
+    values = {"stage": _Expression(f"{after:d}"), **columns}
+    assignments = ", ".join(f"{column} = {value.sql}" for column, value in values.items())
+    params = [param for value in values.values() for param in value.params]
     count = 0
     for chunk in _chunks(cursor, requests):
+        # "+ 0" keeps the planner from the indexes on stage, so that it uses the primary key.
         count += cursor.run(
-            f"UPDATE {LOCK}{cursor.dialect.hint('PRIMARY')} SET stage = {after:d}{assignments} "
+            f"UPDATE {LOCK}{cursor.dialect.hint('PRIMARY')} SET {assignments} "
             f"WHERE seq IN ({list_seqs(one.seq for one in chunk)}) AND stage + 0 = {before:d}",
             params,
         )
@@ -174,24 +189,24 @@ def _chunks(cursor: Cursor, requests: Iterable[Request]) -> Iterable[Sequence[Re
 
 def grant(cursor: Cursor, permits: dict[Request, int]) -> bool:
     """Give waiting requests their permits. Raise IntegrityError if one of those is taken."""
-    dialect = cursor.dialect
+    now = _now(cursor)
     for chunk in _chunks(cursor, permits):
         cases = " ".join(f"WHEN {request.seq:d} THEN %s" for request in chunk)
-        assignments = f", permit = CASE seq {cases} END, changed_at = {dialect.clock}"
-        params = [*(f"{one.digest}/{permits[one]}" for one in chunk), *dialect.clock_params()]
-        if not move(cursor, chunk, Stage.WAITING, Stage.HOLDING, assignments, params=params):
+        names = [f"{request.digest}/{permits[request]}" for request in chunk]
+        permit = _Expression(f"CASE seq {cases} END", names)
+        if not move(cursor, chunk, Stage.WAITING, Stage.HOLDING, permit=permit, changed_at=now):
             return False
     return True
 
 
 def start(cursor: Cursor, request: Request, token: str) -> bool:
     """Record the lease under which a holder starts. Return False if the request has changed."""
-    return move(cursor, [request], request.stage, Stage.HOLDING, ", token = %s", params=[token])
+    return move(cursor, [request], request.stage, Stage.HOLDING, token=_Expression("%s", [token]))
 
 
 def keep_waiting(cursor: Cursor, request: Request) -> bool:
     """Confirm that a job must wait. Return False if its request has changed."""
-    return move(cursor, [request], request.stage, Stage.WAITING, ", permit = NULL")
+    return move(cursor, [request], request.stage, Stage.WAITING, permit=_Expression("NULL"))
 
 
 def delete(cursor: Cursor, requests: Iterable[Request], stage: Stage | None = None) -> int:

@@ -11,7 +11,7 @@ from asgiref.sync import sync_to_async
 
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.core.enqueue import Exempt, enqueue
+from vtrr_django.core.enqueue import enqueue, store_each
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome
@@ -123,7 +123,8 @@ class Queue(ControlledQueue, FinishMixin):
             StoreUnavailable: The database or Redis is unavailable. Earlier chunks were stored.
         """
         named = [{**item, "task": name, "partition_key": key} for key, item in items]
-        return enqueue(self, named, exempt=Exempt.ALL_OR_NONE)
+        with self.build(named) as jobs:
+            return store_each(self, jobs)
 
     # Schedules
 

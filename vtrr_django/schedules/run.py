@@ -135,7 +135,7 @@ class ScheduleRun:
             names = (self.schedule.name, pluralize(len(full), "tenant"))
             logger.warning("Schedule %s skipped %s. %s", *names, errors[0], extra=self._extra)
         jobs = [job for job in jobs if job.partition_key not in full]
-        return Insertion(self.schedule.queue, jobs, exempt=Exempt.RERUN | Exempt.SETTINGS)
+        return Insertion(self.schedule.queue, jobs, exempt=Exempt.SETTINGS, never_rerun=True)
 
     def _log_error(self, error: BaseException) -> None:
         names = (self.schedule.name, self.schedule.queue.name, error_text.reason(error))

@@ -23,6 +23,7 @@ from vtrr_django.execution.logs import logger
 from vtrr_django.execution.summary import WorkerSummary
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.channel import Assignment, Death
+from vtrr_django.worker.exits import Exit, Verdict
 from vtrr_django.worker.frozen import FrozenProcesses
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.isolation import Isolation
@@ -353,36 +354,57 @@ class Parent:
         if (process.ready or process.alone) and (process.stuck or not process.done):
             self._deaths.append(death)
         if not process.done:
-            self._replace(process, status, len(death.interrupted) - len(process.stuck))
+            self._on_crash(process, status, len(death.interrupted) - len(process.stuck))
 
-    def _replace(self, process: WatchedProcess, status: int, running: int) -> None:
-        """Replace a process that died with ``running`` jobs, or stop if the command has failed."""
+    def _on_crash(self, process: WatchedProcess, status: int, running: int) -> None:
+        """Handle the unexpected end of a process that had ``running`` jobs.
+
+        A negative ``status`` is the number of the signal that killed it.
+        """
         place = self._vacate(process)
         self._counts.update(jobs=running, died=running)
-        if not process.ready and self._loaded and not self._stopping:
+        if self._stopping:
+            return
+        if self._loaded and not process.ready:
             logger.error("Worker process %s %s while starting.", process.pid, describe_exit(status))
             self._alone_from = time.monotonic() + IN_PLACE_SECONDS
-        if self._stopping or (place is None and -status not in self._signals.forwarded):
-            return
-        is_blocked = place is not None and place.overlaps and not process.ready and status >= 0
-        is_last = len(self._places) == 1 and not self._processes and not is_blocked
-        is_fatal = not self._loaded or (is_last and status >= 0 and not running)
-        if is_fatal or -status in self._signals.forwarded:
-            self._status = status if status >= 0 else 128 - status
-            self._stop()
-        elif self._on_hold and not process.ready and status >= 0:
-            self._must_fork = True
-            self._stop()
-        elif place and is_blocked:
-            logger.warning(
-                "If the project binds a port or takes a lock, no new jobs will start until the "
-                "older processes have ended. To avoid that, use --start-method=fork."
+        if -status in self._signals.forwarded:  # That signal was meant for the whole command.
+            self._fail(status)
+        elif place is not None:  # Otherwise, it was an extra process or had been replaced.
+            ended = Exit(
+                was_killed=status < 0,
+                was_ready=process.ready,
+                had_jobs=bool(running),
+                started_beside_older=place.overlaps,
+                was_last=len(self._places) == 1 and not self._processes,
+                any_was_ready=self._loaded,
+                may_fork=self._on_hold,
             )
-            place.start_at = time.monotonic() + OVERLAP_RETRY_SECONDS
-        elif place and running:
-            place.start_at = 0.0
-        elif place:
-            place.count_crash(burst=self._options.burst)
+            self._replace(place, ended.verdict(), status)
+
+    def _replace(self, place: Place, verdict: Verdict, status: int) -> None:
+        """Schedule the next process of an empty place, or stop the worker."""
+        match verdict:
+            case Verdict.FATAL:
+                self._fail(status)
+            case Verdict.MUST_FORK:
+                self._must_fork = True
+                self._stop()
+            case Verdict.BLOCKED:
+                logger.warning(
+                    "If the project binds a port or takes a lock, no new jobs will start until the "
+                    "older processes have ended. To avoid that, use --start-method=fork."
+                )
+                place.start_at = time.monotonic() + OVERLAP_RETRY_SECONDS
+            case Verdict.DURING_JOB:
+                place.start_at = 0.0
+            case Verdict.WITHOUT_JOB:
+                place.count_crash(burst=self._options.burst)
+
+    def _fail(self, status: int) -> None:
+        """Stop the worker, and exit with a process's status in the form that a shell reports."""
+        self._status = status if status >= 0 else 128 - status
+        self._stop()
 
     def _kill_all(self) -> None:
         for process in self._processes.values():

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 from uuid import uuid4
 
 from django.db import connections
@@ -20,6 +20,7 @@ from vtrr_django.core.unique.merging import join, settle
 from vtrr_django.db.store import in_transaction, is_manual
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.merging import StoredJob
 from vtrr_django.domain.job.unique_keys import draft_key, is_unique, next_key
 from vtrr_django.engines.base import Engine
 from vtrr_django.limits.unique_drafts import Drafts, duplicates, needs_drafts, open_drafts
@@ -41,35 +42,91 @@ def store_requests(
     return _store_drafts(engine, jobs, shares)
 
 
+class _Key(NamedTuple):
+    """What the store holds for one unique key.
+
+    Attributes:
+        temporary: The ``msg_id`` that this transaction's draft has until the commit.
+        holder: The job outside this transaction into which that draft will probably be merged.
+        draft: The draft, if an earlier call has stored it.
+    """
+
+    temporary: str
+    holder: StoredJob | None
+    draft: StoredJob | None
+
+
 def _store_drafts(
     engine: Engine, jobs: Sequence[NewJob], shares: Mapping[str, float]
 ) -> tuple[list[str], list[str]]:
+    """Store unique jobs under temporary keys, and predict the ids that they have after the commit.
+
+    The other jobs are stored as they are. The result is that of :func:`store_requests`.
+    """
     drafts = open_drafts(engine) or Drafts(engine, settle)
+    keys = _find_keys(engine, jobs, drafts.name)
+    if known_ids := _ids_if_already_drafted(jobs, keys):
+        return known_ids
+
+    # A job whose own id is already stored is a duplicate of that job, and becomes no draft.
+    by_id = [job._replace(msg_id=None) for job in jobs if job.given_id and job.msg_id in keys]
+    taken_ids = set(engine.duplicates(by_id))
+    stored_ids = _store_or_join(engine, [_as_draft(job, keys) for job in jobs], shares)
+
+    predicted_ids = []
+    for job, stored_id in zip(jobs, stored_ids, strict=True):
+        key = keys.get(job.msg_id)
+        if key is None or job.id in taken_ids:
+            predicted_ids.append(stored_id)
+        elif key.holder is None:
+            drafts.add_new(stored_id)
+            predicted_ids.append(stored_id)
+        else:
+            drafts.add_duplicate(stored_id, job.partition_key)
+            predicted_ids.append(key.holder.id)
+    return predicted_ids, stored_ids
+
+
+def _find_keys(engine: Engine, jobs: Sequence[NewJob], suffix: str) -> dict[str | None, _Key]:
+    """Look up the unique jobs' keys. This transaction's temporary keys end with ``suffix``."""
     keys = {str(job.msg_id) for job in jobs if is_unique(job.msg_id)}
-    own = {key: draft_key(key, drafts.name) for key in keys}
-    found = engine.read_jobs(msg_ids=[*keys, *map(next_key, keys), *own.values()])
-    holders = {job.msg_id: job for job in found if not job.is_closed}
-    existing = {key: holders.get(key) or holders.get(next_key(key)) for key in keys}
-    if is_manual(connections[str(engine.transaction_alias)]):  # Its drafts may be committed.
-        name = uuid4().hex
-        for key in [key for key in keys if own[key] in holders]:
-            existing[key], own[key] = existing[key] or holders[own[key]], draft_key(key, name)
-    elif len(jobs) == 1 and not jobs[0].given_id:  # An import repeats such a call for each row.
-        [key] = keys
-        if (earlier := holders.get(own[key])) and earlier.covers(jobs[0]):
-            return [(existing[key] or earlier).id], [earlier.id]
-    given = [job._replace(msg_id=None) for job in jobs if job.given_id and job.msg_id in keys]
-    repeated = set(engine.duplicates(given))
-    new = [job._replace(msg_id=own.get(str(job.msg_id), job.msg_id)) for job in jobs]
-    stored = _store_or_join(engine, new, shares)
-    ids = list(stored)
-    for index, job in enumerate(jobs):
-        if job.msg_id in keys and job.id not in repeated:
-            draft, other = stored[index], existing[str(job.msg_id)]
-            drafts.repeats[job.partition_key] += other is not None and draft not in drafts.ids
-            drafts.ids[draft] = other is None or drafts.ids.get(draft, False)
-            ids[index] = draft if other is None else other.id
-    return ids, stored
+    temporary = {key: draft_key(key, suffix) for key in keys}
+    stored = engine.read_jobs(msg_ids=[*keys, *map(next_key, keys), *temporary.values()])
+    joinable = {job.msg_id: job for job in stored if not job.is_closed}
+    commits_manually = is_manual(connections[str(engine.transaction_alias)])
+    new_suffix = uuid4().hex
+
+    found: dict[str | None, _Key] = {}
+    for key in keys:
+        holder = joinable.get(key) or joinable.get(next_key(key))
+        draft = joinable.get(temporary[key])
+        if draft and commits_manually:
+            # We don't see such commits, so the draft may be that of an earlier transaction.
+            found[key] = _Key(draft_key(key, new_suffix), holder or draft, None)
+        else:
+            found[key] = _Key(temporary[key], holder, draft)
+    return found
+
+
+def _ids_if_already_drafted(
+    jobs: Sequence[NewJob], keys: Mapping[str | None, _Key]
+) -> tuple[list[str], list[str]] | None:
+    """Return both kinds of ids for a single request that would not change an earlier draft.
+
+    This saves queries for an import that repeats the same call for each of its rows.
+    """
+    job = jobs[0]
+    if len(jobs) > 1 or job.given_id:
+        return None
+    key = keys[job.msg_id]
+    if key.draft is None or not key.draft.covers(job):
+        return None
+    return [(key.holder or key.draft).id], [key.draft.id]
+
+
+def _as_draft(job: NewJob, keys: Mapping[str | None, _Key]) -> NewJob:
+    key = keys.get(job.msg_id)
+    return job if key is None else job._replace(msg_id=key.temporary)
 
 
 def _store_or_join(

@@ -25,9 +25,9 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.procedures import Declined
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import record_partition_locks
-from vtrr_django.domain.leasing.fairness import after_release
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import MAX_REFILL, MAX_WAIT, Rate
+from vtrr_django.engines.sql.eligibility import Eligibility
 from vtrr_django.engines.sql.finish import FinishResult
 from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import Lookup
@@ -239,42 +239,51 @@ class Partitions:
         shares: Mapping[str, float],
         refunds: Mapping[str, int],
     ) -> _Changes:
+        """Lock these partitions, and save whether each can be leased from, and its next job.
+
+        ``refunds`` has the weights of released jobs, which are taken off the virtual times.
+        """
         rows, changes = self._lock(cursor, keys, shares)
+        found = self._read_eligibility(cursor, rows, changes)
+        if self.config.cost == "runtime":
+            recount(cursor, self.name, [row for row in rows if row.held_slots])
+        changes.activated = [key for key, one in found.items() if one.is_activated]
+        changes.deactivated = [key for key, one in found.items() if one.is_deactivated]
+
+        queue_time = 0.0
+        if changes.activated:  # The others don't need this query.
+            queue_time = current_virtual_time(cursor, self.name, changes.period)
+        updates = [one.update(queue_time, refunds.get(key)) for key, one in found.items()]
+        with self.stuck.creating(changes.created):
+            save_or_create(cursor, self.name, rows, updates)
+        return changes
+
+    def _read_eligibility(
+        self, cursor: Cursor, rows: list[PartitionRow], changes: _Changes
+    ) -> dict[str, Eligibility]:
+        """Read the next job of each locked partition, and whether a limit holds it back."""
         heads = self._heads(cursor, [row.partition_key for row in rows if not row.paused])
+        full = self._full(cursor, rows, heads)
+        with_jobs = [row for row in rows if row.partition_key in heads]
+        blocked = self._blocked(cursor, with_jobs, changes)
+        found = {}
+        for row in rows:
+            key = row.partition_key
+            found[key] = Eligibility(
+                row, changes.period, heads.get(key), key in full, blocked.get(key)
+            )
+        return found
+
+    def _full(self, cursor: Cursor, rows: list[PartitionRow], waiting: Collection[str]) -> set[str]:
+        """Return the partitions at their concurrency limit. Only ``waiting`` ones are counted."""
         limits = {
             row.partition_key: limit
             for row in rows
             if (limit := row.effective_limit(self.config)) is not None
         }
         self.seen_limit |= bool(limits)
-        leased = leased_counts(cursor, self.name, [key for key in limits if key in heads])
-        blocked = self._blocked(
-            cursor, [row for row in rows if row.partition_key in heads], changes
-        )
-        if self.config.cost == "runtime":
-            recount(cursor, self.name, [row for row in rows if row.held_slots])
-        current: float | None = None
-        updates = []
-        for row in rows:
-            key, stale = row.partition_key, row.period != changes.period
-            if stale:
-                row.virtual_time = row.leased_tag = 0.0
-            full = key in limits and leased.get(key, 0) >= limits[key]
-            eligible = key in heads and not full and key not in blocked
-            if eligible and (stale or not row.eligible):
-                changes.activated.append(key)
-                current = current or current_virtual_time(cursor, self.name, changes.period)
-                row.virtual_time = max(row.virtual_time, current)  # The next job's start tag.
-            elif not eligible and key not in blocked and (row.eligible or full):
-                # A job may have finished since the count, without seeing at_limit set.
-                changes.deactivated.append(key)
-            if key in refunds:
-                share = row.effective_share
-                row.virtual_time = after_release(row.virtual_time, refunds[key], share)
-            updates.append(row.update(heads.get(key), full, changes.period, blocked.get(key)))
-        with self.stuck.creating(changes.created):
-            save_or_create(cursor, self.name, rows, updates)
-        return changes
+        leased = leased_counts(cursor, self.name, [key for key in limits if key in waiting])
+        return {key for key, limit in limits.items() if leased.get(key, 0) >= limit}
 
     def _blocked(
         self, cursor: Cursor, rows: list[PartitionRow], changes: _Changes

@@ -131,6 +131,27 @@ BEGIN
     RETURN refunded;
 END $$;
 
+-- Take the weights of released jobs off their locked partitions' virtual times. The arrays have an
+-- element for each job.
+CREATE FUNCTION vtrr_v_refund_weights(name text, keys text[], weights int[])
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    refund record;
+BEGIN
+    FOR refund IN
+        SELECT p.id, weight FROM (
+            SELECT key, sum(one) AS weight FROM unnest(keys, weights) u (key, one) GROUP BY key
+        ) refunds, LATERAL (
+            SELECT id FROM vtrr_django_partition
+            WHERE queue = name AND partition_key BETWEEN key AND key ORDER BY partition_key
+        ) p
+    LOOP
+        UPDATE vtrr_django_partition
+        SET virtual_time = virtual_time - refund.weight / COALESCE(share, declared_share)
+        WHERE id = refund.id;
+    END LOOP;
+END $$;
+
 -- Save the outcomes whose tokens are valid, and update their partitions. Rows are locked in this
 -- order: jobs by id, the queue if it counts slots or has a LIMIT, and partitions by key.
 --
@@ -246,18 +267,6 @@ BEGIN
         locks_partitions := true;
     END IF;
     IF released IS NOT NULL THEN
-        FOR job IN
-            SELECT p.id, weight FROM (
-                SELECT key, sum(one) AS weight FROM unnest(released, weights) u (key, one)
-                GROUP BY key
-            ) refunds, LATERAL (
-                SELECT id FROM vtrr_django_partition
-                WHERE queue = name AND partition_key BETWEEN key AND key ORDER BY partition_key
-            ) p
-        LOOP
-            UPDATE vtrr_django_partition
-            SET virtual_time = virtual_time - job.weight / COALESCE(share, declared_share)
-            WHERE id = job.id;
-        END LOOP;
+        PERFORM vtrr_v_refund_weights(name, released, weights);
     END IF;
 END $$;
