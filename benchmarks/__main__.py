@@ -95,7 +95,13 @@ def main() -> int:
             print(f"{store}: {name} ...", flush=True)
             played = Replay(options.trace, options.every, options.slots, options.speed)
             bench = Bench(
-                store, options.scale, options.rounds, options.only, played, options.baseline
+                store,
+                options.scale,
+                options.rounds,
+                options.only,
+                played,
+                options.baseline,
+                options.cost,
             )
             try:
                 results += [(store, result) for result in measure(bench)]
@@ -136,11 +142,17 @@ def _parse() -> argparse.Namespace:
     )
     parser.add_argument("--rounds", type=int, default=5, help="repetitions (default: 5)")
     parser.add_argument(
+        "--cost",
+        choices=["weight", "runtime"],
+        default="weight",
+        help="the COST, wherever a benchmark doesn't compare both (default: weight)",
+    )
+    parser.add_argument(
         "--only",
         default="",
         help="use only the parts of pages, rates, tokens, neighbors, batches, latency, replay, "
-        "shares, fleet or snapshot, or the peers of throughput and locks, with this in their "
-        "names; make_fair limits waits to Celery with and without make_fair()",
+        "shares, fleet or snapshot, or the peers of throughput, waits and locks, with this in "
+        "their names; make_fair limits waits to Celery with and without make_fair()",
     )
     parser.add_argument(
         "--baseline",

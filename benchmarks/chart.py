@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from itertools import cycle
 from typing import NamedTuple
 
 WIDTH, HEIGHT = 800, 380
@@ -103,7 +104,7 @@ def draw(points: Sequence[Point]) -> str:
         parts.append(_text(LEFT - 14, y(seconds) + 4, label, 'text-anchor="end"'))
     parts += [_text(x(backlog), BOTTOM + 22, f"{backlog:,}", _MIDDLE) for backlog in backlogs]
     ours = {"vtrr-django": iter(OUR_COLORS), FAIR_CELERY: iter(FAIR_CELERY_COLORS)}
-    theirs = iter(PEER_COLORS)
+    theirs = cycle(PEER_COLORS)
     legend = RIGHT + 35
     for row, ((library, store), line) in enumerate(lines.items()):
         color = next(ours.get(library, theirs))

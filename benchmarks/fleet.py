@@ -59,7 +59,7 @@ def measure(bench: Bench) -> Iterator[Result]:
         "RESERVE": runtime | {"RESERVE": 1, "MAX_CONCURRENCY": slots},
         "LIMIT": runtime | {"LIMIT": slots},
     }
-    weight = Library('"weight"', "fleet")
+    weight = Library('"weight"', "fleet", {"default": {"COST": "weight"}})
     sides = [
         Library(name, "fleet", {"default": queue})
         for name, queue in variants.items()

@@ -15,7 +15,7 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
@@ -144,6 +144,7 @@ class Bench:
     only: str
     replay: Replay
     baseline: Path | None = None
+    cost: str = "weight"
 
     def size(self, full: int, step: int = 1, least: int = 1) -> int:
         """Apply ``--scale`` to a count, and round it to a multiple of ``step``."""
@@ -158,7 +159,8 @@ class Bench:
             deployments = {}
             for number, library in enumerate(libraries):
                 url = server.url(number) if server and library in on_redis else None
-                deployments[library] = Deployment(library, self.store, url, stack)
+                with_cost = replace(library, settings={"COST": self.cost, **library.settings})
+                deployments[library] = Deployment(with_cost, self.store, url, stack)
             yield deployments
 
     @contextlib.contextmanager

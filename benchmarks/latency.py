@@ -9,18 +9,18 @@ from statistics import median
 
 from benchmarks.harness import Bench, Deployment, Library, Measurements
 from benchmarks.results import Result, compare, rate
-from benchmarks.workers import AWA, PGQUEUER, VTRR
+from benchmarks.workers import AWA, PGQUEUER, WEIGHT
 from tests.relay import Relay
 
 DELAYS = (0, 2, 20)
 WORKERS = (1, 2, 4)
 SLOTS, JOB_SECONDS = 8, 0.05
 
-_RATED = Library("RATE", "vtrr", {"default": {"RATE": "10000/s"}})
+_RATED = Library("RATE", "vtrr", {"default": {"COST": "weight", "RATE": "10000/s"}})
 _MEASURED = Library("runtime", "vtrr", {"default": {"COST": "runtime"}})
 _CASES = {
-    "one tenant": (VTRR, 1),
-    "fifty tenants": (VTRR, 50),
+    "one tenant": (WEIGHT, 1),
+    "fifty tenants": (WEIGHT, 50),
     "one tenant under a RATE": (_RATED, 1),
     'fifty tenants by "runtime"': (_MEASURED, 50),
 }

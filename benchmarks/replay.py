@@ -20,8 +20,8 @@ GENERATED_SECONDS = 6 * 3600
 SETTINGS: dict[str, dict[str, Any]] = {
     '"runtime", RESERVE=1': {"COST": "runtime", "RESERVE": 1},
     '"runtime"': {"COST": "runtime"},
-    '"weight", RESERVE=1': {"RESERVE": 1},
-    '"weight"': {},
+    '"weight", RESERVE=1': {"COST": "weight", "RESERVE": 1},
+    '"weight"': {"COST": "weight"},
 }
 
 _STAGGER = 2.0

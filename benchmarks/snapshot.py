@@ -7,9 +7,9 @@ from functools import partial
 
 from benchmarks.harness import REPORT_EVERY, Bench, Deployment, Measurements, per_second
 from benchmarks.results import Result, compare, rate
-from benchmarks.workers import RUNTIME, VTRR
+from benchmarks.workers import RUNTIME, WEIGHT
 
-CASES = {"one tenant": (VTRR, 1), "ten tenants": (VTRR, 10), "ten with runtime": (RUNTIME, 10)}
+CASES = {"one tenant": (WEIGHT, 1), "ten tenants": (WEIGHT, 10), "ten with runtime": (RUNTIME, 10)}
 
 
 def measure(bench: Bench) -> Iterator[Result]:

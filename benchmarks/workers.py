@@ -8,7 +8,7 @@ import signal
 import sys
 import time
 from collections.abc import Iterator
-from itertools import accumulate
+from itertools import accumulate, product
 from statistics import median
 
 import django
@@ -19,6 +19,7 @@ from benchmarks.harness import REPORT_EVERY, Bench, Deployment, Library, Measure
 from benchmarks.results import BenchmarkFailed, Result, compare, megabytes, milliseconds, p99, rate
 
 VTRR = Library("vtrr-django", "vtrr")
+WEIGHT = Library('COST="weight"', "vtrr", {"default": {"COST": "weight"}})
 RUNTIME = Library('COST="runtime"', "vtrr", {"default": {"COST": "runtime"}})
 HUEY = Library("Huey", "huey", is_peer=True)
 PROCRASTINATE = Library("Procrastinate", "procrastinate", is_peer=True)
@@ -62,13 +63,14 @@ def throughput(bench: Bench) -> Iterator[Result]:
     peers = [peer for peer in PEERS[bench.store] if bench.only in peer.name]
     if bench.baseline:
         peers.append(Library("baseline", "vtrr", checkout=str(bench.baseline.resolve())))
-    runs = bench.measure([RUNTIME, VTRR, *peers], run)
-    for peer in peers:
-        ours, measured, theirs = runs[VTRR], runs[RUNTIME], runs[peer]
-        yield compare("enqueue one job", rate, ours["enqueue"], peer.name, theirs["enqueue"])
-        yield compare("run no-op jobs", rate, ours["run"], peer.name, theirs["run"])
-        yield compare(f"the same, {RUNTIME.name}", rate, measured["run"], peer.name, theirs["run"])
-        yield compare("worker memory", megabytes, ours["MB"], peer.name, theirs["MB"])
+    runs = bench.measure([RUNTIME, WEIGHT, *peers], run)
+    for peer, side in product(peers, [RUNTIME, WEIGHT]):
+        for what, key, unit in (
+            ("enqueue one job", "enqueue", rate),
+            ("run no-op jobs", "run", rate),
+            ("worker memory", "MB", megabytes),
+        ):
+            yield compare(f"{what}, {side.name}", unit, runs[side][key], peer.name, runs[peer][key])
 
 
 def pickup(bench: Bench) -> Iterator[Result]:
@@ -118,6 +120,8 @@ def waits(bench: Bench) -> Iterator[Result]:
         libraries.append(FAIR_CELERY)
     if bench.only == "make_fair":
         libraries = [library for library in libraries if library.has_broker]
+    else:
+        libraries = [one for one in libraries if one is VTRR or bench.only in one.name]
     with bench.deploy_all(libraries) as deployments:
         for backlog in map(bench.size, (1000, 10_000, 100_000)):
             points = {
