@@ -2,6 +2,9 @@
 
 Arguments are already validated. Engines don't log or send signals, and they don't expose
 connections, keys or querysets.
+
+Custom engines rely on the members that docs/reference/api.md lists. Any other is internal, and
+needs a default with which those engines keep working.
 """
 
 from __future__ import annotations
@@ -57,7 +60,7 @@ NO_SHARES: Final[Mapping[str, float]] = {}
 
 
 class Engine(ABC):
-    """One queue in one store.
+    """One queue in one store. ``name`` is the queue's name, and ``config`` has its settings.
 
     Every method raises :class:`~vtrr_django.exceptions.StoreUnavailable` if the store is
     unreachable or still busy after the engine's own retries. If repeating a write cannot help

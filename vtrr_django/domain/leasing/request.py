@@ -28,6 +28,8 @@ class LeaseRequest:
     """A request to save the ``outcomes`` of finished jobs, and then lease up to ``count`` jobs.
 
     Attributes:
+        worker_id: The name to store with each new lease.
+        lease_seconds: How long the new leases last.
         prefetches: How many jobs each free slot wants. If it is empty, each job has its own slot.
         capacity: The worker's slots. ``LocalSource`` adds the other workers' slots before it calls
             the engine. With 0, no slot is kept free for ``RESERVE``.
@@ -75,6 +77,7 @@ class LeaseReply:
 
     Attributes:
         accepted: For each outcome, whether it was saved. False means that its lease was lost.
+        jobs: The leased jobs, in fair order.
         wait: When a rate or throttle lets the next job start, if one is holding jobs back.
         busy_slots: The slots in use by all workers, if the engine counted them for ``RESERVE``.
         is_costly: Each request slows down the later ones, so fewer and larger ones are better.
