@@ -126,6 +126,24 @@ def test_a_job_that_needs_an_unsaved_object_keeps_its_slot(queue, caplog, make, 
     assert caplog.text.count("of 'call' cannot be saved") == (value != 402)
 
 
+@pytest.mark.parametrize(
+    ("make", "read", "yields"),
+    [(http_error, text_of, False), (lambda: OSError("Funds"), str, True)],
+)
+def test_a_gathered_exception_keeps_the_slot_unless_it_is_saved_whole(queue, make, read, yields):
+    seen, fail = [], fails(error=make())
+
+    async def task(self):
+        [error] = await asyncio.gather(self.astep("call", fail), return_exceptions=True)
+        seen.append(read(error))
+        async for _ in self.aiterate("long", range(3)):
+            pass
+
+    job = run(queue, task)
+    assert (job.status, set(seen)) == ("completed", {"Funds"}), job.reason
+    assert (len(seen) > 1) == yields
+
+
 @pytest.mark.parametrize("decides_in_a_step", [False, True])
 def test_a_run_that_bypasses_saved_steps_logs_a_warning(queue, caplog, decides_in_a_step):
     pending = [1]

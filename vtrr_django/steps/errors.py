@@ -9,6 +9,7 @@ from pkgutil import resolve_name
 from types import FrameType, FunctionType
 from typing import Any, Final, NoReturn
 
+from vtrr_django.domain.job.steps import StepMethods
 from vtrr_django.domain.values import simplify
 from vtrr_django.steps.codec import StepCodec, Unsupported
 from vtrr_django.steps.records import Saved, Snapshots, refuse
@@ -161,6 +162,9 @@ class Raised:
         names = _names_in(traceback.tb_frame) if traceback else set()
         if not self.saved.value or names & {"__cause__", "__context__"}:
             return False
+        if traceback and traceback.tb_frame.f_code is StepMethods.astep.__code__:
+            # It is the result of an asyncio task, as in gather(), so any code may read it.
+            return not self._codec.replaced
         # An exception can pass unknown attributes on to an object, as urllib's does with read().
         values = {name for name, one in vars(self.error).items() if not callable(one)}
         unknown = names - values - set(dir(type(self.error)))
