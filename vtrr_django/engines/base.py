@@ -156,8 +156,8 @@ class Engine(ABC):
 
         A job is skipped, and the existing id returned, if a live or finished job has its
         ``msg_id``, or has its ``given_id`` and the same task, partition and payload. If a different
-        job has the id, this raises ``DuplicateJobError``. Return a match by ``msg_id`` as a
-        ``MatchedId``, so that the queue can warn if it belongs to another tenant or task.
+        job has the id, this raises ``DuplicateJobError``. Return a match by ``msg_id`` from
+        ``MatchedId.of()``, so that the queue can warn if it belongs to another tenant or task.
 
         With ``rerun_finished_ids``, the id of a finished job can be used again. The history keeps
         the earlier run until the new one finishes and replaces it.
@@ -248,12 +248,19 @@ class Engine(ABC):
 
         This first makes a limited number of due scheduled jobs ready, and reclaims expired leases.
         One partition's due jobs must not keep another's from becoming ready.
+
+        Give each job the ``args``, ``kwargs``, ``options`` and ``metadata`` of its JSON payload.
         Use ``new_token()`` and ``with_wait()`` of ``domain.leasing.released`` for tokens and waits.
         """
 
     @abstractmethod
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
-        """End leases as the outcomes specify. Return False for each lost lease; apply the rest."""
+        """End leases as the outcomes specify. Return False for each lost lease; apply the rest.
+
+        ``ACK`` completes the job, and ``FAIL`` keeps it as a failed job. ``RETRY`` and ``SNOOZE``
+        make it due after ``delay``, and ``RETRY`` also adds one to its ``delivery_count``.
+        ``RELEASE`` makes it ready in its former place.
+        """
 
     def finish_and_lease(
         self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float

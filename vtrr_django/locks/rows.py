@@ -166,7 +166,8 @@ def move(
 ) -> bool:
     """Change the stage and ``columns`` of the requests that are still at the stage ``before``.
 
-    Return whether all were. Passing the same stage twice checks that, and locks the rows.
+    Return whether all were. If only some were, those are changed anyway. Passing the same stage
+    twice locks the rows, and checks that they still have it.
     """
     values = {"stage": _Expression(f"{after:d}"), **columns}
     assignments = ", ".join(f"{column} = {value.sql}" for column, value in values.items())

@@ -54,5 +54,6 @@ class Exit:
         if self.had_jobs:
             return Verdict.DURING_JOB
         if self.was_last and not self.was_killed:
+            # The worker itself has given up, so its service manager must see that.
             return Verdict.FATAL
         return Verdict.WITHOUT_JOB

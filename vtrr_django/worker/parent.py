@@ -367,6 +367,7 @@ class Parent:
             return
         if self._loaded and not process.ready:
             logger.error("Worker process %s %s while starting.", process.pid, describe_exit(status))
+            # A process for running a suspect alone would not start either.
             self._alone_from = time.monotonic() + IN_PLACE_SECONDS
         if -status in self._signals.forwarded:  # That signal was meant for the whole command.
             self._fail(status)

@@ -47,12 +47,12 @@ class _Key(NamedTuple):
 
     Attributes:
         temporary: The ``msg_id`` that this transaction's draft has until the commit.
-        holder: The job outside this transaction into which that draft will probably be merged.
+        existing: The job outside this transaction into which that draft will probably be merged.
         draft: The draft, if an earlier call has stored it.
     """
 
     temporary: str
-    holder: StoredJob | None
+    existing: StoredJob | None
     draft: StoredJob | None
 
 
@@ -78,12 +78,12 @@ def _store_drafts(
         key = keys.get(job.msg_id)
         if key is None or job.id in taken_ids:
             predicted_ids.append(stored_id)
-        elif key.holder is None:
+        elif key.existing is None:
             drafts.add_new(stored_id)
             predicted_ids.append(stored_id)
         else:
             drafts.add_duplicate(stored_id, job.partition_key)
-            predicted_ids.append(key.holder.id)
+            predicted_ids.append(key.existing.id)
     return predicted_ids, stored_ids
 
 
@@ -98,13 +98,14 @@ def _find_keys(engine: Engine, jobs: Sequence[NewJob], suffix: str) -> dict[str 
 
     found: dict[str | None, _Key] = {}
     for key in keys:
-        holder = joinable.get(key) or joinable.get(next_key(key))
+        # While a stopped or expired job has the key, its successor has next_key().
+        existing = joinable.get(key) or joinable.get(next_key(key))
         draft = joinable.get(temporary[key])
         if draft and commits_manually:
             # We don't see such commits, so the draft may be that of an earlier transaction.
-            found[key] = _Key(draft_key(key, new_suffix), holder or draft, None)
+            found[key] = _Key(draft_key(key, new_suffix), existing or draft, None)
         else:
-            found[key] = _Key(temporary[key], holder, draft)
+            found[key] = _Key(temporary[key], existing, draft)
     return found
 
 
@@ -121,7 +122,7 @@ def _ids_if_already_drafted(
     key = keys[job.msg_id]
     if key.draft is None or not key.draft.covers(job):
         return None
-    return [(key.holder or key.draft).id], [key.draft.id]
+    return [(key.existing or key.draft).id], [key.draft.id]
 
 
 def _as_draft(job: NewJob, keys: Mapping[str | None, _Key]) -> NewJob:

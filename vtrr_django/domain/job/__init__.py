@@ -27,6 +27,7 @@ class NewJob(NamedTuple):
 
     Attributes:
         payload: The JSON text ``{"args": [...], "kwargs": {...}}``, which is stored unchanged.
+            It can also have ``options`` and ``metadata``.
         partition_key: The tenant, or ``""`` if there is none.
         delay: The seconds until the job is due, by the store's clock.
         due_at: An alternative to ``delay``. A time in the past makes the job ready immediately.

@@ -85,7 +85,7 @@ def call_exchange(
 
 
 def new_token() -> str:
-    """Return a lease token that starts with ``PREFIX``."""
+    """Return a lease token that starts with the current request's ``token_prefix``."""
     return LeaseRequest(token_prefix=PREFIX.get()).new_token()
 
 

@@ -245,7 +245,7 @@ class Partitions:
         """
         rows, changes = self._lock(cursor, keys, shares)
         found = self._read_eligibility(cursor, rows, changes)
-        if self.config.cost == "runtime":
+        if self.config.cost == "runtime":  # Older workers don't update the number of held slots.
             recount(cursor, self.name, [row for row in rows if row.held_slots])
         changes.activated = [key for key, one in found.items() if one.is_activated]
         changes.deactivated = [key for key, one in found.items() if one.is_deactivated]
@@ -261,7 +261,10 @@ class Partitions:
     def _read_eligibility(
         self, cursor: Cursor, rows: list[PartitionRow], changes: _Changes
     ) -> dict[str, Eligibility]:
-        """Read the next job of each locked partition, and whether a limit holds it back."""
+        """Read the next job of each locked partition, and whether a limit holds it back.
+
+        Those that wait for a rate or for their plan are added to ``changes``.
+        """
         heads = self._heads(cursor, [row.partition_key for row in rows if not row.paused])
         full = self._full(cursor, rows, heads)
         with_jobs = [row for row in rows if row.partition_key in heads]

@@ -9,6 +9,7 @@ DECLARE
     counts_slots boolean := (config -> 'counts_slots')::boolean;
     seqs bigint[] := picked.seqs;
     owners int[] := picked.owners;
+    -- A job is only charged if another partition is left waiting. Two are enough to tell.
     left_waiting int[] := picked.waiting[:2];
     -- A job gets a new address if another worker unmarks it, so this must be a separate statement.
     addresses tid[] := ARRAY(
@@ -106,7 +107,7 @@ BEGIN
 
         IF tenant.blocked_until IS NOT NULL THEN
             waits := waits || jsonb_build_object(key, tenant.blocked_until - now);
-            IF tenant.blocked_until = now THEN
+            IF tenant.blocked_until = now THEN  -- It waits for its plan, and not for a time.
                 unknown_plans := unknown_plans || key;
             END IF;
         ELSIF has_jobs AND NOT is_full THEN
@@ -138,6 +139,9 @@ END $$;
 
 -- Lease a job for each of the request's "slots". "result" has other fields of LeaseResult.
 -- "changed" has the partitions that were activated or deactivated.
+--
+-- In "arrivals", "jobs" maps the seqs of new jobs to their partitions, and "outdated" lists the
+-- partitions whose rows must be updated first. "may_wait" allows waiting for a partition's lock.
 CREATE FUNCTION vtrr_v_lease(
     config jsonb, request jsonb, arrivals jsonb, may_wait boolean,
     OUT jobs json, OUT result jsonb, OUT changed text[], OUT still_active text[]
@@ -145,7 +149,7 @@ CREATE FUNCTION vtrr_v_lease(
 DECLARE
     slots int[] := (request ->> 'slots')::int[];
     outdated text[] := '{}';
-    no_rows vtrr_django_partition[] := '{}';
+    no_rows vtrr_django_partition[] := '{}';  -- It gives vtrr_v_candidates() its rows' type.
     candidates record;
     now bigint;
     most int;
