@@ -150,7 +150,7 @@ def test_invalid_http_is_refused(server):
     ):
         head, _, body = server.send(raw).partition(b"\r\n\r\n")
         assert head[:10] == b"HTTP/1.1 4" or head[:12] == b"HTTP/1.1 501", raw
-        assert b"\r\nContent-Type: application/json\r\n" in head, raw
+        assert b"Content-Type: application/json" in head.split(b"\r\n"), raw
         assert json.loads(body)["error"], raw
     assert server.signed("GET", "/queues").status == 200
 

@@ -323,7 +323,10 @@ def _hang_upkeep(self: Any, label: str, flag: str) -> None:
         _wait_for(self, label, flag)
         return 0
 
-    with mock.patch.object(self.vtrr_queue.engine, "archive", hang):
+    engine = self.vtrr_queue.engine
+    # Maintenance would skip a queue that has nothing to archive.
+    unskipped = mock.patch.object(type(engine), "archived_queues", return_value=set())
+    with unskipped, mock.patch.object(engine, "archive", hang):
         _wait_for(self, label, flag)
 
 
