@@ -375,9 +375,11 @@ class Machine(RuleBasedStateMachine):
             if restart:
                 del self.steps[job_id]
             # A member of an unfinished batch is pending again, so cancelling that deletes it.
-            ended = {"", *self.finished, *self.cancelled}
+            # A copy's payload names its original's batch, but it has never joined that.
+            joined = {owner for one in self._requests_of(old.id) for owner in one.owners}
+            unfinished = joined - self.finished - self.cancelled
             names = batch_status.owners(load_options(old.payload))
-            owners = {None if name in ended else name for name in names}
+            owners = {name if name in unfinished else None for name in names}
             self._accept_again(old, old.id, owners, resumes=bool(self.steps[job_id]))
 
     @precondition(_failed)
