@@ -335,7 +335,7 @@ class FairQueue:
         parts = self._partitions.values()
         members = sum(one.leased_tag >= round_start(current) for one in parts)
         tags = [one.virtual_time for one in parts if one.candidate and self.measured]
-        end = max([part.virtual_time, *tags])
+        end = min((tag for tag in tags if tag > part.virtual_time), default=part.virtual_time)
         self._advance(part, after_joining(current, members, lambda: end))
 
     def _choose(self, waiting: list[_Partition], slot: object, reserved: bool) -> _Partition | None:

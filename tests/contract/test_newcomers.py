@@ -100,6 +100,20 @@ def test_a_huge_job_that_ends_a_round_puts_no_backlog_before_new_tenants(store):
     assert [one.partition_key for one in take(engine, 20)].index("next") <= 12
 
 
+@pytest.mark.parametrize("together", [1, 25])
+def test_a_round_only_passes_the_next_tenant_by_run_time(store, together):
+    engine = store.engine(cost="runtime")
+    put(engine, *["near", "middle", "far"] * 2)
+    for runtime in (10, 20, 30):
+        run_one(engine, runtime)
+    for count in (7, 10):  # With those three, they fill both halves of the round.
+        put(engine, *new_keys(count))
+        for _ in range(0, count, together):
+            take(engine, min(count, together))
+    put(engine, "next")
+    assert [run_one(engine) for _ in range(4)] == ["near", "next", "middle", "far"]
+
+
 def test_short_jobs_at_their_largest_lead_do_not_starve_longer_ones(store):
     engine = store.engine(cost="runtime")
     put(engine, "holder", "holder")
@@ -130,4 +144,4 @@ def test_the_engine_and_the_oracle_end_the_same_rounds(store, cost):
             oracle.finish(running[0].id, runtime)
             assert end(engine, running.popleft(), runtime=runtime)
     put(engine, "last")
-    assert engine.partitions(partition_key="last")[0].virtual_time == oracle.virtual_time > 5
+    assert engine.partitions(partition_key="last")[0].virtual_time == oracle.virtual_time > 4

@@ -28,7 +28,7 @@ class Tenants:
     The jobs of "ordered" share a lock, and those of "premium" have one each.
 
     Attributes:
-        waits: For each tenant that could start a job, how many others have started since it could.
+        waits: For each tenant that could start a job, whose jobs have started since it could.
         crowd: The most tenants that were waiting at once.
         unserved_since: When the queue last held a slot or had no job to start.
     """
@@ -68,16 +68,25 @@ class Tenants:
 
     def start(self, key):
         self.crowd = max(self.crowd, len(self.ready))
-        self.waits = {other: self.waits.get(other, 0) + 1 for other in self.startable() - {key}}
-        for other, wait in self.waits.items():
-            turns = 1
-            if self.queue.config.cost == "weight":  # The cheapest job may end each round.
-                turns = max(SHARES.values()) / SHARES.get(other, 1)
-            assert wait <= turns * (3 * self.crowd + 20), f"Tenant {other} is starving."
+        self.waits = {one: [*self.waits.get(one, ()), key] for one in self.startable() - {key}}
+        for other, before in self.waits.items():
+            most = self.most_rounds(other, before) * (3 * self.crowd + 20)
+            assert len(before) <= most, f"Tenant {other} is starving."
         self.ready -= Counter([key])
         self.running[key] += 1
         self.starts += 1
         return self.seconds * self.dice.uniform(0.5, 1)
+
+    def most_rounds(self, key, before):
+        """Return the rounds that a tenant may wait, if jobs of these tenants went ``before`` it."""
+        if self.queue.config.cost == "weight":  # The cheapest job may end each round.
+            return max(SHARES.values()) / SHARES.get(key, 1)
+        if key not in SHARES:
+            return 1
+        turns = Counter(other for other in before if other in SHARES)
+        for other, count in turns.items():  # One of its jobs takes as long as two of theirs.
+            assert count <= 2 * SHARES[other] / SHARES[key] + 2, f"{other} is starving {key}."
+        return turns.total() + 1
 
     def end(self, job, seconds):
         self.running -= Counter([job.partition_key])

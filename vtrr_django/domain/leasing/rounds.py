@@ -6,7 +6,7 @@ are a *round*, which ends in two steps:
 
 1. After ``ROUND_SIZE`` tenants, the time moves by a negligible amount. That only separates the
    tenants that are waiting from those that arrive later, so a single burst changes nothing.
-2. After as many of those later tenants, it moves past the tenants that are ahead.
+2. After as many of those later tenants, it moves past the next tenants that are ahead.
 
 Nothing stores the count. A tenant that joins a round or advances the time records that time as its
 *leased tag*, and the round's members are those whose leased tag is at least :func:`round_start`.
@@ -45,7 +45,9 @@ def after_joining(current: float, members: int, end: Callable[[], float]) -> flo
     """Return the queue's virtual time after its round has grown to ``members`` tenants.
 
     ``end`` returns the time to move past. That is the new member's next tag. Run times aren't
-    known yet, so with ``COST="runtime"`` it is at least the last waiting tenant's tag.
+    known yet, so with ``COST="runtime"`` it is the tag of the first waiting tenant after that.
+    Passing more tenants would put their long jobs before every light user, and would forget how
+    much time each has had for its share.
     """
     if members >= 2 * ROUND_SIZE:
         return end() * (1 + NUDGE)

@@ -33,7 +33,7 @@ from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import select_jobs, update_all
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
 from vtrr_django.engines.sql.picking import Pick, Picker
-from vtrr_django.engines.sql.queue_time import last_tag
+from vtrr_django.engines.sql.queue_time import next_tag
 from vtrr_django.engines.sql.slots import (
     Held,
     for_reserve,
@@ -137,7 +137,7 @@ class Leaser:
             result.busy_slots,
             fetch_more=partial(self._fetch_more, cursor),
             fetch_payload=partial(self._fetch_payload, cursor),
-            fetch_last_tag=partial(last_tag, cursor, self.name),
+            fetch_next_tag=partial(next_tag, cursor, self.name, candidates),
         )
         picker.pick(candidates, request.count)
         result.kept_reserve = picker.kept_reserve

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import bisect
+import math
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -54,7 +55,7 @@ class Picker:
         busy_slots: The queue's busy slots before this lease, if it has a ``RESERVE``.
         fetch_more: Reads up to this many further jobs of a partition.
         fetch_payload: Reads a payload that was too large to read with its job.
-        fetch_last_tag: Reads the highest virtual time of all waiting partitions.
+        fetch_next_tag: Reads the other waiting partitions' lowest virtual time above a value.
         picks: The chosen jobs.
         waiting: The candidates that could still start a job, lowest virtual time first.
         kept_reserve: Whether ``RESERVE`` keeps a slot free although jobs are waiting.
@@ -66,7 +67,7 @@ class Picker:
     busy_slots: int
     fetch_more: Callable[[Candidate, int], None]
     fetch_payload: Callable[[ReadyJob], str]
-    fetch_last_tag: Callable[[], float]
+    fetch_next_tag: Callable[[float], float]
     picks: list[Pick] = field(default_factory=list)
     waiting: list[Candidate] = field(default_factory=list)
     kept_reserve: bool = False
@@ -131,7 +132,7 @@ class Picker:
             self.time.advance(candidate, first)
             cost = overhead(len(job.payload))
             candidate.virtual_time = after_charge(tag, cost, 0.0, share, self.time.current)
-            self.time.serve(candidate, tag, lambda: self._last_tag(candidate))
+            self.time.serve(candidate, tag, lambda: self._tag_after(candidate.virtual_time))
             return
         self.time.advance(candidate, tag)
         candidate.virtual_time = after_lease(tag, job.weight, share, self.time.current)
@@ -141,6 +142,7 @@ class Picker:
                 other.virtual_time, other.outdated = tag, True
             self.waiting.sort(key=_order)
 
-    def _last_tag(self, served: Candidate) -> float:
-        unsaved = (one.virtual_time for one in (served, *self.waiting))
-        return max(self.fetch_last_tag(), *unsaved)
+    def _tag_after(self, tag: float) -> float:
+        """Return the next virtual time of a waiting partition, or ``tag`` if none is higher."""
+        tags = [self.fetch_next_tag(tag), *(one.virtual_time for one in self.waiting)]
+        return min((one for one in tags if tag < one < math.inf), default=tag)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cache
 
@@ -10,6 +11,7 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
 from vtrr_django.domain.leasing.rounds import ROUND_SIZE, after_joining, round_start, without_nudge
+from vtrr_django.engines.sql.lookups import list_seqs
 from vtrr_django.engines.sql.partition_rows import PartitionRow
 from vtrr_django.models.tables import PARTITION, QUEUE
 
@@ -57,11 +59,15 @@ def time_columns(dialect: Dialect) -> str:
     return f"{_PERIOD}, {current}, ({members})"
 
 
-def last_tag(cursor: Cursor, queue: str) -> float:
-    """Return the highest saved virtual time of the partitions that can run a job, or 0."""
+def next_tag(cursor: Cursor, queue: str, locked: Sequence[PartitionRow], above: float) -> float:
+    """Return the lowest virtual time ``above`` a value of any waiting partition, or infinity.
+
+    This leaves out the ``locked`` partitions, whose new times the caller hasn't saved yet.
+    """
     rows = cursor.rows(
         f"SELECT virtual_time FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} "
-        "WHERE queue = %s AND eligible = %s ORDER BY virtual_time DESC LIMIT 1",
-        [queue, True],
+        "WHERE queue = %s AND eligible = %s AND virtual_time > %s "
+        f"AND id + 0 NOT IN ({list_seqs(row.id for row in locked)}) ORDER BY virtual_time LIMIT 1",
+        [queue, True, above],
     )
-    return float(rows[0][0]) if rows else 0.0
+    return float(rows[0][0]) if rows else math.inf

@@ -142,7 +142,7 @@ BEGIN
         IF tag = current_tag AND leased_tags[own] < vtrr_v_round_start(tag) THEN
             members := 1 + COALESCE(members, vtrr_v_count_round(tenants, leased_tags, tag));
             IF members >= 2 * :ROUND_SIZE THEN
-                current_tag := vtrr_v_next_round(measured, tenants[own].queue, waiting, tags, own);
+                current_tag := vtrr_v_next_round(measured, tenants, waiting, tags, own);
                 members := NULL;
             ELSIF members = :ROUND_SIZE THEN
                 current_tag := (1 + :NUDGE::float8) * current_tag;

@@ -21,19 +21,33 @@ BEGIN
     );
 END $$;
 
+-- Return the lowest virtual time "above" a value of any waiting partition except "tenants".
+CREATE FUNCTION vtrr_v_other_tag(tenants anyarray, above float8)
+RETURNS float8 LANGUAGE plpgsql AS $$
+DECLARE
+    first vtrr_django_partition := tenants[1];
+BEGIN
+    RETURN (
+        SELECT virtual_time FROM vtrr_django_partition
+        WHERE queue = first.queue AND eligible AND virtual_time > above
+            AND id <> ALL(ARRAY(SELECT id FROM unnest(tenants)))
+        ORDER BY virtual_time LIMIT 1
+    );
+END $$;
+
 -- Return the queue's virtual time after partition "own" has ended a round. It and "waiting" are
--- indexes into "tags", which aren't saved yet.
+-- indexes into the locked "tenants", whose "tags" aren't saved yet.
 CREATE FUNCTION vtrr_v_next_round(
-    measured boolean, name text, waiting int[], tags float8[], own int
+    measured boolean, tenants anyarray, waiting int[], tags float8[], own int
 ) RETURNS float8 LANGUAGE plpgsql AS $$
 DECLARE
-    last_tag float8 := tags[own];
+    passed float8;
 BEGIN
     IF measured THEN
-        last_tag := GREATEST(last_tag, tags[waiting[cardinality(waiting)]], (
-            SELECT virtual_time FROM vtrr_django_partition WHERE queue = name AND eligible
-            ORDER BY virtual_time DESC LIMIT 1
-        ));
+        passed := LEAST(
+            vtrr_v_other_tag(tenants, tags[own]),
+            (SELECT min(tags[one]) FROM unnest(waiting) one WHERE tags[one] > tags[own])
+        );
     END IF;
-    RETURN (1 + :NUDGE::float8) * last_tag;
+    RETURN (1 + :NUDGE::float8) * COALESCE(passed, tags[own]);
 END $$;

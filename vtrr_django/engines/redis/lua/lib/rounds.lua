@@ -56,12 +56,19 @@ local function advance(part, to)
   save_round = write
 end
 
+-- Return the lowest virtual time above `tag` of a waiting partition, or nil.
+local function tag_after(tag)
+  local above = '(' .. text(tag)
+  local found = call('ZRANGEBYSCORE', key.queue, above, '+inf', 'WITHSCORES', 'LIMIT', 0, 1)
+  return tonumber(found[2] or '')
+end
+
 -- Add a partition to the round if its job had the current `tag`. See rounds.after_joining().
 local function serve(part, tag)
   if tag ~= virtual_time or not join(part) then return end
   if size >= 2 * ROUND_SIZE then
-    local last = measured and tonumber(call('ZRANGE', key.queue, -1, -1, 'WITHSCORES')[2] or '')
-    advance(part, math.max(part.virtual_time, last or 0) * (1 + NUDGE))
+    local passed = measured and tag_after(part.virtual_time) or part.virtual_time
+    advance(part, passed * (1 + NUDGE))
   elseif size == ROUND_SIZE then
     advance(part, virtual_time * (1 + NUDGE))
   end
