@@ -47,7 +47,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "snapshot": (snapshot.measure, ["postgres", "mariadb"]),
     "locks": (locks.measure, STORES),
     "replay": (replay.measure, STORES),
-    "simulate": (simulate.measure, ["redis"]),
+    "simulate": (simulate.measure, STORES),
     "shares": (shares.measure, STORES),
     "fleet": (fleet.measure, ["postgres", "mariadb", "redis"]),
     "slots": (workers.slots, STORES),
@@ -151,8 +151,8 @@ def _parse() -> argparse.Namespace:
         "--only",
         default="",
         help="use only the parts of pages, rates, tokens, neighbors, batches, latency, replay, "
-        "shares, fleet or snapshot, or the peers of throughput, waits and locks, with this in "
-        "their names; make_fair limits waits to Celery with and without make_fair()",
+        "simulate, shares, fleet or snapshot, or the peers of throughput, waits and locks, with "
+        "this in their names; make_fair limits waits to Celery with and without make_fair()",
     )
     parser.add_argument(
         "--baseline",
