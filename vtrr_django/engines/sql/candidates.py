@@ -4,34 +4,18 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from itertools import starmap
 from typing import NamedTuple
 
-from vtrr_django.db.cursor import Cursor, Row, placeholders
+from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
+from vtrr_django.engines.sql.front import COLUMNS, FrontLocks
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.partition_rows import (
-    BY_KEY,
-    PARTITION_COLUMNS,
-    PartitionRow,
-    current_virtual_time,
-)
+from vtrr_django.engines.sql.partition_rows import BY_KEY, PartitionRow, current_virtual_time
 from vtrr_django.engines.sql.queue_time import QueueTime, time_columns
-from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import PARTITION
-
-# Most candidates have the same flags, and each column costs time in the MySQL driver.
-_COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
-_KEY = 3 + _COLUMNS.split(", ").index("partition_key")  # Its index in a row of _eligible().
-
-_MAX_LOCK_WAITS = 5
-_LOCKED_BY_OTHERS = 200
-"""How many locked partitions a lease can skip on MariaDB and MySQL, before it waits for one."""
-
-_LOCKED_BY_PRODUCERS = 20
-"""The same while the queue's leases take turns. Each costs a read, even if it is not locked."""
 
 
 class ReadyJob(NamedTuple):
@@ -80,11 +64,9 @@ class Candidates:
     partitions must read that many more.
     """
 
-    def __init__(
-        self, cursor: Cursor, queue: str, stuck: StuckPartitions, *, takes_turns: bool
-    ) -> None:
-        self._skippable = _LOCKED_BY_PRODUCERS if takes_turns else _LOCKED_BY_OTHERS
-        self._cursor, self._queue, self._stuck = cursor, queue, stuck
+    def __init__(self, front: FrontLocks) -> None:
+        self.front = front
+        self._cursor, self._queue, self._stuck = front.cursor, front.queue, front.stuck
         self.by_key: dict[str, Candidate] = {}
         self.period, self.time = 0, QueueTime()
         self.displaced = 0
@@ -92,7 +74,7 @@ class Candidates:
     def lock_front(self, n: int, outdated: set[str], *, may_wait: bool) -> list[Candidate]:
         """Lock and return the next ``n`` partitions that can run a job, and ``outdated`` ones.
 
-        With ``may_wait``, this waits for a lock if other transactions have locked all of them.
+        With ``may_wait``, this waits if other transactions have locked all that may go next.
         """
         cursor, queue = self._cursor, self._queue
         period, tag, members = 0, None, 0
@@ -103,15 +85,14 @@ class Candidates:
             candidate.eligible, candidate.outdated = eligible, True
             self.by_key[candidate.partition_key] = candidate
             self.displaced += bool(eligible)
-        count = n + self.displaced
-        rows = []
-        if has_eligible:
-            rows = _eligible(cursor, queue, count, cursor.dialect.lock_skip, skips=self._skippable)
-        if may_wait and not rows and not self.by_key:
-            rows = _wait_for_eligible(cursor, queue, n, self._stuck)
+        if not self.by_key:
+            rows = self.front.lock(n, may_wait=may_wait)
+        else:
+            rows = self.front.lock_free(n + self.displaced) if has_eligible else []
         for row in rows:
             period, tag, members, *values = row
-            self.by_key.setdefault(row[_KEY], Candidate(*values))
+            candidate = Candidate(*values)
+            self.by_key.setdefault(candidate.partition_key, candidate)
         self.time = QueueTime(max(FIRST_TAG, tag or 0.0), members)
         # A new period may have begun while this transaction waited for a lock.
         self.period = max([period, *(one.period for one in self.by_key.values())])
@@ -126,12 +107,6 @@ class Candidates:
         more = [self._catch_up(one) for one in starmap(Candidate, rows) if one.eligible]
         self.by_key.update((one.partition_key, one) for one in more)
         return more
-
-    def are_contended(self) -> bool:
-        """Return whether other transactions have locked all partitions that can run a job."""
-        if self.by_key or self._cursor.dialect.serial:
-            return False
-        return bool(_eligible(self._cursor, self._queue, 1, ""))
 
     def _catch_up(self, candidate: Candidate) -> Candidate:
         self._stuck.keys.discard(candidate.partition_key)
@@ -154,53 +129,9 @@ def _lock_outdated(cursor: Cursor, queue: str, keys: set[str]) -> list[Row]:
         f"{time_columns(cursor.dialect)}, "
         f"(SELECT 1 FROM {PARTITION}{using('vtrr_partition_next')} "
         "WHERE queue = %s AND eligible = %s ORDER BY virtual_time LIMIT 1), "
-        f"eligible, {_COLUMNS}"
+        f"eligible, {COLUMNS}"
     )
     lookup = Lookup(
         PARTITION, "partition_key", columns, " AND NOT paused", lock=cursor.dialect.lock_skip
     )
     return lookup.rows(cursor, queue, keys, [*[queue] * (columns.count("%s") - 1), True])
-
-
-def _wait_for_eligible(cursor: Cursor, queue: str, n: int, stuck: StuckPartitions) -> list[Row]:
-    for _ in range(0 if cursor.dialect.serial else _MAX_LOCK_WAITS):
-        excluded = list(stuck.keys)
-        if not (first := _eligible(cursor, queue, 1, "", excluded)):
-            break
-        # Other workers hold every eligible partition. Waiting for one is cheaper than polling.
-        # It may be empty by then, so check the others again too.
-        keys, rows = [first[0][_KEY]], []
-        if excluded:  # InnoDB would wait for a stuck row before excluding it.
-            stuck.lock(cursor, keys)
-        else:
-            with stuck.waiting_for(keys):
-                rows = _eligible(cursor, queue, 1, cursor.dialect.lock_wait)
-        if rows := rows or _eligible(cursor, queue, n, cursor.dialect.lock_skip):
-            return rows
-    return []
-
-
-def _eligible(
-    cursor: Cursor,
-    queue: str,
-    n: int,
-    lock: str,
-    excluded: Sequence[str] = (),
-    *,
-    skips: int = _LOCKED_BY_OTHERS,
-) -> list[Row]:
-    where = f" AND partition_key NOT IN {placeholders(excluded)}" if excluded else ""
-    select = f"SELECT {time_columns(cursor.dialect)}, {_COLUMNS} FROM"
-    front = (
-        f"{PARTITION}{cursor.dialect.using('vtrr_partition_next')} WHERE queue = %s "
-        f"AND eligible = %s{where} ORDER BY virtual_time, head_id LIMIT %s"
-    )
-    params = [*[queue] * select.count("%s"), queue, True, *excluded]
-    if not (lock and cursor.dialect.hints):
-        return cursor.rows(f"{select} {front}{lock}", [*params, n])
-    # InnoDB would also lock the index entry, and deadlock with a transaction that has the row.
-    return cursor.rows(
-        f"{select} (SELECT id AS chosen FROM {front}) front STRAIGHT_JOIN {PARTITION} "
-        f"FORCE INDEX (PRIMARY) ON id = chosen WHERE eligible LIMIT %s{lock}",
-        [*params, n + skips, n],
-    )

@@ -132,10 +132,14 @@ class Exchange:
         data, began = calls.encode_exchange(self.config, request, arrivals), time.monotonic()
         if positions := self._positions.current():
             data["positions"] = positions
+        stuck = self.partitions.stuck
+        data |= calls.encode_stall(stuck.stall)
         reply = self.partitions.procedures.call("finish_and_lease", data, gives_up=True)
         if reply is None:
             return None
         accepted, result = set(reply["done"] or ()), reply["leased"]
+        if result and "stalled" in result:
+            stuck.record_stall(*result.pop("stalled"))
         leased = LeaseResult(**result or {})
         if result is not None:
             if jobs := list(map(ReadyJob._make, reply["jobs"] or ())):
@@ -214,12 +218,12 @@ class Exchange:
             room = finisher.queue_lock.acquire_for_limit(cursor, self.config.limit)
             request = replace(request, count=min(request.count, room))
         finisher.settle(cursor, finished, will_lease=True)
-        if outcomes:
-            self.partitions.before_lease(cursor, finished)
+        has_refreshed = bool(outcomes) and self.partitions.before_lease(cursor, finished)
         if not request.count:
             return finished, LeaseResult(at_limit=True)
         has_charged = finished.ended and self.config.cost == "runtime"
-        return finished, self.leaser.lease(cursor, request, arrivals, may_wait=not has_charged)
+        may_wait = not (has_charged or has_refreshed)
+        return finished, self.leaser.lease(cursor, request, arrivals, may_wait=may_wait)
 
     def is_at_limit(self) -> bool:
         """Return whether the queue has as many leased jobs as its ``LIMIT`` allows."""

@@ -29,10 +29,12 @@ from vtrr_django.domain.leasing.request import PREFETCH_BYTES, LeaseRequest, ass
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, Candidates, ReadyJob
+from vtrr_django.engines.sql.front import FrontLocks
 from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import select_jobs, update_all
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
 from vtrr_django.engines.sql.picking import Pick, Picker
+from vtrr_django.engines.sql.queue_lock import locks_queue
 from vtrr_django.engines.sql.queue_time import next_tag
 from vtrr_django.engines.sql.slots import (
     Held,
@@ -106,11 +108,11 @@ class Leaser:
 
         Pass ``may_wait=False`` if the transaction has locked partitions, to avoid a deadlock.
         """
-        locked = Candidates(cursor, self.name, self.stuck, takes_turns=self.config.counts_slots)
+        takes_turns, prefetch = locks_queue(self.config), max(request.prefetches, default=1)
+        locked = Candidates(FrontLocks(cursor, self.name, self.stuck, takes_turns, prefetch))
         extra = FRONT_SIZE - 1 if self.config.cost == "runtime" else 0
         front = locked.lock_front(request.count + extra, arrivals.outdated, may_wait=may_wait)
-        result = LeaseResult(period=locked.period)
-        result.contended = not may_wait and locked.are_contended()
+        result = LeaseResult(period=locked.period, contended=locked.front.contended)
         picks = self._lease_from(cursor, locked, request, result) if front else []
         if arrivals.jobs:
             skipped = arrivals.outdated - locked.by_key.keys()
@@ -138,6 +140,7 @@ class Leaser:
             fetch_more=partial(self._fetch_more, cursor),
             fetch_payload=partial(self._fetch_payload, cursor),
             fetch_next_tag=partial(next_tag, cursor, self.name, candidates),
+            reachable_time=partial(locked.front.reachable_time, candidates),
         )
         picker.pick(candidates, request.count)
         result.kept_reserve = picker.kept_reserve

@@ -216,12 +216,16 @@ class Partitions:
         with count_progress(lambda: 1):
             self.refresh(self._recheck(changes))
 
-    def before_lease(self, cursor: Cursor, finished: FinishResult) -> None:
-        """Update partitions that ``finished`` took below their limit, or that got jobs back."""
+    def before_lease(self, cursor: Cursor, finished: FinishResult) -> bool:
+        """Update partitions that ``finished`` took below their limit, or that got jobs back.
+
+        Return whether there were any.
+        """
         inactive = _INACTIVE.rows(cursor, self.name, finished.freed) if self.seen_limit else []
         full = {key for key, at_limit in inactive if at_limit}
         if changed := sorted(full | finished.returned):
             self._refresh_locked(cursor, changed, {}, finished.refunds)
+        return bool(changed)
 
     def after_finish(self, freed: set[str], *, still_busy: bool = False) -> None:
         """Unblock partitions whose leases ended. If the queue is idle, reset virtual times."""

@@ -56,6 +56,7 @@ class Picker:
         fetch_more: Reads up to this many further jobs of a partition.
         fetch_payload: Reads a payload that was too large to read with its job.
         fetch_next_tag: Reads the other waiting partitions' lowest virtual time above a value.
+        reachable_time: Limits a new queue time to that of the partitions that the lease skipped.
         picks: The chosen jobs.
         waiting: The candidates that could still start a job, lowest virtual time first.
         kept_reserve: Whether ``RESERVE`` keeps a slot free although jobs are waiting.
@@ -68,6 +69,7 @@ class Picker:
     fetch_more: Callable[[Candidate, int], None]
     fetch_payload: Callable[[ReadyJob], str]
     fetch_next_tag: Callable[[float], float]
+    reachable_time: Callable[[float], float]
     picks: list[Pick] = field(default_factory=list)
     waiting: list[Candidate] = field(default_factory=list)
     kept_reserve: bool = False
@@ -134,7 +136,8 @@ class Picker:
             candidate.virtual_time = after_charge(tag, cost, 0.0, share, self.time.current)
             self.time.serve(candidate, tag, lambda: self._tag_after(candidate.virtual_time))
             return
-        self.time.advance(candidate, tag)
+        if tag > self.time.current:
+            self.time.advance(candidate, self.reachable_time(tag))
         candidate.virtual_time = after_lease(tag, job.weight, share, self.time.current)
         self.time.serve(candidate, tag, lambda: candidate.virtual_time)
         if index:  # Skipped partitions don't save up turns, just like those at their limit.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -51,15 +52,23 @@ def time_columns(dialect: Dialect) -> str:
         f"WHERE queue = %s AND period = {_PERIOD}"
     )
     current = f"({tags} ORDER BY leased_tag DESC LIMIT 1)"
+    # Overlapping leases can join at once, so that none sees the count reach ROUND_SIZE. If all tags
+    # are still equal, the next member must take the round's first step.
+    count = (
+        f"CASE WHEN COUNT(*) >= {ROUND_SIZE} AND MIN(leased_tag) = MAX(leased_tag) "
+        f"THEN {ROUND_SIZE - 1} ELSE COUNT(*) END"
+    )
     # With the condition inside the subquery, MariaDB would read every partition.
     members = (
-        f"SELECT COUNT(*) FROM ({tags} ORDER BY leased_tag DESC LIMIT {2 * ROUND_SIZE}) latest "
+        f"SELECT {count} FROM ({tags} ORDER BY leased_tag DESC LIMIT {2 * ROUND_SIZE}) latest "
         f"WHERE leased_tag >= NULLIF({current}, 0) * {round_start(1.0)!r}"
     )
     return f"{_PERIOD}, {current}, ({members})"
 
 
-def next_tag(cursor: Cursor, queue: str, locked: Sequence[PartitionRow], above: float) -> float:
+def next_tag(
+    cursor: Cursor, queue: str, locked: Sequence[PartitionRow], above: float = -sys.float_info.max
+) -> float:
     """Return the lowest virtual time ``above`` a value of any waiting partition, or infinity.
 
     This leaves out the ``locked`` partitions, whose new times the caller hasn't saved yet.

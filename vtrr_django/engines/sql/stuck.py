@@ -18,6 +18,7 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.failover import is_forbidden
 from vtrr_django.db.timeouts import is_lock_timeout
 from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.sql.overlap import Stall
 from vtrr_django.engines.sql.partition_rows import BY_KEY, PartitionRow, lock_partitions
 from vtrr_django.models.tables import PARTITION
 
@@ -29,13 +30,20 @@ _TIMES = Lookup(PARTITION, "partition_key", "partition_key, virtual_time")
 
 
 class StuckPartitions:
-    """Remembers the ``keys`` of partitions whose row lock timed out, to avoid waiting again."""
+    """Remembers the ``keys`` of partitions whose row lock timed out, to avoid waiting again.
+
+    ``stall`` does the same for the much shorter waits of overlapping leases.
+    """
 
     def __init__(self, queue: str) -> None:
         self._queue = queue
         self.keys: set[str] = set()
+        self.stall = Stall()
         self._inserts: dict[str, float] = {}
         self._logged: set[str] = set()
+
+    def record_stall(self, key: str, tag: float) -> None:
+        self.stall = self.stall.followed_by(key, tag)
 
     def doubtful(self) -> set[str]:
         """Return the partitions whose lock or creation has timed out, and may again."""

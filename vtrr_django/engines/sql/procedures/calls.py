@@ -16,7 +16,9 @@ from vtrr_django.domain.leasing.request import LeaseRequest, assign_slots
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import SECOND, Rate
 from vtrr_django.engines.sql.arrivals import Arrivals
+from vtrr_django.engines.sql.overlap import Stall
 from vtrr_django.engines.sql.procedures.source import prefix
+from vtrr_django.engines.sql.queue_lock import locks_queue
 
 
 def queue_procedures(store: Store, name: str, config: QueueConfig) -> Procedures:
@@ -26,7 +28,7 @@ def queue_procedures(store: Store, name: str, config: QueueConfig) -> Procedures
         "queue": name,
         "measured": config.cost == "runtime",
         "counts_slots": config.counts_slots,
-        "locks_queue": config.counts_slots or config.limit is not None,
+        "locks_queue": locks_queue(config),
         "has_limits": any(one is not None for one in (limit, rate, config.partition_cap)),
         "has_plans": config.has_plans,
         "limit": limit if isinstance(limit, int) else None,
@@ -71,6 +73,7 @@ def encode_exchange(
         "outcomes": encoded,
         "n": request.count,
         "slots": _array(assign_slots(request.prefetches, request.count)),
+        "prefetch": max(request.prefetches, default=1),
         "unreserved": request.unreserved(config),
         "worker_id": request.worker_id,
         "length": round(request.lease_seconds * SECOND),
@@ -82,6 +85,13 @@ def encode_exchange(
         outdated = list(arrivals.outdated)
         data["arrivals"] = {"paused": arrivals.paused, "jobs": arrivals.jobs, "outdated": outdated}
     return data
+
+
+def encode_stall(stall: Stall) -> dict[str, Any]:
+    """Return the part of that argument that names a partition not to wait for, if any."""
+    if stall.key is None:
+        return {}
+    return {"stall": {"key": stall.key, "tag": stall.tag, "is_stuck": stall.is_stuck}}
 
 
 def _encode_outcome(index: int, outcome: Outcome) -> dict[str, Any]:

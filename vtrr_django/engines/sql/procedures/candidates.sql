@@ -84,12 +84,14 @@ BEGIN
     );
 END $$;
 
--- Lock the next n eligible partitions and add them to "tenants". Skip locked ones.
+-- Lock the next n eligible partitions and add them to "tenants". Skip locked ones. Starting at the
+-- "lowest" virtual time avoids the index entries that an old snapshot keeps.
 --
 -- If other transactions have locked all of them, wait for one if "may_wait". That could deadlock if
 -- this transaction has locked any, so the worker then calls again.
-CREATE FUNCTION vtrr_v_add_front(INOUT tenants anyarray, name text, n int, may_wait boolean)
-LANGUAGE plpgsql AS $$
+CREATE FUNCTION vtrr_v_add_front(
+    INOUT tenants anyarray, name text, n int, lowest float8, may_wait boolean
+) LANGUAGE plpgsql AS $$
 DECLARE
     tenant vtrr_django_partition;
     known bigint[] := '{}';
@@ -99,7 +101,8 @@ BEGIN
         known := known || tenant.id;
     END LOOP;
     FOR tenant IN
-        SELECT * FROM vtrr_django_partition WHERE queue = name AND eligible
+        SELECT * FROM vtrr_django_partition
+        WHERE queue = name AND eligible AND virtual_time >= lowest
         ORDER BY virtual_time, head_id LIMIT n FOR NO KEY UPDATE SKIP LOCKED
     LOOP
         IF tenant.id <> ALL(known) THEN
@@ -111,7 +114,7 @@ BEGIN
         ORDER BY virtual_time, head_id LIMIT 1;
         IF FOUND THEN
             PERFORM FROM vtrr_django_partition WHERE id = first_id FOR NO KEY UPDATE;
-            tenants := vtrr_v_add_front(tenants, name, n, false);
+            tenants := vtrr_v_add_front(tenants, name, n, '-Infinity', false);
         END IF;
     END IF;
 END $$;
@@ -146,16 +149,22 @@ END $$;
 -- array "locked", and return them after vtrr_v_catch_up() as "tenants".
 --
 -- With a RESERVE, "busy" counts the queue's slots, and those from "first_reserved" are reserved.
+-- The queue's time must not pass "skipped_tag". See vtrr_v_await_turn() for "stalled".
 CREATE FUNCTION vtrr_v_candidates(
-    INOUT locked anyarray, config jsonb, slots int[], unreserved int, outdated text[],
+    INOUT locked anyarray, config jsonb, request jsonb, slots int[], outdated text[],
     may_wait boolean,
     OUT tenants anyarray, OUT current_period bigint, OUT current_tag float8,
-    OUT busy int, OUT first_reserved int, OUT compared_loads boolean
+    OUT busy int, OUT first_reserved int, OUT compared_loads boolean,
+    OUT skipped_tag float8, OUT stalled jsonb
 ) LANGUAGE plpgsql AS $$
 DECLARE
     name text := config ->> 'queue';
     measured boolean := (config -> 'measured')::boolean;
     n int := cardinality(slots);
+    unreserved int := (request ->> 'unreserved')::int;
+    may_overlap boolean := NOT (config -> 'locks_queue')::boolean;
+    lowest float8 := '-Infinity';
+    turn record;
     holders jsonb;
     others text[];
 BEGIN
@@ -164,9 +173,23 @@ BEGIN
         -- They have their old places in the indexes, and must not displace other partitions.
         n := n + (SELECT count(*) FROM unnest(locked) WHERE eligible);
     END IF;
-    locked := vtrr_v_add_front(locked, name, n + measured::int * (:FRONT_SIZE - 1), may_wait);
+    IF may_overlap AND cardinality(locked) = 0 THEN
+        turn := vtrr_v_await_turn(name, request, may_wait);
+        IF turn.lowest IS NULL THEN
+            RETURN;
+        END IF;
+        lowest := turn.lowest;
+        stalled := turn.stalled;
+        may_overlap := turn.is_stuck IS NOT TRUE;
+    END IF;
+    locked := vtrr_v_add_front(
+        locked, name, n + measured::int * (:FRONT_SIZE - 1), lowest, may_wait
+    );
     IF cardinality(locked) = 0 THEN
         RETURN;
+    END IF;
+    IF may_overlap THEN
+        skipped_tag := vtrr_v_other_tag(locked, lowest - 1);
     END IF;
     IF unreserved IS NOT NULL THEN
         SELECT * INTO busy, holders FROM vtrr_v_read_held(config);

@@ -168,9 +168,7 @@ BEGIN
     IF arrivals -> 'outdated' <> '[]' THEN
         outdated := ARRAY(SELECT jsonb_array_elements_text(arrivals -> 'outdated'));
     END IF;
-    candidates := vtrr_v_candidates(
-        no_rows, config, slots, (request ->> 'unreserved')::int, outdated, may_wait
-    );
+    candidates := vtrr_v_candidates(no_rows, config, request, slots, outdated, may_wait);
 
     IF cardinality(candidates.tenants) > 0 THEN
         now := vtrr_v_now(config);
@@ -179,7 +177,7 @@ BEGIN
         most := (cardinality(slots) - 1) / cardinality(candidates.tenants) + 2;
         picked := vtrr_v_pick(
             (config -> 'measured')::boolean, slots, candidates.first_reserved,
-            candidates.current_tag, candidates.tenants, rooms,
+            candidates.current_tag, candidates.skipped_tag, candidates.tenants, rooms,
             vtrr_v_first_jobs(config, candidates.tenants, outdated, most), most
         );
         IF picked.seqs IS NOT NULL THEN
@@ -193,7 +191,8 @@ BEGIN
         result := jsonb_strip_nulls(jsonb_build_object(
             'busy_slots', candidates.busy, 'compared_loads', candidates.compared_loads,
             'kept_reserve', picked.kept_reserve, 'waits', saved.waits,
-            'deactivated', saved.deactivated, 'unknown_plans', saved.unknown_plans
+            'deactivated', saved.deactivated, 'unknown_plans', saved.unknown_plans,
+            'stalled', candidates.stalled
         ));
     END IF;
     IF arrivals -> 'jobs' <> '{}' THEN

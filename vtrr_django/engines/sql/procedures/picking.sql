@@ -62,12 +62,13 @@ BEGIN
     );
 END $$;
 
--- Choose a job for each of "slots". "jobs" has the first "most" of each partition.
+-- Choose a job for each of "slots". "jobs" has the first "most" of each partition. Only the end
+-- of a round takes the queue's time past "skipped_tag".
 --
 -- "seqs" and "owners" have an element for each chosen job. "kept_reserve" means that no partition
 -- may have the next slot. The other results are the partitions' new values.
 CREATE FUNCTION vtrr_v_pick(
-    measured boolean, slots int[], first_reserved int, current_tag float8,
+    measured boolean, slots int[], first_reserved int, current_tag float8, skipped_tag float8,
     tenants anyarray, rooms bigint[], jobs record, most int,
     OUT seqs bigint[], OUT owners int[], OUT kept_reserve boolean, OUT waiting int[],
     OUT tags float8[], OUT leased_tags float8[], OUT held int[], OUT taken int[],
@@ -126,7 +127,7 @@ BEGIN
 
         -- Advance the virtual times.
         tag := tags[own];
-        first_tag := CASE WHEN measured THEN tags[waiting[1]] ELSE tag END;
+        first_tag := CASE WHEN measured THEN tags[waiting[1]] ELSE LEAST(tag, skipped_tag) END;
         IF first_tag > current_tag THEN
             members := CASE WHEN current_tag < vtrr_v_round_start(first_tag) THEN 1 END;
             current_tag := first_tag;

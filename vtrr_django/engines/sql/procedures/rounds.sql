@@ -11,13 +11,16 @@ DECLARE
     first vtrr_django_partition := tenants[1];
     start float8 := vtrr_v_round_start(tag);
 BEGIN
-    RETURN (SELECT count(*) FROM unnest(leased_tags) one WHERE one >= start) + (
-        SELECT count(*) FROM (
-            SELECT FROM vtrr_django_partition
+    RETURN (
+        -- See time_columns() for why the count may stop before ROUND_SIZE.
+        SELECT CASE WHEN min(one) < max(one) THEN count(*) ELSE LEAST(count(*), :ROUND_SIZE - 1) END
+        FROM unnest(leased_tags || ARRAY(
+            SELECT leased_tag FROM vtrr_django_partition
             WHERE queue = first.queue AND period = first.period AND leased_tag >= start
                 AND id <> ALL(ARRAY(SELECT id FROM unnest(tenants)))
             ORDER BY leased_tag DESC LIMIT 2 * :ROUND_SIZE
-        ) saved
+        )) one
+        WHERE one >= start
     );
 END $$;
 

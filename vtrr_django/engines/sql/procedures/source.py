@@ -26,7 +26,7 @@ from vtrr_django.domain.job.stores import DATABASE_STORE
 from vtrr_django.domain.leasing import fairness, rate_bucket, rounds
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings import rates
-from vtrr_django.engines.sql import arrivals, history, slots
+from vtrr_django.engines.sql import arrivals, history, overlap, slots
 from vtrr_django.engines.sql.candidates import ReadyJob
 from vtrr_django.engines.sql.notify import CHANNEL
 from vtrr_django.engines.sql.procedures import positions
@@ -36,7 +36,8 @@ logger = logging.getLogger("vtrr_django.queue")
 
 _FILES = (
     *("limits", "fairness", "rounds", "positions", "partitions", "slots", "cost", "finish"),
-    *("candidates", "heads", "picking", "lease", "locks", "exchange", "enqueue", "buckets"),
+    *("overlap", "candidates", "heads", "picking", "lease", "locks", "exchange"),
+    *("enqueue", "buckets"),
 )
 _CONSTANT = re.compile(r"(?<!:):([A-Z][A-Z_]+)\b")
 _CREATE = re.compile(r"CREATE (FUNCTION|PROCEDURE) ")
@@ -71,6 +72,7 @@ def _constants() -> dict[str, object]:
         rounds: "ROUND_SIZE NUDGE ROUND_WIDTH",
         rate_bucket: "RESERVATION RETRY RETRY_BY_WEIGHT MIN_HOLD MAX_HOLD CREDIT WAKEUP_PRECISION",
         rates: "MAX_WAIT MAX_REFILL",
+        overlap: "HORIZON_TURNS FIRST_PAUSE MAX_PAUSE STALLED_POLLS MAX_POLLS",
         positions: "MANY_ENTRIES MARGIN",
         arrivals: "MAX_ARRIVALS UNBLOCKED_IN_LEASE",
     }
