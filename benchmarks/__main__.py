@@ -24,6 +24,7 @@ from benchmarks import (
     locks,
     neighbors,
     operations,
+    overlap,
     pages,
     rates,
     replay,
@@ -49,6 +50,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "replay": (replay.measure, STORES),
     "simulate": (simulate.measure, STORES),
     "shares": (shares.measure, STORES),
+    "overlap": (overlap.measure, ["postgres", "mariadb"]),
     "fleet": (fleet.measure, ["postgres", "mariadb", "redis"]),
     "slots": (workers.slots, STORES),
     "neighbors": (neighbors.measure, STORES),
@@ -151,13 +153,15 @@ def _parse() -> argparse.Namespace:
         "--only",
         default="",
         help="use only the parts of pages, rates, tokens, neighbors, batches, latency, replay, "
-        "simulate, shares, fleet or snapshot, or the peers of throughput, waits and locks, with "
-        "this in their names; make_fair limits waits to Celery with and without make_fair()",
+        "simulate, shares, overlap, fleet or snapshot, or the peers of throughput, waits and "
+        "locks, with this in their names; make_fair limits waits to Celery with and without "
+        "make_fair()",
     )
     parser.add_argument(
         "--baseline",
         type=Path,
-        help="another checkout to compare with in throughput, locks, fleet, idle and simulate",
+        help="another checkout to compare with in throughput, latency, locks, overlap, fleet, "
+        "idle and simulate",
     )
     parser.add_argument(
         "--chart",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import partial
 from statistics import median
@@ -13,7 +14,7 @@ from benchmarks import traces
 from benchmarks.harness import Bench, Deployment, Library, Measurements
 from benchmarks.results import Result, compare, milliseconds
 from benchmarks.stage import Stage
-from benchmarks.traces import Job
+from benchmarks.traces import Job, Played
 
 WORKERS, SLOTS_EACH, TENANTS = 8, 250, 600
 JOB_SECONDS, MEASURED_SECONDS, NEW_TENANTS = 8, 32, 20
@@ -22,6 +23,12 @@ JOB_SECONDS, MEASURED_SECONDS, NEW_TENANTS = 8, 32, 20
 def _jain(values: Sequence[float]) -> float:
     """Return Jain's fairness index, which is 1 if all values are equal."""
     return sum(values) ** 2 / (len(values) * sum(value**2 for value in values))
+
+
+def _most_jobs_before(new: Played, played: Sequence[Played]) -> int:
+    """Return the most jobs that any one tenant started while this one waited."""
+    starts = Counter(job.tenant for job in played if new.sent < job.started < new.started)
+    return max(starts.values(), default=0)
 
 
 def _run(bench: Bench, deployment: Deployment) -> Measurements:
@@ -41,11 +48,13 @@ def _run(bench: Bench, deployment: Deployment) -> Measurements:
         stage.call("pause")
         time.sleep(JOB_SECONDS)  # Otherwise each worker in turn would wait for its jobs.
     used = traces.seconds_by_tenant(played, start, start + seconds)
-    waits = [job.started - job.sent for job in played if job.tenant.startswith("new")]
+    new = [job for job in played if job.tenant.startswith("new")]
+    waits = [job.started - job.sent for job in new]
     return {
         "used": sum(used.values()) / (slots * seconds),
         "jain": _jain([used.get(str(tenant), 0.0) for tenant in range(tenants)]),
         "wait": max(waits) if len(waits) == NEW_TENANTS else math.inf,
+        "before": max((_most_jobs_before(job, played) for job in new), default=0),
         "deadlocks": stage.call("count_deadlocks") - deadlocks,
         "warnings": warnings,
     }
@@ -79,5 +88,8 @@ def measure(bench: Bench) -> Iterator[Result]:
             f"{side.name}: longest wait of a new tenant",
             milliseconds(wait) if wait < math.inf else "past the end",
         )
+        if wait < math.inf:
+            what = f"{side.name}: most jobs of one tenant before a new one"
+            yield Result(what, f"{max(found['before']):.0f}")
         counts = f"{sum(found['deadlocks']):.0f}, {sum(found['warnings']):.0f}"
         yield Result(f"{side.name}: deadlocks, warnings", counts)

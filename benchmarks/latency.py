@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import product
 from statistics import median
 
@@ -29,7 +30,7 @@ _CASES = {
 def measure(bench: Bench) -> Iterator[Result]:
     """Run 50 ms jobs on one to four workers of 8 slots, 0, 2 and 20 ms from the database."""
     peers = {one.name: (one, 1) for one in (PGQUEUER, AWA) if bench.store == "postgres"}
-    sides = _CASES | peers
+    sides = _CASES | peers | _baselines(bench)
     libraries = list(dict.fromkeys(library for library, _ in sides.values()))
     with bench.deploy_all(libraries) as deployments, Relay.to_service(bench.store) as relay:
         for delay, count in product(DELAYS, WORKERS):
@@ -38,19 +39,32 @@ def measure(bench: Bench) -> Iterator[Result]:
             if not (cases := [case for case in _CASES if bench.only in f"{label}, {case}:"]):
                 continue
             compared = list(peers) if "one tenant" in cases else []
+            baselines = {case: f"baseline, {case}" for case in cases if bench.baseline}
 
             def run(side: str, count: int = count) -> Measurements:
                 library, tenants = sides[side]
                 return _run(bench, deployments[library], relay, count, tenants)
 
-            runs = bench.alternate([*cases, *compared], run)
+            runs = bench.alternate([*cases, *baselines.values(), *compared], run)
             for case in cases:
                 ours, what = runs[case], f"{label}, {case}"
                 trips = f"{median(ours['round trips']):.2f} round trips per job"
                 yield Result(what, rate(median(ours["rate"])), trips)
+            for case, baseline in baselines.items():
+                own, theirs = runs[case]["rate"], runs[baseline]["rate"]
+                yield compare(f"{label}, {case}", rate, own, "baseline", theirs)
             for peer in compared:
                 own, theirs = runs["one tenant"]["rate"], runs[peer]["rate"]
                 yield compare(f"{label}, one tenant", rate, own, peer, theirs)
+
+
+def _baselines(bench: Bench) -> dict[str, tuple[Library, int]]:
+    if not bench.baseline:
+        return {}
+    return {
+        f"baseline, {case}": (replace(library, checkout=str(bench.baseline.resolve())), tenants)
+        for case, (library, tenants) in _CASES.items()
+    }
 
 
 def _run(

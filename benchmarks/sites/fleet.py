@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+import math
 import random
+import time
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +13,7 @@ from django.conf import settings
 from django.db import connection
 
 from benchmarks.sites import vtrr
+from vtrr_django.models import Partition
 
 queue, clear, send_played = vtrr.queue, vtrr.clear, vtrr.send_played
 
@@ -26,6 +29,20 @@ def send_backlogs(tenants: int, jobs: int, seconds: float) -> None:
     for key in map(str, range(tenants)):
         lengths = [seconds * dice.uniform(0.5, 1.5) for _ in range(jobs)]
         vtrr.played.queue(key, [{"args": [key, 0, length]} for length in lengths])
+
+
+def send_users(count: int, seconds: float) -> list[int]:
+    """Enqueue new tenants' jobs. Return the most jobs of one backlog that each is placed behind."""
+    end, places = time.monotonic() + seconds, []
+    for number in range(count):
+        rows = list(Partition.objects.values_list("leased_tag", "virtual_time", "partition_key"))
+        current = max(tag for tag, _, _ in rows)
+        first = min(tag for _, tag, key in rows if not key.startswith("new"))
+        places.append(math.floor(current - first) + 1)
+        send_played(f"new {number}", 0)
+        time.sleep(max(0, end - time.monotonic()) / (count - number))
+    time.sleep(max(0, end - time.monotonic()))
+    return places
 
 
 def count_deadlocks() -> int:
