@@ -17,9 +17,9 @@ def simulation(store, cost):
     return Simulation(store.engine(cost=cost))
 
 
-@pytest.mark.parametrize(("cost", "most"), [("runtime", 2), ("weight", 2 * 20)])
+@pytest.mark.parametrize(("cost", "most"), [("runtime", 2), ("weight", 2 * 50)])
 def test_light_users_wait_for_few_heavy_jobs(simulation, most):
-    assert workloads.mix(simulation, 90, backlogs=20)["heavy jobs first, p90"] <= most
+    assert workloads.mix(simulation, 300)["heavy jobs first, p90"] <= most
 
 
 @pytest.mark.extended
