@@ -67,7 +67,7 @@ class FrontLocks:
             self.takes_turns or cursor.dialect.serial or cursor.in_callers_transaction
         )
         self._within_horizon = self._overlaps
-        self._has_all = True
+        self._has_all, self._has_skipped = True, False
         self._lowest_tag = -math.inf
         self._other_tag: float | None = None
 
@@ -94,6 +94,8 @@ class FrontLocks:
         """Return how far the queue's time may advance towards ``tag`` without passing a tenant."""
         if not self._overlaps or self._has_all or tag <= self._lowest_tag:
             return tag
+        if self._has_skipped:  # This saves a query, and the next lease advances the time further.
+            return self._lowest_tag
         if self._other_tag is None:
             self._other_tag = next_tag(self.cursor, self.queue, locked)
         return min(tag, self._other_tag)
@@ -102,7 +104,8 @@ class FrontLocks:
         skip = self.cursor.dialect.lock_skip
         rows = self._select(n, skip, within_horizon=self._within_horizon)
         if self._within_horizon and 0 < len(rows) < n and not self._has_all:
-            return self._select(n, skip)  # The lease's later jobs may be beyond the horizon.
+            rows = self._select(n, skip)  # The lease's later jobs may be beyond the horizon.
+        self._has_skipped = len(rows) < n and not self._has_all
         return rows
 
     def _poll(self, n: int, first: _First) -> list[Row]:

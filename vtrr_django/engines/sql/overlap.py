@@ -27,10 +27,13 @@ from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.models.tables import JOB, PARTITION
 
 HORIZON_TURNS = 1.5
-"""A turn has as many jobs as the tenant's share, from 1 to ``MAX_OWED_JOBS``.
+"""A turn has as many jobs as the tenant's share, from 1 to ``MAX_OWED_JOBS``."""
 
-It has at least those of one prefetch. They take only milliseconds together, and leases of such
-short jobs would otherwise have to wait for each other.
+PREFETCH_FACTOR = 4
+"""A turn has at least this many jobs for each one that a slot leases ahead.
+
+Such jobs take only milliseconds. Tenants are often a few prefetches apart, and waiting for the
+first would cost more time than it gives back.
 """
 
 FIRST_PAUSE, MAX_PAUSE = 0.001, 0.016
@@ -75,7 +78,8 @@ def horizon(dialect: Dialect, prefetch: int) -> str:
     """Return SQL for the horizon's virtual time. Every parameter is the queue's name."""
     first = waiting(dialect, "virtual_time, head_id, COALESCE(share, declared_share) AS size")
     weight = Lookup(JOB, "id", "weight").one(dialect, "leader.head_id")
-    jobs = f"{HORIZON_TURNS} * GREATEST(LEAST(size, {MAX_OWED_JOBS}), {prefetch:d})"
+    least = max(1, PREFETCH_FACTOR * (prefetch - 1))
+    jobs = f"{HORIZON_TURNS} * GREATEST(LEAST(size, {MAX_OWED_JOBS}), {least:d})"
     return (
         f"(SELECT virtual_time + {jobs} * COALESCE(({weight}), 1) / size "
         f"FROM ({first} ORDER BY virtual_time, head_id LIMIT 1) leader)"

@@ -4,7 +4,8 @@
 CREATE FUNCTION vtrr_v_horizon(first anyelement, prefetch int) RETURNS float8 LANGUAGE plpgsql AS $$
 DECLARE
     share float8 := COALESCE(first.share, first.declared_share);
-    jobs float8 := :HORIZON_TURNS * GREATEST(LEAST(share, :MAX_OWED_JOBS), prefetch);
+    jobs float8 := :HORIZON_TURNS
+        * GREATEST(LEAST(share, :MAX_OWED_JOBS), 1, :PREFETCH_FACTOR * (prefetch - 1));
 BEGIN
     RETURN first.virtual_time + jobs / share * COALESCE((
         SELECT weight FROM vtrr_django_job
