@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -11,7 +10,7 @@ from django.db import connections, transaction
 
 from tests.races.roles import Note, Rollback, enqueue_notes
 from tests.races.stores import many_writers, one_writer, other_levels, unhindered
-from tests.races.threads import Background, Halt
+from tests.races.threads import Background, open_transaction
 from tests.races.waiting import until
 from vtrr_django import Queue
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
@@ -22,24 +21,6 @@ pytestmark = pytest.mark.extended
 
 def _atomic(queue: Queue) -> Any:
     return transaction.atomic(using=queue.engine.transaction_alias or "default")
-
-
-@contextmanager
-def _open(queue: Queue, work: Callable[[], Any]) -> Iterator[None]:
-    """Have another connection do ``work`` and keep its transaction open."""
-    halt = Halt()
-
-    def run() -> None:
-        with _atomic(queue):
-            halt.behind(work)()
-
-    holder = Background(run)
-    halt.reached()
-    try:
-        yield
-    finally:
-        halt.go_on()
-        holder.result()
 
 
 def test_a_rollback_leaves_no_job(store, make_queue):
@@ -73,7 +54,7 @@ def test_enqueues_of_one_tenant_do_not_wait_for_each_other(store, make_queue, kn
             publish("middle")()
             publish("late")()
 
-    with _open(queue, publish("m")):
+    with open_transaction(queue.engine, publish("m")):
         # Before and behind "m" in every index, committed while its transaction is open.
         Background(in_transaction).result()
         Background(publish("a")).result()
@@ -92,7 +73,7 @@ def test_enqueues_take_turns_where_there_is_one_writer(store, make_queue):
         with _atomic(queue):
             return queue.publish(Note(), partition_key="a")
 
-    with _open(queue, publish):
+    with open_transaction(queue.engine, publish):
         others = [Background(publish), Background(publish)]
         assert store.live(queue.name) == {}
     ids = {other.result() for other in others}
@@ -137,7 +118,7 @@ def _does_not_wait(queue: Queue, verb: str, backlog: int) -> None:
         queue.publish(Note(), partition_key="a", msg_id="new")
         queue.publish(Note(), partition_key="a", delay=60)
 
-    with _open(queue, enqueue):
+    with open_transaction(queue.engine, enqueue):
         assert Background(act).result(30)
 
 
@@ -155,7 +136,7 @@ def test_the_last_ack_does_not_wait_for_a_transaction_that_enqueued(store, make_
 
 def _last_ack_does_not_wait(queue: Queue) -> None:
     last = _fresh_lease(queue)
-    with _open(queue, lambda: queue.publish(Note(), partition_key="b")):
+    with open_transaction(queue.engine, lambda: queue.publish(Note(), partition_key="b")):
         assert Background(lambda: queue.ack(last)).result(30)
 
 
@@ -185,7 +166,7 @@ def test_the_last_ack_does_not_wait_under_repeatable_read(store, repeatable_read
 def test_looking_waits_for_nobody(store, make_queue):
     queue = make_queue()
     queue.publish(Note(), partition_key="a")
-    with _open(queue, lambda: queue.publish(Note(), partition_key="a")):
+    with open_transaction(queue.engine, lambda: queue.publish(Note(), partition_key="a")):
         assert Background(queue.stats).result(30)["ready"] == 1
         assert Background(queue.partitions).result(30)[0].ready == 1
 
@@ -199,15 +180,19 @@ def test_no_worker_waits_for_a_transaction_that_published_again(store, make_queu
     def run() -> bool:
         return queue.ack(queue.lease()[0])
 
-    with _open(queue, lambda: queue.publish(Note(), partition_key="a", **again)):
+    with open_transaction(queue.engine, lambda: queue.publish(Note(), partition_key="a", **again)):
         assert Background(run).result(30)
 
 
 @unhindered
 def test_no_enqueue_waits_for_a_transaction_that_published_again(store, make_queue):
     queue = make_queue()
-    queue.publish(Note(), partition_key="a", msg_id="known")
-    with _open(queue, lambda: queue.publish(Note(), partition_key="a", msg_id="known")):
+
+    def publish():
+        queue.publish(Note(), partition_key="a", msg_id="known")
+
+    publish()
+    with open_transaction(queue.engine, publish):
         assert Background(lambda: queue.publish(Note(), partition_key="b")).result(30)
 
 
@@ -217,7 +202,7 @@ def test_a_job_that_is_being_finished_does_not_delay_the_other_shutdown_marks(st
     enqueue_notes(queue, "a", 2)
     finishing, running = jobs = queue.lease(2)
     marked = Job.objects.using(queue.config.database).filter(stopping_token=running.token)
-    with _open(queue, lambda: queue.ack(finishing)):
+    with open_transaction(queue.engine, lambda: queue.ack(finishing)):
         marking = Background(lambda: queue.engine.mark_stopping({j.token: j.id for j in jobs}))
         until(marked.exists, "the running job's mark")
     marking.result()

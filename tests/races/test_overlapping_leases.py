@@ -1,14 +1,12 @@
 """Leases that run at the same time keep the fair order of COST="weight"."""
 
 from collections import Counter
-from contextlib import contextmanager
 
 import pytest
-from django.db import transaction
 
 from tests.contract.jobs import put, take
 from tests.races.stores import many_writers
-from tests.races.threads import Background, Halt, together
+from tests.races.threads import open_transaction, together
 from tests.races.waiting import until
 from vtrr_django.db.procedures import Procedures
 from vtrr_django.models import Partition
@@ -24,21 +22,8 @@ def tag_of(engine, key):
     return engine.partitions(partition_key=key)[0].virtual_time
 
 
-@contextmanager
-def locked(store, engine, key):
-    halt = Halt()
-
-    def hold():
-        with transaction.atomic(using=store.alias):
-            halt.behind(engine.set_partition)(key, share=1.0)
-
-    holder = Background(hold)
-    halt.reached()
-    try:
-        yield
-    finally:
-        halt.go_on()
-        holder.result()
+def locked(engine, key):
+    return open_transaction(engine, lambda: engine.set_partition(key, share=1.0))
 
 
 def check_shares(engine):
@@ -54,12 +39,6 @@ def test_shares_hold(store):
     check_shares(store.engine())
 
 
-@pytest.mark.stores("postgres")
-def test_shares_hold_without_procedures(store, monkeypatch):
-    monkeypatch.setattr(Procedures, "usable", False)
-    check_shares(store.engine())
-
-
 def test_simultaneous_leases_are_divided_equally(store):
     spreads = []
     for _ in range(5):  # A lease that stalls is passed over, so one split may be uneven.
@@ -71,10 +50,27 @@ def test_simultaneous_leases_are_divided_equally(store):
     assert sorted(spreads)[2] <= 2
 
 
+def check_one_job_each(engine):
+    put(engine, *[f"tenant {number}" for number in range(850)] * 2)
+    leased = together(*[lambda: [key for _ in range(100) for key in keys(take(engine))]] * 8)
+    assert len({key for own in leased for key in own}) == 800
+
+
+def test_a_tenant_that_another_lease_has_just_served_gets_no_second_job(store):
+    check_one_job_each(store.engine())
+
+
+@pytest.mark.stores("postgres")
+@pytest.mark.parametrize("check", [check_shares, check_one_job_each])
+def test_the_order_holds_without_procedures(store, monkeypatch, check):
+    monkeypatch.setattr(Procedures, "usable", False)
+    check(store.engine())
+
+
 def test_a_skipped_tenant_keeps_its_turns_and_moves_no_new_tenant_back(store):
     engine = store.engine()
     put(engine, *"ab" * 30)
-    with locked(store, engine, "a"):
+    with locked(engine, "a"):
         assert keys(take(engine, 15)) == ["b"] * 15
     put(engine, "new")
     assert keys(take(engine, 16)) == ["a", "new", *["a"] * 14]
@@ -89,7 +85,7 @@ def test_a_tenant_that_stays_locked_holds_back_neither_jobs_nor_the_queues_time(
         assert keys(take(engine)) == ["b"]
         return rows.filter(leased_tag__gt=1).exists()
 
-    with locked(store, engine, "a"):
+    with locked(engine, "a"):
         until(time_has_moved, "the queue's time to pass the locked tenant")
         put(engine, "new", "new")
         assert tag_of(engine, "new") == tag_of(engine, "b") - 1

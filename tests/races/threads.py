@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, Generic, TypeVar
 
-from django.db import connections
+from django.db import connections, transaction
 
 from tests.races.waiting import WAIT_TIMEOUT
+from vtrr_django.engines import Engine
 
 T = TypeVar("T")
 
@@ -102,3 +104,21 @@ class Halt:
     def go_on(self) -> None:
         """Let it go on."""
         self._go.set()
+
+
+@contextmanager
+def open_transaction(engine: Engine, work: Callable[[], Any]) -> Iterator[None]:
+    """Have another connection do ``work`` and keep its transaction open."""
+    halt = Halt()
+
+    def run() -> None:
+        with transaction.atomic(using=engine.transaction_alias):
+            halt.behind(work)()
+
+    holder = Background(run)
+    halt.reached()
+    try:
+        yield
+    finally:
+        halt.go_on()
+        holder.result()

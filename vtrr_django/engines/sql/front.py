@@ -26,6 +26,7 @@ from vtrr_django.models.tables import PARTITION
 COLUMNS = PARTITION_COLUMNS.removesuffix(", paused, eligible")
 
 _IN_ORDER = " ORDER BY virtual_time, head_id LIMIT "
+_SNAPSHOTS_TAG = f"(SELECT virtual_time FROM {PARTITION} seen WHERE seen.id = {PARTITION}.id)"
 _MAX_LOCK_WAITS = 5
 _LOCKED_BY_OTHERS = 200
 """How many locked partitions a lease can skip on MariaDB and MySQL, before it waits for one."""
@@ -164,19 +165,16 @@ class FrontLocks:
         if self._overlaps:  # These two usually save reachable_time() its query.
             tags = waiting(dialect, "virtual_time") + _IN_ORDER
             columns += f", ({tags}1) AS lowest, (SELECT COUNT(*) FROM ({tags}{n + 1:d}) counted)"
+        where = self._may_go_next() if within_horizon else ""
         if dialect.hints:
             # InnoDB would also lock the index entry, and deadlock with the holder of the row.
             skips = _LOCKED_BY_PRODUCERS if self.takes_turns else _LOCKED_BY_OTHERS
             front = f"{waiting(dialect, 'id AS chosen, virtual_time AS tag')}{_IN_ORDER}{n + skips}"
-            where = f" AND tag <= {horizon(dialect, self.prefetch)}" if within_horizon else ""
             sql = (
                 f"SELECT {columns} FROM ({front}) front STRAIGHT_JOIN {PARTITION} "
                 f"FORCE INDEX (PRIMARY) ON id = chosen WHERE eligible{where} LIMIT "
             )
         else:
-            where = (
-                f" AND virtual_time <= {horizon(dialect, self.prefetch)}" if within_horizon else ""
-            )
             sql = waiting(dialect, columns, where) + _IN_ORDER
         rows = self._rows(f"{sql}%s{lock}", n)
         self._has_all = False
@@ -185,6 +183,13 @@ class FrontLocks:
         self._lowest_tag, count = rows[0][-2:]
         self._has_all = count <= len(rows)
         return [row[:-2] for row in rows]
+
+    def _may_go_next(self) -> str:
+        """Return the conditions of ``_select()`` for rules 2 and 3 in ``overlap.py``."""
+        dialect = self.cursor.dialect
+        tag, sorted_by = ("tag", "tag") if dialect.hints else ("virtual_time", _SNAPSHOTS_TAG)
+        where = f" AND {tag} <= {horizon(dialect, self.prefetch)}"
+        return f"{where} AND virtual_time <= {sorted_by}" if self.prefetch == 1 else where
 
     def _rows(self, sql: str, *last: object) -> list[Row]:
         """Run a query whose parameters are the queue's name, except for the ``last`` ones."""

@@ -1,13 +1,15 @@
 """Keep the fair order among leases that run at the same time. ``overlap.sql`` repeats this.
 
-Without the queue's lock, a lease skips the partitions that others have locked. Two rules keep that
-from changing what each tenant gets:
+Without the queue's lock, a lease skips the partitions that others have locked. Three rules keep
+that from changing what each tenant gets:
 
 1. The queue's virtual time never passes a skipped partition, so that one keeps its turns, and new
    tenants don't start behind them.
 2. A lease waits until it can lock a partition within the *horizon*, which is about one turn after
    the first waiting partition. A tenant with a large share is nearly always locked, and would
    otherwise never catch up.
+3. A statement sorts the partitions by its snapshot, but locks their latest versions. It skips those
+   that were served in between, unless the jobs are short enough to be prefetched.
 
 The lock may also belong to a project's long transaction, which must not delay other tenants. The
 wait therefore polls, and soon gives up. InnoDB's shortest lock timeout would be a whole second.

@@ -85,12 +85,13 @@ BEGIN
 END $$;
 
 -- Lock the next n eligible partitions and add them to "tenants". Skip locked ones. Starting at the
--- "lowest" virtual time avoids the index entries that an old snapshot keeps.
+-- "lowest" virtual time avoids the index entries that an old snapshot keeps. With "skips_served",
+-- also skip those that another lease has served since the statement's snapshot.
 --
 -- If other transactions have locked all of them, wait for one if "may_wait". That could deadlock if
 -- this transaction has locked any, so the worker then calls again.
 CREATE FUNCTION vtrr_v_add_front(
-    INOUT tenants anyarray, name text, n int, lowest float8, may_wait boolean
+    INOUT tenants anyarray, name text, n int, lowest float8, skips_served boolean, may_wait boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE
     tenant vtrr_django_partition;
@@ -101,8 +102,12 @@ BEGIN
         known := known || tenant.id;
     END LOOP;
     FOR tenant IN
-        SELECT * FROM vtrr_django_partition
-        WHERE queue = name AND eligible AND virtual_time >= lowest
+        SELECT * FROM vtrr_django_partition latest
+        WHERE queue = name AND eligible AND virtual_time >= lowest AND (
+            NOT skips_served OR virtual_time <= (
+                SELECT seen.virtual_time FROM vtrr_django_partition seen WHERE seen.id = latest.id
+            )
+        )
         ORDER BY virtual_time, head_id LIMIT n FOR NO KEY UPDATE SKIP LOCKED
     LOOP
         IF tenant.id <> ALL(known) THEN
@@ -114,7 +119,7 @@ BEGIN
         ORDER BY virtual_time, head_id LIMIT 1;
         IF FOUND THEN
             PERFORM FROM vtrr_django_partition WHERE id = first_id FOR NO KEY UPDATE;
-            tenants := vtrr_v_add_front(tenants, name, n, '-Infinity', false);
+            tenants := vtrr_v_add_front(tenants, name, n, '-Infinity', false, false);
         END IF;
     END IF;
 END $$;
@@ -183,7 +188,8 @@ BEGIN
         may_overlap := turn.is_stuck IS NOT TRUE;
     END IF;
     locked := vtrr_v_add_front(
-        locked, name, n + measured::int * (:FRONT_SIZE - 1), lowest, may_wait
+        locked, name, n + measured::int * (:FRONT_SIZE - 1), lowest,
+        may_overlap AND request -> 'prefetch' = '1', may_wait
     );
     IF cardinality(locked) = 0 THEN
         RETURN;
