@@ -66,7 +66,7 @@ class Rollout:
         """Leave work of every kind half done, including a job whose worker is killed."""
         worker = self.site.start_worker(release, "crashing")
         self.site.call(self.producers[release], "begin_handover", gate)
-        names = ("held lock/0", "resumable", "member/5", "crash")
+        names = ("held lock/0", "resumable", "paged", "member/5", "crash")
         halfway = {f"{gate}/{name}" for name in names}
         self.site.wait(
             lambda: halfway <= set(self.journal.first_words("waiting")),

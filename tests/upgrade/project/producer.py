@@ -33,6 +33,7 @@ def enqueue_locked(name, lock, *, ordered, gate=None):
 def enqueue_resumable(name, gate=None):
     label = expect(f"{name}/resumable", steps=["pay", *ITEMS])
     tasks.resumable.enqueue(label, gate, partition_key="globex")
+    tasks.paged.enqueue(expect(f"{name}/paged", steps=ITEMS), gate, partition_key="globex")
 
 
 def enqueue_batch(name, gate=None):
@@ -62,15 +63,17 @@ def begin_handover(gate):
     enqueue_locked(gate, "held", ordered=True, gate=gate)
     enqueue_resumable(gate, gate)
     enqueue_batch(gate, gate)
+    tasks.delayed.enqueue(expect(f"{gate}/run now"), 0, partition_key="acme", id=gate, delay=3600)
     tasks.crash.enqueue(expect(f"{gate}/crash", ["pay"]), gate, partition_key="acme")
 
 
 def continue_handover(gate):
-    """Rely on what the other release has stored: its pause, its ``msg_id`` and its lock."""
+    """Rely on what the other release has stored: its pause, ``msg_id``, delay and lock."""
     ran = {label for _, label, _ in journal.said("ran")}
     tasks.check("The paused tenant", ran & {f"{gate}/paused"}, set())
     enqueue_plain(f"{gate}/paused", PAUSED)
     queue.resume(partition_key=PAUSED)
+    tasks.check("run_now()", queue.run_now(gate), True)
     enqueue_locked(f"{gate}/later", "held", ordered=True)
 
 

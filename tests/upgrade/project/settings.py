@@ -12,6 +12,6 @@ SECRET_KEY = "not a secret"
 VTRR = {
     "QUEUES": {
         "default": _site["queue"] | {"PARTITION_LIMIT": 3, "COMPLETED_RETENTION": 1_000_000},
-        "crashing": _site["queue"] | {"LEASE_SECONDS": 5, "RECLAIM_INTERVAL": 1},
+        "crashing": _site["queue"] | {"LEASE_SECONDS": 5, "RECLAIM_INTERVAL": 1, "LIMIT": 1},
     }
 }

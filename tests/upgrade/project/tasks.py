@@ -98,6 +98,20 @@ def resumable(self, label, gate):
     record("job", label)
 
 
+@queue.task
+def paged(self, label, gate):
+    def fetch(cursor):
+        number = cursor or 0
+        url = f"https://files.test/{number}?signature={time.time()}"
+        return [{"id": number, "url": url}], number + 1 if number + 1 in ITEMS else None
+
+    for [file] in self.iterate("pages", fetch):
+        self.step("download", record, "step", f"{label}/{file['id']}")
+        if file["id"] == 3 and must_wait(label, gate):
+            raise Snooze(0.5)
+    record("job", label)
+
+
 @queue.task(store_result=True)
 def member(self, label, number, gate):
     if must_wait(label, gate):
