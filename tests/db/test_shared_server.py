@@ -136,25 +136,31 @@ def test_jobs_stay_out_of_pg_stat_statements(database, tmp_path):
     assert len(statements) < 100, "\n".join(sorted(text[:70] for text in statements))
 
 
-IN_TRANSACTIONS = """
-from django.db import transaction
+WITH_COMMENTS = """
+from django.db import connection, transaction
+from opentelemetry.instrumentation.sqlcommenter_utils import _add_sql_comment
 from shop.tasks import plain
-for number in range(20):
+
+def comment(execute, sql, *args):
+    return execute(_add_sql_comment(sql, route="upload/<int:pk>"), *args)
+
+with connection.execute_wrapper(comment):
+    with plain.owner.batch(partition_key="acme"):
+        plain.enqueue(0, partition_key="acme")
     with transaction.atomic():
-        for options in ({"lock": "a"}, {"unique": "until_finished"}, {"msg_id": f"m{number}"}):
-            plain.using(partition_key="acme", **options).enqueue(number)
+        for options in ({"lock": "a"}, {"unique": "until_finished"}, {"msg_id": "m"}):
+            plain.using(partition_key="acme", **options).enqueue(1)
+        plain.queue("acme", [{"args": [2]}] * 2)
         with plain.owner.batch(partition_key="acme"):
-            plain.enqueue(number, partition_key="acme")
+            plain.enqueue(3, partition_key="acme")
 """
 
 
-def test_enqueues_in_transactions_share_the_statistics_of_their_savepoints(database, tmp_path):
+def test_enqueues_work_with_sql_comments(database, tmp_path):
     project = Project(tmp_path, {"tasks": TASKS}, DATABASES={"default": database})
     project.manage("migrate")
-    query(database, "CREATE EXTENSION pg_stat_statements; SELECT pg_stat_statements_reset()")
-    project.manage("shell", "-c", IN_TRANSACTIONS)
-    statements = query(database, "SELECT query FROM pg_stat_statements")
-    assert sum("SAVEPOINT" in text for text in statements) == 2
+    project.manage("shell", "-c", WITH_COMMENTS)
+    assert "7 succeeded" in project.manage("vtrr_worker", "--burst")
 
 
 LISTEN = """

@@ -14,7 +14,7 @@ from functools import cache, partial
 from typing import Any, Literal, TypeVar
 
 from django.conf import settings
-from django.db import connections
+from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.utils import (
     Error,
@@ -28,7 +28,7 @@ from django.utils import timezone
 from django.utils.connection import ConnectionDoesNotExist
 from django.utils.functional import cached_property
 
-from vtrr_django.db import savepoints, sequences, sqlite_greenlets
+from vtrr_django.db import sequences, sqlite_greenlets
 from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.db.deadlines import NoReply, own_calls
 from vtrr_django.db.dialect import Dialect, dialect_of
@@ -168,7 +168,7 @@ class Store:
             connection.ensure_connection()
             if in_transaction(connection):
                 self.lock_for_writing()
-                with savepoints.atomic(self.alias):
+                with transaction.atomic(self.alias):
                     return self._in_cursor(connection, work)
             driver, began, committing = connection.connection, time.monotonic(), False
             try:

@@ -20,7 +20,6 @@ from django.db.models.query import (
 )
 from django.db.models.utils import create_namedtuple_class
 
-from vtrr_django.db import savepoints
 from vtrr_django.domain.chunks import chunked
 
 logger = logging.getLogger("vtrr_django.worker")
@@ -137,7 +136,7 @@ class Rows:
         """Return the number of rows, or None if the database gives up, as it may on a timeout."""
         alias = self._queryset.db
         try:
-            with nullcontext() if transaction.get_autocommit(alias) else savepoints.atomic(alias):
+            with nullcontext() if transaction.get_autocommit(alias) else transaction.atomic(alias):
                 return int(self._queryset.count())
         except DatabaseError as error:
             logger.warning("A loop's progress has no total, because count() failed: %s", error)

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field, fields, replace
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from vtrr_django.db import savepoints
+from django.db import transaction
+
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.db.limits import SAFE_BYTES, may_be_too_large
@@ -221,7 +222,7 @@ class History:
 
     def _try_insert(self, cursor: Cursor, job: EndedJob) -> DataRejected | None:
         try:
-            with savepoints.atomic(self.store.alias):
+            with transaction.atomic(self.store.alias):
                 self._insert(cursor, [job])
         except DataRejected as error:
             return error
