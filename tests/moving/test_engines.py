@@ -1,12 +1,16 @@
 """Processes whose settings name different stores for one queue."""
 
+from contextlib import nullcontext
+from datetime import timedelta
 from io import StringIO
 
 import pytest
 from django.core import checks
 from django.core.management import CommandError, call_command
+from django.utils import timezone
 
 from tests.moving.shop import Shop
+from vtrr_django import Snooze
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health import check_health
 from vtrr_django.models import (
@@ -39,9 +43,10 @@ class Site(Shop):
             "other redis": server.url(2),
         }
 
-    def use(self, name):
+    def use(self, name, **options):
         config = {} if name == "database" else {"ENGINE": "redis", "URL": self._urls[name]}
-        self._settings.VTRR = {"QUEUES": {self.queue.name: {"DATABASE": self._alias, **config}}}
+        config |= {"DATABASE": self._alias, **options}
+        self._settings.VTRR = {"QUEUES": {self.queue.name: config}}
 
     def rows(self, model):
         return model.objects.using(self._alias)
@@ -213,3 +218,64 @@ def test_erasing_a_tenant_is_not_done_while_another_store_has_its_jobs(site, old
         site.use(name)
         assert site.queue.erase("a").done
     assert not site.rows(JobStep).exists()
+
+
+def test_each_hint_names_the_cure_for_a_holder_in_another_store(site, caplog):
+    site.begin("redis")
+    site.use("other redis", HEALTH_MAX_WAIT=60)
+    waiting = site.note.using(lock="x", partition_key="a").enqueue("third")
+    site.rows(LockRequest).update(changed_at=0)
+    cure = f"vtrr_purge --queue={site.queue.name} --orphaned"
+
+    site.queue.worker(burst=True).run()
+    site.queue.source.repair_locks()
+    assert caplog.text.count(cure) == 1
+    assert cure in command("vtrr_job", waiting)
+    with pytest.raises(CommandError, match=cure):
+        command("vtrr_job", site.job_id)
+    [health] = check_health().queues
+    assert [cure in one.sentence for one in health.findings if one.id == "locks"] == [True]
+
+
+def test_a_holder_in_the_own_store_causes_no_such_hint(site, caplog):
+    site.begin("redis")
+    site.use("same redis")
+    waiting = site.note.using(lock="x", partition_key="a").enqueue("third")
+    assert site.work("same redis") == []
+    assert "--orphaned" not in caplog.text + command("vtrr_job", waiting)
+
+
+@every_database
+@pytest.mark.parametrize("new", ["database", "other redis"])
+def test_a_store_without_workers_for_a_day_loses_its_locks_and_keeps_the_rest(site, new):
+    site.begin("redis")
+    site.use(new)
+    site.note.using(lock="x", partition_key="a").enqueue("third")
+    old = site.rows(StoreSighting).filter(store__endswith="/1")
+    old.update(seen_at=timezone.now() - timedelta(hours=23))
+    assert site.work(new) == []
+    old.update(seen_at=timezone.now() - timedelta(hours=25))
+    assert site.work(new) == ["third"]
+
+    site.note.using(lock="x", partition_key="a").enqueue("fourth")
+    assert site.work("redis", due=[site.job_id]) == []  # The old holder must wait for its turn.
+    assert site.work(new) == ["fourth"]
+    assert sorted(site.work("redis")) == ["second", "ship first", "summary 2 0 0"]
+
+
+@every_database
+@pytest.mark.parametrize("new", ["database", "other redis"])
+@pytest.mark.parametrize("has_later_job", [False, True])
+def test_a_store_without_unfinished_jobs_is_ignored(site, new, has_later_job):
+    site.begin("redis")
+    site.work("redis", due=[site.job_id])
+    assert site.rows(JobProgress).exists()
+    if has_later_job:  # It begins after the store's last count.
+        site.interruption = lambda: Snooze(600)
+        site.order.enqueue("later", partition_key="a")
+        run_jobs(site.queue)
+    site.use(new)
+    assert bool(site.warning()) == has_later_job
+    with pytest.raises(ConfigurationError) if has_later_job else nullcontext():
+        assert site.queue.erase("a").done
+    assert site.rows(JobStep).exists() == has_later_job

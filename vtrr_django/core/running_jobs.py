@@ -182,7 +182,8 @@ class RunningJobs:
         """
         for model in (*_KEPT, JobStep):
             for rows in scan(self.store, model, self.engine.name, key, "id", "store"):
-                kept = other_stores.elsewhere(self.engine, (row[1:] for row in rows))
+                jobs = (row[1:] for row in rows)
+                kept = other_stores.elsewhere(self.engine, jobs, unless=other_stores.is_drained)
                 if seqs := [row[0] for row in rows if row[1:] not in kept]:
                     delete_rows(self.store, model._meta.db_table, "seq", seqs)
                     yield {}

@@ -46,6 +46,10 @@ def _longest_stall(probe: Probe) -> Finding | None:
                 f"Jobs have waited {duration(seconds)} for a lock that job {holder.id} of queue "
                 f"{holder.queue} holds. HEALTH_MAX_WAIT is {duration(limit)}."
             )
+            hint = probe.query_database(
+                partial(queue.locks.other_store_hint, [holder]), "reading locks"
+            )
+            message += f" {hint}" if hint else ""
             return finding("locks", "critical", message, wait_seconds=seconds, limit_seconds=limit)
     return None
 

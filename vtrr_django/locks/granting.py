@@ -10,12 +10,16 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from datetime import timedelta
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from django.db import Error, IntegrityError
+from django.utils.translation import gettext
 
+from vtrr_django.conf import get_settings
 from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
@@ -26,6 +30,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.other_stores import elsewhere, may_have
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.locks import rows
+from vtrr_django.models import StoreSighting
 from vtrr_django.stats.recorder import Recorder
 
 T = TypeVar("T")
@@ -198,6 +203,16 @@ class Granter:
             self.call(rows.delete, given_up, Stage.HOLDING)
         return {one.digest for one in (*ended, *given_up)}
 
+    def other_store_hint(self, requests: Iterable[Request]) -> str:
+        """Return how to free the locks if one of these jobs is in another store, or else ""."""
+        if (job := next(self._ask(requests, _in_other_store), None)) is None:
+            return ""
+        return gettext(
+            "Job %(id)s is in another store of queue %(queue)s (%(store)s). If no worker uses that "
+            'any more, give up its jobs and their locks with "manage.py vtrr_purge '
+            '--queue=%(queue)s --orphaned".'
+        ) % {"id": job.id, "queue": job.queue, "store": job.store or gettext("unknown")}
+
     def _ask(
         self, requests: Iterable[Request], call: Callable[[Engine, list[Request]], list[T]]
     ) -> Iterator[T]:
@@ -242,8 +257,22 @@ def _read_states(engine: Engine, requests: list[Request]) -> list[tuple[Request,
     """Return each job's state, which is None if it has ended. Omit the jobs of other stores."""
     found = engine.job_states(list(dict.fromkeys(one.id for one in requests)))
     states = [(one, found.get(one.id) if may_have(engine, one.store) else None) for one in requests]
-    others = elsewhere(engine, ((one.id, one.store) for one, state in states if state is None))
+    missing = ((one.id, one.store) for one, state in states if state is None)
+    others = elsewhere(engine, missing, unless=_is_abandoned)
     return [(one, state) for one, state in states if (one.id, one.store) not in others]
+
+
+def _is_abandoned(sighting: StoreSighting, engine: Engine) -> bool:
+    """Return whether no worker has used a store for a day. Only configured queues record that."""
+    now = from_microseconds(Store(engine.config.database).now())
+    return engine.name in get_settings().queues and sighting.seen_at < now - timedelta(days=1)
+
+
+def _in_other_store(engine: Engine, requests: list[Request]) -> list[Request]:
+    if not (others := [one for one in requests if one.store != engine.store_id]):
+        return []
+    known = dict(_read_states(engine, others))
+    return [one for one in others if one not in known]
 
 
 def by_queue(requests: Iterable[Request]) -> dict[str, list[Request]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
@@ -21,6 +22,8 @@ from vtrr_django.locks.restoring import restore
 from vtrr_django.locks.starting import acquire
 from vtrr_django.locks.waiting import WaitingJobs
 
+logger = logging.getLogger("vtrr_django.queue")
+
 _REPAIR_PAGES: Final = {Stage.WAITING: 5, Stage.GRANTED: 5, Stage.HOLDING: 1, Stage.DELAYED: 1}
 """How many pages of locks one repair checks at each stage. The next one continues from there."""
 
@@ -34,7 +37,8 @@ class QueueLocks:
         self._queue, self._granter = queue, Granter(queue)
         self.waiting = WaitingJobs(self._granter)
         self.removed_queues = RemovedQueues(self._granter)
-        self._has_leased_any = False
+        self.other_store_hint = self._granter.other_store_hint
+        self._has_leased_any = self._has_logged_other_store = False
         self._repaired_up_to: dict[Stage, str] = {}
 
     def after_commit(self, action: Callable[[], object]) -> None:
@@ -171,7 +175,16 @@ class QueueLocks:
             for name, own in by_queue(first).items():
                 granter.review(granter.call(rows.of_jobs, name, [one.id for one in own]))
             count += granter.grant(chunk, new=())
+            self._log_other_store(locks)
         return count
+
+    def _log_other_store(self, locks: Iterable[list[Request]]) -> None:
+        """Log once that jobs are waiting for a holder that this store's workers cannot run."""
+        contended = (found for found in locks if any(one.stage == Stage.WAITING for one in found))
+        holders = (one for found in contended for one in found if one.is_holder)
+        if not self._has_logged_other_store and (hint := self.other_store_hint(holders)):
+            self._has_logged_other_store = True
+            logger.warning("Jobs of queue %s are waiting for a lock. %s", self._queue.name, hint)
 
     # Reading
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
@@ -62,7 +62,7 @@ def place(store_id: str | None, alias: str) -> str:
     return f"database {alias!r}" if store_id == DATABASE_STORE else f"Redis at {store_id}"
 
 
-def find(engines: Sequence[Engine]) -> list[LeftBehind]:
+def find(engines: Sequence[Engine], *, with_empty: bool = False) -> list[LeftBehind]:
     """Return what these queues, which share a ``DATABASE``, have in other stores."""
     if not (engines := [engine for engine in engines if engine.store_id is not None]):
         return []
@@ -73,21 +73,11 @@ def find(engines: Sequence[Engine]) -> list[LeftBehind]:
     for engine in engines:
         if (rest := _without_copies(in_database.get(engine.name), engine)) and rest != Inventory():
             found.append(LeftBehind(engine.name, alias, DATABASE_STORE, rest))
-        for one in _other_sightings(engine, seen):
+        for one in other_stores.other_sightings(engine, seen):
             rest = _without_copies(Inventory(**one.inventory) if one.inventory else None, engine)
-            found.append(LeftBehind(engine.name, alias, one.store, rest, one.seen_at))
+            if with_empty or rest != Inventory() or not other_stores.is_drained(one, engine):
+                found.append(LeftBehind(engine.name, alias, one.store, rest, one.seen_at))
     return found
-
-
-def _other_sightings(engine: Engine, seen: Sequence[StoreSighting]) -> Iterator[StoreSighting]:
-    """Yield the best sighting of each Redis store but the engine's own."""
-    seen = [one for one in seen if one.queue == engine.name]
-    if any(one.store != engine.store_id for one in seen):
-        known = other_stores.own_ids(engine, seen)
-        for one in sorted(seen, key=lambda one: one.inventory is None):
-            if known.isdisjoint(one.aliases):
-                yield one
-            known.update(one.aliases)
 
 
 def _without_copies(other: Inventory | None, engine: Engine) -> Inventory | None:
@@ -125,7 +115,7 @@ def _check_unused(engine: Engine, store: Store) -> None:
     """Refuse a store that is in use, as the new one is if the caller has the old settings."""
     recently = from_microseconds(store.now()) - _IN_USE
     jobs = Job.objects.using(store.alias).filter(queue=engine.name, created_at__gt=recently)
-    for one in find([engine]):
+    for one in find([engine], with_empty=True):
         if one.seen_at > recently if one.seen_at else store.with_retries(jobs.exists):
             raise ConfigurationError(
                 f"Queue {engine.name!r} has just used {place(one.store, store.alias)}. If that is "
@@ -192,7 +182,8 @@ def erase_tenant(engine: Engine, store: Store, key: str) -> None:
             rows = model._default_manager.using(store.alias).filter(**own)
             found: list[other_stores.StoredId]
             found = store.with_retries(partial(list, rows.values_list("id", "store")))
-            has_jobs = has_jobs or bool(other_stores.elsewhere(engine, found))
+            live = other_stores.elsewhere(engine, found, unless=other_stores.is_drained)
+            has_jobs = has_jobs or bool(live)
     if has_jobs:
         raise ConfigurationError(
             f"The tenant was erased from the current store of queue {engine.name!r}, but has jobs "

@@ -6,7 +6,7 @@ store of its job. A job only counts as gone if that store was checked.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import asdict
 from functools import partial
 from typing import Any
@@ -21,11 +21,14 @@ from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.exceptions import VTRRError
-from vtrr_django.models import StoreSighting
+from vtrr_django.models import BatchMember, JobProgress, JobStep, LockRequest, StoreSighting
+from vtrr_django.models.batches import PENDING
 from vtrr_django.models.tables import JOB
 
 StoredId = tuple[str, str | None]
 """A job's id, and the store that a row names for it."""
+
+StoreTest = Callable[[StoreSighting, Engine], bool]
 
 _registered: WeakSet[Engine] = WeakSet()
 
@@ -37,22 +40,38 @@ def may_have(engine: Engine, store_id: str | None) -> bool:
     return (store_id == DATABASE_STORE) == (engine.store_id == DATABASE_STORE)
 
 
-def elsewhere(engine: Engine, missing: Iterable[StoredId]) -> set[StoredId]:
+def elsewhere(
+    engine: Engine, missing: Iterable[StoredId], *, unless: StoreTest | None = None
+) -> set[StoredId]:
     """Given jobs that the engine doesn't have, return those that another store may have.
 
-    This makes no query for rows that name the engine's own store.
+    A Redis store that passes ``unless`` counts as empty. Rows of the own store cost no query.
     """
     jobs = {(job_id, name) for job_id, name in missing if name is None or name != engine.store_id}
     found: set[StoredId] = set()
     if any(name != DATABASE_STORE for _, name in jobs):
-        known = sightings(engine.config.database, [engine.name])
+        known = sightings(engine.config.database, [engine.name], whole=unless is not None)
         checked: set[str | None] = {DATABASE_STORE, *own_ids(engine, known)}
+        if unless is not None:
+            empty = (one for one in other_sightings(engine, known) if unless(one, engine))
+            checked.update(*(one.aliases for one in empty))
         if all(one.store in checked for one in known):
             checked.add(None)
         found = {job for job in jobs if job[1] not in checked}
     unchecked = [job for job in jobs - found if job[1] in (None, DATABASE_STORE)]
     live = in_database(engine, [job_id for job_id, _ in unchecked])
     return found | {job for job in unchecked if job[0] in live}
+
+
+def is_drained(sighting: StoreSighting, engine: Engine) -> bool:
+    """Return whether a store had no job at its last count, and no row shows one since."""
+    if not sighting.inventory or Inventory(**sighting.inventory).jobs:
+        return False
+    store = Store(engine.config.database)
+    newer = (one.objects.filter(updated_at__gt=sighting.seen_at) for one in (JobStep, JobProgress))
+    signs = (LockRequest.objects.all(), BatchMember.objects.filter(state=PENDING), *newer)
+    own = {"queue": engine.name, "store__in": sighting.aliases}
+    return not any(store.with_retries(one.using(store.alias).filter(**own).exists) for one in signs)
 
 
 def gone(engine: Engine, jobs: Collection[StoredId]) -> set[str]:
@@ -74,6 +93,17 @@ def sightings(alias: str, queues: Collection[str], *, whole: bool = False) -> li
     """Return the Redis stores of these queues, newest first. ``whole`` loads their inventories."""
     rows = StoreSighting.objects.using(alias).filter(queue__in=queues).order_by("-seen_at")
     return Store(alias).with_retries(lambda: list(rows.all() if whole else rows.defer("inventory")))
+
+
+def other_sightings(engine: Engine, seen: Sequence[StoreSighting]) -> Iterator[StoreSighting]:
+    """Yield the best sighting of each Redis store but the engine's own."""
+    seen = [one for one in seen if one.queue == engine.name]
+    if any(one.store != engine.store_id for one in seen):
+        known = own_ids(engine, seen)
+        for one in sorted(seen, key=lambda one: one.inventory is None):
+            if known.isdisjoint(one.aliases):
+                yield one
+            known.update(one.aliases)
 
 
 def own_ids(engine: Engine, known: Sequence[StoreSighting]) -> set[str]:

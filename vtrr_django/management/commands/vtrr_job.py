@@ -113,7 +113,7 @@ class Command(QueueCommand):
                 self.stdout.write((_json if options["json"] else _text)(job, explanation))
         runner.raise_errors()
         if not found:
-            _report_removed_queue(queues, job_id)
+            _report_unreachable(queues, job_id)
             raise CommandError(
                 f"Job {job_id!r} was not found in these queues: "
                 f"{', '.join(queue.name for queue in queues)}. It may have been cancelled or "
@@ -142,13 +142,16 @@ def _change(job: JobStatus, explanation: Explanation, options: dict[str, Any]) -
     return "\n".join([result, *(_reasons(job, current) if current else ())])
 
 
-def _report_removed_queue(queues: list[Queue], job_id: str) -> None:
-    """Raise CommandError if the job has a lock, and its queue is no longer in the settings."""
+def _report_unreachable(queues: list[Queue], job_id: str) -> None:
+    """Raise CommandError if the job has a lock, and its queue or store has been replaced."""
     for queue in {queue.config.database: queue for queue in queues}.values():
         if name := queue.locks.removed_queues.queue_of(job_id):
             raise CommandError(
                 f"Job {job_id!r} of queue {name} holds or waits for a lock. {advice(name)}"
             )
+    for queue in queues:
+        if hint := queue.locks.other_store_hint(queue.locks.requests([job_id])):
+            raise CommandError(hint)
 
 
 def _values(job: JobStatus, explanation: Explanation) -> dict[str, Any]:

@@ -59,7 +59,7 @@ class Command(TenantCommand):
 
     def _purge_orphaned(self, queue: Queue, options: dict[str, Any]) -> None:
         kept = left_behind.place(queue.engine.store_id, queue.config.database)
-        if options["interactive"] and (found := left_behind.find([queue.engine])):
+        if options["interactive"] and (found := left_behind.find([queue.engine], with_empty=True)):
             self.confirm(
                 "purge",
                 f"{' '.join(map(orphans.describe, found))} This will permanently give up all of "

@@ -56,6 +56,7 @@ def _lock(snapshot: Snapshot, job: JobInfo) -> Reason | None:
         sentence = gettext("This job is number %(place)s among those that are waiting for it.")
         message += " " + sentence % {"place": f"{place:,}"}
     hint = _removed_queue(snapshot, {one.queue for one in others} - {job.queue})
+    hint = hint or locks.other_store_hint(holders)
     jobs = tuple(others[:MAX_HOLDERS])
     return Reason(code="lock", message=message, jobs=jobs, place=place, hint=hint)
 
