@@ -10,10 +10,11 @@ from tests.docs.pages import PAGES, ROOT, blocks
 from tests.management.manage import run
 from vtrr_django import get_queue
 from vtrr_django.checks import loops
-from vtrr_django.checks.loops.body import METHODS, Body
+from vtrr_django.checks.loops.body import Body
 from vtrr_django.checks.loops.rules import find_problems
 from vtrr_django.checks.loops.source import parse_file
 from vtrr_django.queues.queue import Queue
+from vtrr_django.steps.source import METHODS
 
 # A comment marks each line that must have a warning.
 WRONG = [
@@ -43,6 +44,8 @@ WRONG = [
     "for a, b in zip(rows, ITEMS): f(a, b) #W031",
     "list(map(f, ITEMS)) #W031",
     "itertools.batched(ITEMS, 5) #W031",
+    "for group in chunked(ITEMS, 10): f(group) #W031",
+    "for x in utils.prefetch(items=ITEMS): f(x) #W031",
     "pool.map(f, ITEMS) #W031|pool.imap(f, ITEMS) #W031|pool.starmap(f, ITEMS) #W031",
     "[f(x) for x in ITEMS] #W031|sum(x for x in ITEMS) #W031",
     "with ThreadPoolExecutor() as p:| LOOP p.submit(f, x) #W031",

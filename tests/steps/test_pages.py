@@ -5,13 +5,13 @@ import itertools
 import pytest
 
 from tests.steps.helpers import fails, run
-from vtrr_django.testing import run_jobs
+from vtrr_django import Snooze
 
 pytestmark = pytest.mark.stores("sqlite")
 
 
 def files(ids, version=0):
-    return [{"id": one, "url": f"https://files.test/{version}"} for one in ids]
+    return [{"id": one, "url": f"https://files.test/?s={version}"} for one in ids]
 
 
 @pytest.mark.parametrize(
@@ -20,11 +20,12 @@ def files(ids, version=0):
         ({"rows": files("a"), "links": [1]}, {"rows": files("b"), "error": None}, 3, ""),
         ({"data": {"rows": [{"n": 1}]}}, {"data": {"rows": [{"n": 2}]}}, 3, ""),
         ({"errors": files("a")}, {"errors": files("b")}, 3, ""),
-        ("text", "text", 3, ""),
-        ("text", "busy", 3, "could be the last page or a request to try again"),
-        ({"columns": files("a"), "rows": [1]}, {"columns": files("a"), "rows": []}, 3, "could be"),
-        ({"code": 200}, {"code": 429}, 3, "could be the last page"),
-        ([{"n": 1}], [{"wait": 1}], 3, "could be the last page"),
+        ([{"n": 1}], [{"n": 2, "note": "Only some records have this."}], 3, ""),
+        ("a\nb", "c\nd", 3, "one text and cursor twice"),
+        ("text", "busy", 102, "keeps returning the cursor"),
+        ({"columns": files("a"), "rows": [1]}, {"columns": files("a"), "rows": []}, 102, "keeps"),
+        ({"rows": [1]}, {"messages": ["Slow down."]}, 102, "keeps returning the cursor"),
+        ({"code": 200}, {"code": 429}, 102, "keeps returning the cursor"),
         ([{"n": 1}], [{"error": "busy"}], 102, "keeps returning the cursor"),
     ],
 )
@@ -41,6 +42,18 @@ def test_a_reply_that_repeats_for_ever_only_completes_the_job_if_it_is_data(
 
     reason = run(queue, task, interrupt=False).reason
     assert (problem in reason, bool(reason), len(seen)) == (True, bool(problem), count)
+
+
+@pytest.mark.parametrize("interrupt", [False, True])
+@pytest.mark.parametrize("status", ["running", {"status": "running"}, ("running", 40)])
+def test_a_function_that_polls_is_called_until_it_is_done(queue, status, interrupt):
+    replies, seen = iter([(status, "export-7")] * 3 + [("done", None)]), []
+
+    def task(self):
+        for reply in self.iterate("export", lambda cursor: next(replies)):
+            seen.append(reply)
+
+    assert (run(queue, task, interrupt=interrupt).reason, seen) == ("", [*[status] * 3, "done"])
 
 
 def test_a_rate_limit_between_repetitions_of_the_last_page_repeats_no_work(queue):
@@ -143,18 +156,164 @@ def test_a_chunk_of_single_records_gets_new_urls(queue):
     assert sent_pages(queue, fetch, chunk=2) == [files("ab", 1)]
 
 
-@pytest.mark.parametrize(("failures", "call"), [(1, 0), (2, 1)])
-def test_a_page_without_urls_is_only_fetched_again_once_a_retry_has_failed(queue, failures, call):
+@pytest.mark.parametrize(
+    ("name", "text", "failures", "is_renewed"),
+    [
+        ("href", "/files/a?signature={}", 1, True),
+        ("accessToken", "{}", 1, True),
+        ("Authorization", "Bearer {}", 1, True),
+        ("url", "https://files.test/{}/a", 1, False),
+        ("url", "https://files.test/{}/a", 2, True),
+        ("idempotency_token", "{}", 2, False),
+        ("signature_status", "{}", 2, False),
+        ("expires_at", "{}", 2, False),
+    ],
+)
+def test_a_retry_only_renews_credentials(queue, name, text, failures, is_renewed):
     calls = itertools.count()
-    sent = sent_pages(queue, lambda cursor: ([{"id": 1, "call": next(calls)}], None), failures)
-    assert sent == [[{"id": 1, "call": call}]]
+
+    def page(values, credentials):
+        record = {"id": "a", "amount": values, "parts": [{name: text.format(credentials)}]}
+        return {"id": f"request {values}", "rows": [record]}
+
+    sent = sent_pages(queue, lambda cursor: (page(call := next(calls), call), None), failures)
+    assert (sent, next(calls)) == ([page(0, int(is_renewed))], 1 + is_renewed)
+
+
+@pytest.mark.parametrize("is_renewed", [False, True])
+def test_the_other_parts_of_a_credential_are_renewed_with_it(queue, is_renewed):
+    calls = itertools.count()
+
+    def page(call, signature):
+        fields = {"policy": call, "x-amz-date": call, "x-amz-signature": f"s{signature}"}
+        return [{"id": 1, "fields": fields, "url": f"/a?s={signature}", "expires_at": call}]
+
+    sent = sent_pages(queue, lambda cursor: (page(call := next(calls), call * is_renewed), None))
+    assert sent == [page(int(is_renewed), int(is_renewed))]
+
+
+def test_a_second_retry_logs_that_its_values_are_saved_ones(queue, caplog):
+    sent_pages(queue, lambda cursor: ([{"id": 1}], None), failures=2)
+    assert caplog.text.count("retries with the values that loop 'pages' had") == 1
+
+
+@pytest.mark.parametrize(
+    ("argument", "calls"),
+    [(lambda page: page[0], [0, 1]), (lambda page: page[0]["id"], [0, 0]), (list, [0, 0])],
+)
+def test_a_second_retry_updates_the_records_that_no_step_has_got(queue, argument, calls):
+    numbers, seen, fail = itertools.count(), [], fails(2)
+
+    def fetch(cursor):
+        number = next(numbers)
+        return [{"id": one, "call": number} for one in "ab"], None
+
+    def task(self):
+        for page in self.iterate("pages", fetch):
+            self.step("first", bool, argument(page))
+            self.step("second", fail)
+            seen.extend(record["call"] for record in page)
+
+    assert (run(queue, task, interrupt=False).reason, seen) == ("", calls)
+
+
+def test_an_inner_loop_can_snooze_until_its_record_has_changed(queue):
+    calls, seen, wait = itertools.count(), [], fails(error=Snooze(0))
+
+    def task(self):
+        for page in self.iterate("pages", lambda cursor: ([{"id": 1, "call": next(calls)}], None)):
+            for record in self.iterate("records", page):
+                self.step("start", int)
+                self.step("wait", wait)
+                seen.append(record["call"])
+
+    assert (run(queue, task, interrupt=False).reason, seen) == ("", [1])
+
+
+@pytest.mark.parametrize("polls", [1, 2])
+def test_the_records_that_follow_an_empty_poll_are_not_skipped(queue, polls):
+    replies, seen = [([], "export")] * polls, []
+
+    def fetch(cursor):
+        return replies.pop() if replies else (["a"], None)
+
+    def task(self):
+        for page in self.iterate("pages", fetch):
+            for row in self.iterate("rows", page):
+                seen.append(row)
+
+    assert (run(queue, task).reason, seen) == ("", ["a"])
+
+
+def pay_whole_pages(job, page, pay, book):
+    job.step("pay", pay, page)
+    job.step("book", book, page)
+
+
+def pay_each_record(job, page, pay, book):
+    for invoice in job.iterate("invoices", page):
+        job.step("pay", pay, [invoice])
+        job.step("book", book, [invoice])
+
+
+@pytest.mark.parametrize("interrupt", [False, True])
+@pytest.mark.parametrize("query", ["", "?signature={}"])
+@pytest.mark.parametrize("process", [pay_whole_pages, pay_each_record])
+def test_a_record_keeps_the_values_that_a_finished_step_has_seen(queue, process, query, interrupt):
+    due, booked, calls, fail = dict.fromkeys("abcd", 100), {}, itertools.count(), fails(2)
+
+    def fetch(cursor):
+        url = "https://api.test/invoice" + query.format(next(calls))
+        page = [{"id": one, "due": due[one], "url": url} for one in cursor or "ab"]
+        return page, None if cursor else "cd"
+
+    def pay(invoices):
+        due.update({one["id"]: 0 for one in invoices})
+
+    def book(invoices):
+        fail()
+        booked.update({one["id"]: one["due"] for one in invoices})
+
+    def task(self):
+        for page in self.iterate("pages", fetch):
+            process(self, page, pay, book)
+
+    assert (run(queue, task, interrupt=interrupt).reason, booked) == ("", dict.fromkeys(due, 100))
+
+
+def test_an_inner_loop_gets_new_credentials_and_the_new_values_of_later_records(queue):
+    calls, seen, fail = itertools.count(), [], fails()
+
+    def fetch(cursor):
+        call = next(calls)
+        return [one | {"size": call} for one in files("ab", call)], None
+
+    def task(self):
+        for page in self.iterate("pages", fetch):
+            for file in self.iterate("files", page):
+                self.step("log", int)
+                fail()
+                seen.append((file["size"], file["url"][-1]))
+
+    assert (run(queue, task, interrupt=False).reason, seen) == ("", [(0, "1"), (1, "1")])
+
+
+@pytest.mark.parametrize("query", ["", "?signature={}"])
+def test_a_function_that_generates_its_ids_has_each_page_processed_once(queue, query):
+    ids = itertools.count()
+
+    def fetch(cursor):
+        urls = [f"https://files.test/{name}{query.format(next(ids))}" for name in cursor or "ab"]
+        return [{"id": next(ids), "url": url} for url in urls], None if cursor else "cd"
+
+    assert len(sent_pages(queue, fetch)) == 2
 
 
 def test_steps_that_are_named_after_signed_urls_are_not_repeated(queue):
     calls, paid, fail = itertools.count(), [], fails()
 
     def task(self):
-        for [file] in self.iterate("pages", lambda cursor: (files("a", f"?{next(calls)}"), None)):
+        for [file] in self.iterate("pages", lambda cursor: (files("a", next(calls)), None)):
             self.step(file["url"], paid.append, file["id"])
             fail()
 
@@ -162,7 +321,9 @@ def test_steps_that_are_named_after_signed_urls_are_not_repeated(queue):
 
 
 @pytest.mark.parametrize("marks_first", [False, True])
-def test_new_values_may_skip_finished_steps_but_not_the_failed_one(queue, marks_first):
+def test_a_retry_takes_the_same_path_although_its_steps_have_changed_the_records(
+    queue, marks_first
+):
     marked, sent, fail = [], [], fails()
 
     def fetch(cursor):
@@ -179,8 +340,4 @@ def test_new_values_may_skip_finished_steps_but_not_the_failed_one(queue, marks_
                 for step, function in reversed(steps) if marks_first else steps:
                     self.step(f"{step} {name}", function, name)
 
-    job = run(queue, task)
-    assert ("skipped step 'send b'" in job.reason) == marks_first
-    queue.requeue()
-    run_jobs(queue)
-    assert (queue.find(job.id).status, sent, marked) == ("completed", ["a", "b"], ["a", "b"])
+    assert (run(queue, task).reason, sent, marked) == ("", ["a", "b"], ["a", "b"])

@@ -4,6 +4,7 @@ import asyncio
 import enum
 import io
 import json
+import logging
 import subprocess
 from contextlib import nullcontext, suppress
 from types import SimpleNamespace
@@ -22,6 +23,8 @@ from vtrr_django import Snooze
 from vtrr_django.testing import run_jobs
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
+
+logger = logging.getLogger(__name__)
 
 
 def then_long_loop(queue, start):
@@ -81,7 +84,6 @@ def http_error():
         (lambda: ExceptionGroup("Two", [OSError(), Declined(code=1)]), repr),
         (Group.DoesNotExist, repr),
         (local_error, lambda error: error.args),
-        (http_error, lambda error: error.response.status_code),
     ],
 )
 def test_the_exception_of_a_later_run_is_equal(queue, make, read):
@@ -105,25 +107,52 @@ def url_error():
     return HTTPError("https://example.com", 402, "No.", {}, io.BytesIO(b"Funds"))
 
 
+def caused_error():
+    error = OSError("No.")
+    error.__cause__ = KeyError("Funds")
+    return error
+
+
 @pytest.mark.parametrize(
-    ("make", "part", "value"),
+    ("make", "part", "value", "yields"),
     [
-        (http_error, "error.response.status_code", 402),
-        (http_error, "error.response.text", "Funds"),
-        (http_error, "text_of(error)", "Funds"),
-        (http_error, "error.request.method", "GET"),
-        (url_error, "error.code", 402),
-        (url_error, "error.read()", b"Funds"),
+        (http_error, "error.response.status_code", 402, True),
+        (http_error, "f'{error}' + str(error)", "No.No.", True),
+        (http_error, "logger.info('Skipped: %s', error)", None, True),
+        (http_error, "error.response.text", "Funds", False),
+        (http_error, "text_of(error)", "Funds", False),
+        (http_error, "api.describe(error)", "Funds", False),
+        (http_error, "error.response.status_code and api.describe(error)", "Funds", False),
+        (http_error, "error.request.method", "GET", False),
+        (url_error, "error.code", 402, True),
+        (url_error, "error.read()", b"Funds", False),
+        (caused_error, "error.args", ("No.",), True),
+        (caused_error, "str(error.__cause__)", "'Funds'", False),
+        (caused_error, "api.cause(error)", "'Funds'", False),
     ],
 )
-def test_a_job_that_needs_an_unsaved_object_keeps_its_slot(queue, caplog, make, part, value):
+def test_a_job_that_may_need_an_unsaved_object_keeps_its_slot(
+    queue, caplog, tmp_path, make, part, value, yields
+):
     seen, error = set(), make()
-    names = {"seen": seen, "fail": fails(error=error), "text_of": text_of}
+    api = SimpleNamespace(describe=text_of, cause=lambda error: str(error.__cause__))
+    names = {"seen": seen, "fail": fails(error=error), "text_of": text_of, "api": api}
     body = f"try: job.step('call', fail)\n except Exception as error: seen.add({part})"
-    exec(f"def start(job):\n {body}", names)  # noqa: S102
+    (path := tmp_path / "tasks.py").write_text(f"def start(job):\n {body}")
+    exec(compile(path.read_text(), path, "exec"), names := names | {"logger": logger})  # noqa: S102
     with error if make is url_error else nullcontext():
-        assert (then_long_loop(queue, names["start"]), seen) == (value == 402, {value})
-    assert caplog.text.count("of 'call' cannot be saved") == (value != 402)
+        assert (then_long_loop(queue, names["start"]), seen) == (yields, {value})
+    assert caplog.text.count("of 'call' cannot be saved") == (not yields)
+
+
+def test_a_job_that_ignores_an_http_error_yields(queue):
+    fail = fails(error=http_error())
+
+    def start(job):
+        with suppress(httpx.HTTPError):
+            job.step("call", fail)
+
+    assert then_long_loop(queue, start)
 
 
 @pytest.mark.parametrize(
@@ -169,19 +198,20 @@ def test_a_run_that_reaches_no_step_logs_that_warning(queue, caplog):
     assert "did not reach any step or loop" in caplog.text
 
 
-def test_an_unsaved_part_of_an_exception_is_never_made_up(queue):
-    fail, text_of = (
-        fails(error=OSError(SimpleNamespace(text="x"))),
-        lambda error: error.args[0].text,
-    )
+def test_an_unsaved_part_of_an_exception_is_never_made_up(store, queue):
+    fail, crash = fails(error=OSError(SimpleNamespace(text="x"))), fails(error=SystemExit)
 
     def task(self):
         try:
             self.step("call", fail)
         except OSError as error:
-            self.step("log", str, text_of(error))
+            self.step("log", str, error.args[0].text)
+            crash()
 
-    assert "whose SimpleNamespace could not be saved" in run(queue, task).reason
+    job = run(queue, task)
+    store.advance(queue.name, 3600)
+    run_jobs(queue)
+    assert "whose SimpleNamespace could not be saved" in queue.find(job.id).reason
 
 
 @pytest.mark.extended

@@ -6,10 +6,12 @@ from uuid import uuid4
 import pytest
 from django.contrib.auth.models import Group, Permission, User
 from django.contrib.contenttypes.models import ContentType
-from django.db.models import Count, F, Prefetch
+from django.db.models import Count, F, Prefetch, Window
+from django.db.models.functions import RowNumber
 
 from tests.contract.stores import every_store
 from tests.steps.helpers import enqueue, fails, run
+from tests.steps.test_released_programs import prefetched_users
 from vtrr_django.models import ScheduleState
 from vtrr_django.testing import run_jobs
 
@@ -219,33 +221,159 @@ def test_loaded_rows_keep_the_fields_that_the_task_has_assigned_and_not_saved(
 
 def rename(rows):
     for row in rows:
-        row.first_name = "helper"
+        row.first_name = "changed"
 
 
-@pytest.mark.parametrize("has_step", [False, True])
-@pytest.mark.parametrize("source", ["helper", "condition", "none"])
-def test_a_field_that_the_task_or_a_step_may_have_changed_fails_the_job(
-    queue, users, source, has_step
-):
-    seen = []
+def rename_before_another_save(rows):
+    rename(rows)
+    Group.objects.create(name=uuid4().hex)
+
+
+def rename_and_reload_another_field(rows):
+    rename(rows)
+    for row in rows:
+        row.refresh_from_db(fields=["last_name"])
+
+
+def set_attributes(rows):
+    for row in rows:
+        setattr(row, "first_name", "changed")  # noqa: B010
+
+
+def rename_and_save_another_field(rows):
+    rename(rows)
+    for row in rows:
+        row.save(update_fields=["last_name"])
+
+
+@pytest.mark.parametrize("interrupt", [False, True])
+@pytest.mark.parametrize(
+    "change",
+    [
+        rename,
+        rename_before_another_save,
+        set_attributes,
+        rename_and_save_another_field,
+        rename_and_reload_another_field,
+    ],
+)
+def test_loaded_rows_keep_the_changes_of_any_code(queue, users, caplog, change, interrupt):
+    def task(self):
+        change(rows := users.all())
+        self.step("pay", users.update, email="paid")
+        for row in self.iterate("rows", rows):
+            row.save()
+
+    assert not run(queue, task, interrupt=interrupt).reason
+    assert set(users.values_list("first_name", "email")) == {("changed", "paid")}
+    assert "cannot tell" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    "shape",
+    [
+        lambda rows: rows.only("pk"),
+        lambda rows: rows.annotate(number=Window(RowNumber())),
+        lambda rows: prefetched_users(),
+    ],
+)
+def test_other_shapes_of_loaded_rows_keep_their_changes(queue, users, shape):
+    def task(self):
+        rename(rows := shape(users))
+        return [row.first_name for row in self.iterate("rows", rows)]
+
+    assert run(queue, task, interrupt=False).result == ["changed"] * 2
+
+
+def test_changed_annotations_and_related_rows_are_kept(queue, permission):
+    def task(self):
+        rows = Permission.objects.filter(pk=permission.pk).select_related("content_type")
+        [row] = rows = rows.annotate(label=F("name"))
+        row.label = row.content_type.model = "changed"
+        return [[one.label, one.content_type.model] for one in self.iterate("rows", rows)]
+
+    assert run(queue, task, interrupt=False).result == [["changed", "changed"]]
+
+
+def store_in_bulk(rows):
+    rename(rows)
+    User.objects.bulk_update(iter(rows), ["first_name"])
+
+
+def save_an_expression(rows):
+    for row in rows:
+        row.first_name = F("username")
+        row.save()
+
+
+def reload(rows):
+    User.objects.update(first_name="changed")
+    for row in rows:
+        row.refresh_from_db()
+
+
+@pytest.mark.parametrize(
+    "change", [store_in_bulk, save_an_expression, reload, lambda rows: [r.first_name for r in rows]]
+)
+def test_a_value_that_was_stored_or_reloaded_is_no_unsaved_change(queue, users, change):
+    def task(self):
+        change(rows := users.defer("first_name"))
+        self.step("rename", users.update, first_name="newer")
+        return [row.first_name for row in self.iterate("rows", rows)]
+
+    assert run(queue, task, interrupt=False).result == ["newer"] * 2
+
+
+@pytest.mark.parametrize("in_bulk", [False, True])
+def test_a_value_that_a_skipped_step_has_saved_is_no_unsaved_change(queue, users, in_bulk):
+    def task(self):
+        rename(rows := users.order_by("pk"))
+        first = rows[0]
+        self.step(
+            "save", partial(users.bulk_update, [first], ["first_name"]) if in_bulk else first.save
+        )
+        self.step("rename", users.update, first_name="newer")
+        for row in self.iterate("rows", rows):
+            row.save()
+
+    assert not run(queue, task).reason
+    assert [user.first_name for user in users.order_by("pk")] == ["newer", "changed"]
+
+
+def test_the_values_that_a_yield_has_restored_are_no_unsaved_changes(queue, users):
+    def task(self):
+        list(rows := users.filter(username="a"))
+        for _ in self.iterate("first", rows):
+            self.step("pay", users.update, email="paid")
+            self.step("log", int)
+        for row in self.iterate("second", rows):
+            row.save()
+
+    assert (run(queue, task).reason, users.get(username="a").email) == ("", "paid")
+
+
+@pytest.mark.parametrize(("has_step", "name"), [(False, "changed"), (True, "")])
+def test_rows_that_the_job_has_not_loaded_cause_a_warning(queue, users, caplog, has_step, name):
+    rename(rows := users.all())
 
     def task(self):
-        rows = users.filter(username="a")
-        for row in rows:
-            if source == "condition":
-                row.last_name = source
-        if source == "helper":
-            rename(rows)
         if has_step:
-            self.step("pay", users.update, email="paid")
-        for row in self.iterate("rows", rows):
-            seen.append(row.get_full_name() or "none")
+            self.step("log", int)
+        return [row.first_name for row in self.iterate("rows", rows)]
 
-    reason = run(queue, task, interrupt=False).reason
-    if has_step and source != "none":
-        assert ("_name' differs from the database" in reason, seen) == (True, [])
-    else:
-        assert (reason, seen) == ("", [source])
+    assert run(queue, task, interrupt=False).result == [name] * 2
+    assert caplog.text.count("auth.User.first_name before loop 'rows'") == 1
+    assert "Pass list(rows)" in caplog.text
+
+
+def test_a_direct_call_keeps_the_changes_too(queue, users):
+    @queue.task
+    def task(self):
+        rename(rows := users.all())
+        self.step("pay", users.update, email="paid")
+        return {(row.first_name, row.email) for row in self.iterate("rows", rows)}
+
+    assert task() == {("changed", "paid")}
 
 
 def test_a_change_inside_a_loaded_rows_json_is_kept(queue):

@@ -54,7 +54,7 @@ class TaskRun(Runnable):
         self.has_own_limits = limits is not None
         if task is None:
             return
-        self._framework = framework_of(task)
+        self.function, self._framework = task.func, framework_of(task)
         self._sender = sender_of(task)
         enqueued_at = datetime.fromisoformat(metadata["enqueued_at"])
         self._result = results.new_result(task, job.id, job.args, job.kwargs, enqueued_at)

@@ -41,6 +41,7 @@ from vtrr_django.execution.logs import label, logger, omit_discard_traceback
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.execution.yielding import open_steps
 from vtrr_django.steps.calls import RESUMABLE
+from vtrr_django.steps.loaded import start_recording
 from vtrr_django.steps.run import UNREACHED
 
 UNKNOWN_TASK_DELAY = 5.0
@@ -88,6 +89,7 @@ class Runner:
         CURRENT_JOB.set(job)
         LISTENERS[job.token] = monitor = tracker.monitor
         RESUMABLE[job.token] = partial(open_steps, lease, runnable)
+        start_recording(getattr(runnable, "function", None))
         restored = RestoredContext(lease) if tracker.propagators else None
         lease.thread = threading.get_ident()
         try:

@@ -22,8 +22,6 @@ from vtrr_django.steps.exits import caller_of
 from vtrr_django.steps.iterators import AsyncItems, Items, LazyLoop
 from vtrr_django.steps.keeper import Keeper
 from vtrr_django.steps.loops import Loop
-from vtrr_django.steps.readers.assignments import unsaved_assignments
-from vtrr_django.steps.rows import is_loaded
 from vtrr_django.steps.run import Steps
 from vtrr_django.steps.scopes import JobScope
 from vtrr_django.steps.step import Step
@@ -100,10 +98,8 @@ class Call:
     def _lazy_loop(self, name: str, items: object, chunk: int | None) -> LazyLoop:
         name = check_task_name(name, "name")
         size = None if chunk is None else check_integer(chunk, "chunk", 1, MAX_ITEMS)
-        caller = self._frame.f_back
-        assigned = unsaved_assignments(caller) if caller and is_loaded(items) else []
         token = self._token
-        return LazyLoop(lambda: Loop(_steps_of(token), name, items, size, assigned))
+        return LazyLoop(lambda: Loop(_steps_of(token), name, items, size))
 
     def state(self, name: str, default: object) -> object:
         steps = _steps_of(self._token)

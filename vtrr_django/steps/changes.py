@@ -16,9 +16,10 @@ from django.db.models import Model
 from django.db.models.fields.files import FieldFile
 from django.db.models.signals import post_save
 
-from vtrr_django.steps.codec import CODEC, Unsupported
+from vtrr_django.steps.codec import CODEC, Unsupported, dump_or_empty
 from vtrr_django.steps.identity import digest
-from vtrr_django.steps.rows import prefetched
+from vtrr_django.steps.loaded import mark_unchanged
+from vtrr_django.steps.rows import has_instances, prefetched
 from vtrr_django.steps.scopes import Scope, entered_scope
 
 MAX_LENGTH: Final = 10_000
@@ -133,7 +134,8 @@ def _on_save(instance: Model, update_fields: Collection[str] | None = None, **kw
 
 def with_changes(rows: Mapping[Any, Any], changes: Changes) -> list[Any]:
     """Return rows after the changes from :meth:`ItemRows.undo`."""
-    _apply(objects := _find_rows(rows), changes)
+    for instance, name in _apply(objects := _find_rows(rows), changes):
+        mark_unchanged(instance, [name])  # A later loop must read it again.
 
     def rebuild(key: object, row: object) -> object:
         if isinstance(row, (Model, dict)):
@@ -144,7 +146,9 @@ def with_changes(rows: Mapping[Any, Any], changes: Changes) -> list[Any]:
     return [rebuild(key, row) for key, row in rows.items()]
 
 
-def _apply(objects: _Objects, changes: Changes) -> None:
+def _apply(objects: _Objects, changes: Changes) -> list[tuple[Model, str]]:
+    """Change the objects, and return the instances' attributes that were assigned."""
+    assigned = []
     for key, attributes in changes.items():
         for target in objects.get(key, ()):
             fields = _fields_of(target)
@@ -157,6 +161,8 @@ def _apply(objects: _Objects, changes: Changes) -> None:
                     target._state.adding, target._state.db = False, text
                 else:
                     setattr(target, name, CODEC.load(text))
+                    assigned.append((target, name))
+    return assigned
 
 
 def _find_rows(rows: Mapping[Any, Any]) -> _Objects:
@@ -185,17 +191,12 @@ def _find_instances(values: Iterable[Any], *, with_lists: bool) -> _Objects:
         pending += [(one, False) for one in instance._state.fields_cache.values()]
         if follows_lists:
             lists = [one for one in _fields_of(instance).values() if type(one) is list]
-            pending += [(one, True) for members in filter(_has_instances, lists) for one in members]
+            pending += [(one, True) for members in filter(has_instances, lists) for one in members]
     return found
 
 
 def _is_instance(value: object) -> bool:
     return issubclass(type(value), Model)  # isinstance() would evaluate a lazy object.
-
-
-def _has_instances(value: Any) -> bool:
-    """Return whether an attribute is the result of ``prefetch_related()``, and not empty."""
-    return type(value) is list and bool(value) and _is_instance(value[0])
 
 
 def _key_of(instance: Any, number: str = "") -> str:
@@ -216,13 +217,9 @@ def _texts_of(instance: Model) -> dict[str, str]:
 
 
 def _text_of(value: object) -> str:
-    """Return a value as it is saved, or "" if it cannot be."""
-    try:
-        return CODEC.dump(value.name if isinstance(value, FieldFile) else value)
-    except (Unsupported, RecursionError):
-        return ""
+    return dump_or_empty(value.name if isinstance(value, FieldFile) else value)
 
 
 def _describe(value: Any) -> str:
     """Return a text by which values can be compared, or "" if they cannot."""
-    return str(sorted(map(_key_of, value))) if _has_instances(value) else _text_of(value)
+    return str(sorted(map(_key_of, value))) if has_instances(value) else _text_of(value)

@@ -87,3 +87,11 @@ class StepCodec:
 
 
 CODEC: Final = StepCodec()
+
+
+def dump_or_empty(value: object) -> str:
+    """Return a value as it is saved, or "" if it cannot be."""
+    try:
+        return CODEC.dump(value)
+    except (Unsupported, RecursionError):
+        return ""

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from enum import Enum
 from pkgutil import resolve_name
-from types import FrameType, FunctionType
 from typing import Any, Final, NoReturn
 
-from vtrr_django.domain.job.steps import StepMethods
 from vtrr_django.domain.values import simplify
 from vtrr_django.steps.codec import StepCodec, Unsupported
+from vtrr_django.steps.handlers import only_reads_saved
 from vtrr_django.steps.records import Saved, Snapshots, refuse
 
 MAX_LENGTH: Final = 100_000
@@ -50,13 +49,12 @@ class _StandIn:
 class _ErrorCodec(StepCodec):
     """Also encodes exceptions, bypassing their constructors because few accept their ``args``.
 
-    ``replaced`` has the attribute name and value of each object that became a ``_StandIn``.
+    ``is_partial`` is whether an object became a ``_StandIn``.
     """
 
     def __init__(self, step: str) -> None:
-        self._step, self._attribute = step, ""
+        self._step, self.is_partial = step, False
         self._errors: list[Exception] = []
-        self.replaced: list[tuple[str, object]] = []
 
     def encode_other(self, value: Any) -> Any:
         if isinstance(value, _StandIn):
@@ -69,7 +67,7 @@ class _ErrorCodec(StepCodec):
         try:
             return super().encode_other(simplify(value))
         except Unsupported:
-            self.replaced.append((self._attribute, value))
+            self.is_partial = True
             texts = {"class": type(value).__name__, "repr": repr(value), "str": str(value)}
             return {"$object": {**texts, "numbers": _numbers(value)}}
 
@@ -79,11 +77,8 @@ class _ErrorCodec(StepCodec):
         for name in getattr(type(error), "__slots__", ()):
             attributes[name] = getattr(error, name)
         self._errors.append(error)
-        for name, value in attributes.items():
-            self._attribute = name
-            attributes[name] = self.encode(value)
+        attributes = {name: self.encode(value) for name, value in attributes.items()}
         self._errors.pop()
-        self._attribute = "args"
         return [_path_of(type(error)), self.encode(args), attributes]
 
     def decode_other(self, kind: str, data: Any) -> Any:
@@ -158,35 +153,11 @@ class Raised:
 
     def can_replay(self) -> bool:
         """Return whether a later run can raise this again, with all that ``except`` may read."""
-        traceback = self.error.__traceback__
-        names = _names_in(traceback.tb_frame) if traceback else set()
-        if not self.saved.value or names & {"__cause__", "__context__"}:
+        error = self.error
+        if not self.saved.value:
             return False
-        if traceback and traceback.tb_frame.f_code is StepMethods.astep.__code__:
-            # It is the result of an asyncio task, as in gather(), so any code may read it.
-            return not self._codec.replaced
-        # An exception can pass unknown attributes on to an object, as urllib's does with read().
-        values = {name for name, one in vars(self.error).items() if not callable(one)}
-        unknown = names - values - set(dir(type(self.error)))
-        forwarded = unknown if hasattr(type(self.error), "__getattr__") else ()
-        return all(
-            _only_numbers(value, names)
-            if attribute.lstrip("_") in names
-            else set(dir(value)).isdisjoint(forwarded)
-            for attribute, value in self._codec.replaced
-        )
-
-
-def _names_in(frame: FrameType) -> set[str]:
-    """Return the names in a frame's code, and in the global functions that it refers to."""
-    names = frame.f_code.co_names
-    helpers = (one for one in map(frame.f_globals.get, names) if type(one) is FunctionType)
-    return set(names).union(*(one.__code__.co_names for one in helpers))
-
-
-def _only_numbers(value: object, names: Collection[str]) -> bool:
-    used = set(dir(value)).intersection(names)
-    return bool(used) and used <= _numbers(value).keys()
+        is_whole = not (self._codec.is_partial or error.__cause__ or error.__context__)
+        return is_whole or only_reads_saved(error, self._codec.load(self.saved.value))
 
 
 def load_error(name: str, saved: Saved) -> Exception:
@@ -202,11 +173,12 @@ def load_error(name: str, saved: Saved) -> Exception:
     return error
 
 
-def without_errors(saved: Saved) -> Saved:
+def without_errors(saved: Saved, *, is_waiting: bool) -> Saved:
     """Return a record without the exceptions of unfinished steps and loops, so they run again."""
-    inner = {name: without_errors(one) for name, one in saved.inner.items()}
+    inner = {name: without_errors(one, is_waiting=is_waiting) for name, one in saved.inner.items()}
     inner = {name: one for name, one in inner.items() if one.has_progress}
-    details = {name: one for name, one in saved.details.items() if name not in _UNTIL_RETRY}
+    dropped = (*_UNTIL_RETRY, "records") if is_waiting else _UNTIL_RETRY
+    details = {name: one for name, one in saved.details.items() if name not in dropped}
     if saved.finished or (saved.error, inner, details) == (None, saved.inner, saved.details):
         return saved
     return replace(saved, inner=inner, details=details, error=None)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping
 
 from vtrr_django.exceptions import ValidationError
@@ -58,7 +59,8 @@ class Keeper:
         """Report a loop's progress."""
 
     def warn(self, problem: str) -> None:
-        """Log that the job may have taken another path than an earlier run."""
+        """Log that the job may get another result than its author expects."""
+        logging.getLogger("vtrr_django.worker").warning("A directly called task %s", problem)
 
     def close(self, *, has_returned: bool) -> None:
         """Save any unsaved steps at the end of the run."""

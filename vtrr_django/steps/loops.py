@@ -10,7 +10,6 @@ from typing import Any
 from vtrr_django.exceptions import JobStopped, JobYielded, ValidationError
 from vtrr_django.steps.errors import Raised, load_error
 from vtrr_django.steps.exits import CodePosition, Exit, exit_of
-from vtrr_django.steps.readers.assignments import Assignments
 from vtrr_django.steps.readers.base import Awaiting, LoopCall
 from vtrr_django.steps.readers.choice import reader_of
 from vtrr_django.steps.records import Saved, Snapshots, refuse
@@ -38,14 +37,15 @@ class LoopConsumer:
 class Loop:
     """Runs one ``iterate()`` call: provides its items, and records its position for resuming."""
 
-    def __init__(
-        self, steps: Steps, name: str, items: object, chunk: int | None, assigned: Assignments
-    ) -> None:
+    def __init__(self, steps: Steps, name: str, items: object, chunk: int | None) -> None:
         self._steps, self._keeper, self.name, self._chunk = steps, steps.keeper, name, chunk
         with steps.refusing():
             self._scope, self._is_adopted, self._loaded = steps.claim(name, is_loop=True)
+            was_empty = self._loaded and self._loaded.finished and self._loaded.total == 0
+            if was_empty and self._scope.pages and type(items) is list and items:
+                self._loaded = None  # The page was a poll, and has been fetched again since.
             self._saved = self._published = self._loaded or Saved(done=0)
-            call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper, assigned)
+            call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper, self._scope)
             self.reader = reader_of(call, items)
         self._parent = self._scope  # The items' outer scope, which a step may be.
         self._consumer: LoopConsumer | None = None
@@ -149,7 +149,6 @@ class Loop:
             if self._saved.inner and self._loaded and self._saved.done == self._loaded.done:
                 self._states = self._parent.begin_states()  # New work follows the resumed item.
         if item.saved:
-            self.reader.check_finished(item)
             self._steps.check_reached(item)
         item.is_finished = self._has_progressed = self._can_resume = True
         self._item = None

@@ -1,4 +1,4 @@
-"""Read a project's queryset in parts. Only this module uses the private parts of a queryset."""
+"""Read a project's queryset in parts. This uses the private parts of a queryset."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from django.db import DatabaseError, connections, transaction
-from django.db.models import AutoField, F, QuerySet
+from django.db.models import AutoField, F, Model
 from django.db.models.query import (
     FlatValuesListIterable,
     NamedValuesListIterable,
@@ -40,9 +40,9 @@ def set_prefetched(instance: Any, name: str, members: list[Any]) -> None:
     instance._prefetched_objects_cache[name]._result_cache = members
 
 
-def is_loaded(items: object) -> bool:
-    """Return whether ``items`` is a queryset that has instances in its cache."""
-    return issubclass(type(items), QuerySet) and bool(vars(items)["_result_cache"])
+def has_instances(value: Any) -> bool:
+    """Return whether an attribute is the result of ``prefetch_related()``, and not empty."""
+    return type(value) is list and bool(value) and issubclass(type(value[0]), Model)
 
 
 class Rows:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, Protocol
 
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import Snooze, ValidationError
 from vtrr_django.steps.errors import ERROR_HINT, Raised
 from vtrr_django.steps.keeper import Keeper
 from vtrr_django.steps.records import Saved, refuse
@@ -165,5 +165,5 @@ class Steps:
         if has_returned:
             self.check_reached(self.state)
         if has_failed:
-            self.state.forget_errors()
+            self.state.forget_errors(is_waiting=isinstance(sys.exception(), Snooze))
         self.keeper.close(has_returned=has_returned)

@@ -33,12 +33,14 @@ class Scope:
     Attributes:
         outer: The scopes around it, innermost first.
         names: The steps and loops that this run has reached.
+        stored: The stamps of the values that its step has saved, or the job's skipped steps.
         failures: The calls of each step that have raised an exception.
         step_name: The step whose function this is, if any.
         older_threads: The threads that existed before that function was called.
         is_adopted: It was opened by a thread without the job's context variables.
         is_concurrent: It is adopted, or another scope was open beside it.
         is_finished: Its item or step has finished, so its own steps are no longer saved.
+        pages: Its item, if that comes from a function that a later run may call again.
         was_left: Its loop was left in the middle of the item.
         obstacle: Why a later run might take another path, so that the job must not yield.
         uncommitted: The number of its steps and loops that await a commit, or were rolled back.
@@ -47,6 +49,7 @@ class Scope:
     entered_from: Scope | None = None
     step_name = obstacle = ""
     older_threads: Collection[object] = ()
+    pages: Collection[object] = ()
     is_adopted = is_concurrent = is_finished = was_left = False
     uncommitted = 0
 
@@ -59,6 +62,7 @@ class Scope:
         self.outer: tuple[Scope, ...] = () if parent is None else parent.chain
         self.saved = dict(saved)
         self.names: set[str] = set()
+        self.stored: set[int] = set()
         self.failures: dict[str, list[Any]] = {}
         self.variables: dict[str, StateVariable] = {}
         self._on_change = on_change
@@ -219,10 +223,10 @@ class JobScope(Scope):
             limit = f"MAX_RESULT_BYTES ({self._max_bytes:,} bytes)"
             raise ValidationError(path, f"It exceeds {limit}. Keep the data in your database.")
 
-    def forget_errors(self) -> None:
+    def forget_errors(self, *, is_waiting: bool) -> None:
         """Drop the saved exceptions, so that a retry calls the failed steps again."""
         for name, saved in self.saved.copy().items():
-            if (cleared := without_errors(saved)) is not saved:
+            if (cleared := without_errors(saved, is_waiting=is_waiting)) is not saved:
                 self.put(name, cleared)
         if not (self._has_rows or any(one.has_progress for one in self.saved.copy().values())):
             self._changed.clear()

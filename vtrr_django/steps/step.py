@@ -17,6 +17,7 @@ from vtrr_django.steps.errors import Raised, load_error
 from vtrr_django.steps.exits import CodePosition
 from vtrr_django.steps.identity import contents, digest, identity
 from vtrr_django.steps.instances import dump_instances, load_instances
+from vtrr_django.steps.readers.page_refresh import records_among
 from vtrr_django.steps.records import (
     CALL_PREFIX,
     Saved,
@@ -103,6 +104,7 @@ class Step:
             )
         self._scope.restore_states(self._saved.states)
         self._arguments.apply(details.get("changes", {}))
+        self._steps.state.stored.update(details.get("stored", ()))
 
     def _replay(self, saved: Saved) -> Exception:
         self._scope.restore_states(saved.states)
@@ -160,6 +162,7 @@ class Step:
         assert inner is not None  # noqa: S101
         with steps.refusing():
             text, details = self._dump(value)
+            details |= {"stored": list(inner.stored)} if inner.stored else {}
             states = inner.end_states(self._states, is_finished=True, is_last=True)
         self._saved = saved = Saved(text, finished=True, details=details, states=states)
         self._inner, inner.is_finished = None, True
@@ -182,6 +185,7 @@ class Step:
             refuse(self._name, "The function is async. Use await astep() instead.")
         arguments = self._arguments
         parts = {"owner": self._owner, "rows": arguments.keys, "changes": arguments.changes()}
+        parts["seen"] = records_among(self._inputs, self._scope.pages)
         details: dict[str, Any] = {name: part for name, part in parts.items() if part}
         try:
             return self._steps.state.dump_value(self._name, value), details

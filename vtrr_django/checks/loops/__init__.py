@@ -12,9 +12,10 @@ from django.apps import apps
 from django.core import checks
 
 from vtrr_django.checks.loops.rules import find_problems
-from vtrr_django.checks.loops.source import looping_functions, parse_file, task_bodies
+from vtrr_django.checks.loops.source import parse_file, task_bodies
 from vtrr_django.conf.task_backends import BACKPORT
 from vtrr_django.queues.registry import known_queues
+from vtrr_django.steps.source import looping_functions
 from vtrr_django.tasks.task import Handler, Task
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import ast
 from collections.abc import Iterator
 
-METHODS = frozenset({"iterate", "aiterate"})
+from vtrr_django.steps.source import METHODS
+
 Definition = ast.FunctionDef | ast.AsyncFunctionDef
 Loop = ast.For | ast.AsyncFor
 
@@ -16,6 +17,11 @@ def called(node: ast.AST | None) -> str:
         case ast.Call(ast.Name(name) | ast.Attribute(attr=name)):
             return name
     return ""
+
+
+def arguments_of(call: ast.Call) -> list[ast.expr]:
+    """Return the positional and keyword arguments of a call."""
+    return [*call.args, *(keyword.value for keyword in call.keywords)]
 
 
 def names_in(node: ast.AST) -> set[str]:

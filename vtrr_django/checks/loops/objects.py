@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 from collections.abc import Iterator, Sequence
 
-from vtrr_django.checks.loops.body import Body, Loop, called, names_in
+from vtrr_django.checks.loops.body import Body, Loop, arguments_of, called, names_in
 
 _WRITES = {"write", "writelines", "writerow", "writerows"}
 
@@ -48,8 +48,7 @@ def _items_variable(body: Body, loop: Loop) -> str:
 def _is_passed(nodes: Sequence[ast.AST], name: str) -> bool:
     """Return whether a whole variable is an argument of a function other than ``len()``."""
     calls = [node for node in nodes if isinstance(node, ast.Call) and called(node) != "len"]
-    values = [one for call in calls for one in (*call.args, *(k.value for k in call.keywords))]
-    return any(getattr(value, "id", None) == name for value in values)
+    return any(getattr(one, "id", None) == name for call in calls for one in arguments_of(call))
 
 
 def _is_state(body: Body, target: ast.Name, loop: Loop) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 from collections.abc import Iterator
 
-from vtrr_django.checks.loops.body import Body, Loop, called
+from vtrr_django.checks.loops.body import Body, Loop, arguments_of, called
 from vtrr_django.checks.loops.objects import carried_objects
 from vtrr_django.checks.loops.variables import carried_variables
 
@@ -21,19 +21,11 @@ _PLAIN = f"Use a for loop directly over iterate(). {_STATE}"
 _POOL = "Loop over iterate(name, items, chunk=500), and wait for each chunk's results in the loop."
 _EARLY = "so items count as finished before their work is done"
 _PARTIAL = "which only gets the remaining items when the job resumes"
-_POOL_METHODS = {"map", "imap", "imap_unordered", "starmap", "map_async", "starmap_async"}
 _WAITS = {"result", "exception", "wait", "as_completed", "join", "shutdown"}
-_CONSUMERS = {
-    "enumerate": (
-        "whose count restarts when the job resumes",
-        "Use iterate(name, enumerate(items)).",
-    ),
-    "zip": ("whose other arguments restart when the job resumes", "Use iterate(name, zip(a, b))."),
-    "islice": ("whose count restarts when the job resumes", "Use iterate(name, islice(items, n))."),
-    "batched": (_EARLY, _CHUNK),
-    **dict.fromkeys(("list", "tuple", "set", "sorted"), (_EARLY, _PLAIN)),
-    **dict.fromkeys(("map", "dict", "sum", "min", "max"), (_PARTIAL, _PLAIN)),
-}
+_WRAPPED = (
+    "Use a for loop directly over iterate(), and wrap its items instead, as in "
+    f"iterate(name, enumerate(items)). {_CHUNK}"
+)
 
 
 def find_problems(body: Body) -> Iterator[Problem]:
@@ -41,8 +33,12 @@ def find_problems(body: Body) -> Iterator[Problem]:
     variables: dict[str, int] = {}
     for node in body.parents:
         match node:
-            case ast.Call(args=arguments) if any(map(body.is_iterate, arguments)):
-                yield from _check_consumer(node)
+            case ast.Call(function) if any(map(body.is_iterate, arguments_of(node))):
+                message = (
+                    f"iterate() is passed to {ast.unparse(function)}(), {_PARTIAL}. If it reads "
+                    "ahead, items count as finished before their work is done."
+                )
+                yield node.lineno, "vtrr.W031", message, _WRAPPED
             case ast.comprehension(iter=items) if body.is_iterate(items):
                 message = f"iterate() is used in a comprehension, {_PARTIAL}."
                 yield items.lineno, "vtrr.W031", message, _PLAIN
@@ -64,14 +60,6 @@ def find_problems(body: Body) -> Iterator[Problem]:
             "is lost when the job resumes."
         )
         yield line, "vtrr.W030", message, f"{_STATE} {_CHUNK}"
-
-
-def _check_consumer(call: ast.Call) -> Iterator[Problem]:
-    name = ast.unparse(call.func)
-    function = name.removeprefix("itertools.")
-    if function in _CONSUMERS or ("." in function and called(call) in _POOL_METHODS):
-        effect, hint = _CONSUMERS.get(function, (_EARLY, _POOL))
-        yield call.lineno, "vtrr.W031", f"iterate() is passed to {name}(), {effect}.", hint
 
 
 def _submissions(body: Body, loop: Loop) -> Iterator[int]:

@@ -3,39 +3,14 @@
 from __future__ import annotations
 
 import ast
-import inspect
 import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from types import CodeType, FunctionType
-from typing import Any
+from types import FunctionType
 
-from vtrr_django.checks.loops.body import METHODS, Body, Definition
-
-
-def looping_functions(task: Any) -> Iterator[FunctionType]:
-    """Yield the functions under a task's decorators that may call iterate(). Read no source."""
-    function = inspect.unwrap(task)
-    functions = [function] if type(function) is FunctionType else []
-    for function in functions:
-        if _may_iterate(function.__code__, function.__globals__, set()):
-            yield function
-        for cell in function.__closure__ or ():  # A decorator may not use functools.wraps().
-            with suppress(ValueError):  # The cell is empty.
-                if type(inner := cell.cell_contents) is FunctionType and inner not in functions:
-                    functions.append(inner)
-
-
-def _may_iterate(code: CodeType, namespace: dict[str, Any], seen: set[CodeType]) -> bool:
-    seen.add(code)
-    others = [value for value in code.co_consts if isinstance(value, CodeType)]
-    for value in map(namespace.get, code.co_names):
-        if type(value) is FunctionType and value.__globals__ is namespace:
-            others.append(value.__code__)
-    return not METHODS.isdisjoint(code.co_names) or any(
-        _may_iterate(other, namespace, seen) for other in others if other not in seen
-    )
+from vtrr_django.checks.loops.body import Body, Definition
+from vtrr_django.steps.source import METHODS
 
 
 def parse_file(path: str) -> list[Definition]:

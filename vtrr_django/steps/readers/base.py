@@ -9,7 +9,6 @@ from itertools import islice
 from typing import Any, NoReturn, TypeVar
 
 from vtrr_django.steps.keeper import Keeper
-from vtrr_django.steps.readers.assignments import Assignments
 from vtrr_django.steps.records import Saved, refuse
 from vtrr_django.steps.scopes import JobScope, Scope
 
@@ -28,7 +27,7 @@ class LoopCall:
     saved: Saved
     job: JobScope
     keeper: Keeper
-    assigned: Assignments
+    scope: Scope
 
 
 class ItemReader(ABC):
@@ -54,9 +53,6 @@ class ItemReader(ABC):
 
     def watch(self, item: Scope) -> None:  # noqa: B027 - it is optional
         """Remember the current loop item before the job changes it. ``item`` tracks its steps."""
-
-    def check_finished(self, item: Scope) -> None:  # noqa: B027 - it is optional
-        """Raise ValidationError if the current item, which has steps, must not count as done."""
 
     @abstractmethod
     def finish(self) -> None:

@@ -1,8 +1,7 @@
 """Decide what it means when a loop's function returns the cursor that it was given.
 
 An API may repeat its last page for ever, which must end the loop. A function may also ask to be
-called again, as after a rate limit, which must not. The pages that did advance the cursor show
-what this API's records look like.
+called again, as when it polls, which must not. Only a repeated list of records ends the loop.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from itertools import islice
 from typing import Any, Final
 
 from vtrr_django.steps.identity import contents, digest, identity
-from vtrr_django.steps.readers.page_records import fields_of, id_of, is_error, lists_in, top_lists
+from vtrr_django.steps.readers.page_records import is_error, lists_in, top_lists
 from vtrr_django.steps.records import refuse
 
 MAX_STALLS: Final = 100
@@ -21,7 +20,6 @@ MAX_SCROLLS: Final = 100_000
 """How often a cursor that never changes may repeat, as when the server keeps the position."""
 
 _MAX_LISTS: Final = 20
-_HAS_ID: Final = "id"
 _HINT: Final = (
     "Return None as the cursor after the last item. To try a cursor again later, raise Snooze."
 )
@@ -43,80 +41,45 @@ class CursorHistory:
         if self.done.bit_count() <= 1:  # Brent's cycle detection: remember each 2**n-th cursor.
             details["landmark"] = digest(cursor)
         details.update(stalls=0, repeats=0, page=None)
-        if lists := _describe_lists(page):
-            details["shape"] = {"lists": lists, "heads": _heads(page), "is_error": is_error(page)}
-        elif "lists" not in details.get("shape", ()):
-            details["shape"] = {"kind": _kind_of(page), "page": _hash(page)}
+        if heads := _heads(page):
+            details["earlier"] = {"heads": heads, "is_error": is_error(page)}
 
     def is_end(self, page: object) -> bool:
         """Record a reply with the same cursor, and return whether it repeats the last page."""
-        details, hashed = self.details, _hash(page)
+        details, text = self.details, contents(page)
         stalls = details.get("stalls", 0) + 1
         has_advanced, has_content = stalls < self.done, _has_content(page)
-        # An empty page may be a poll, and an equal count of deleted rows is still progress.
+        # Behind a cursor that has never changed, a nested list may be a part of a status.
         may_be_last = has_advanced if has_content is None else has_content
-        is_data = self._is_data(page) if may_be_last else None
-        if may_be_last and hashed is not None and hashed == details.get("page"):
-            if is_data:
+        has_records = may_be_last and self._has_records(page)
+        if text is not None and digest(text) == details.get("page"):
+            if has_records:
                 return True
-            if is_data is None:
-                refuse(
-                    self.name,
-                    "The function has returned the same item and cursor twice, which could be "
-                    f"the last page or a request to try again. {_HINT}",
-                )
-        is_empty = has_content is False or is_data is False
+            if isinstance(page, (str, bytes)) and len(page.splitlines()) > 1:
+                refuse(self.name, f"The function has returned one text and cursor twice. {_HINT}")
+        is_empty = has_content is False or (is_error(page) and not has_records)
         repeats = details.get("repeats", 0) + 1 if is_empty else 0
         details.update(stalls=stalls, repeats=repeats)
-        if is_data or not is_error(page):  # The last page may be repeated after an error.
-            details["page"] = hashed
+        if has_records or not is_error(page):  # The last page may be repeated after an error.
+            details["page"] = text and digest(text)
         if (stalls if has_advanced else repeats) > MAX_STALLS or stalls > MAX_SCROLLS:
             problem = "The function keeps returning the cursor that it was given."
             refuse(self.name, f"{problem} {_HINT}")
         return False
 
-    def _is_data(self, page: object) -> bool | None:
-        """Return whether a reply is a page like the earlier ones, or None if that is unclear."""
-        shape, lists = self.details.get("shape", {}), _describe_lists(page)
-        known = shape.get("lists", {})
-        # A list that every reply has, such as a report's columns, proves nothing.
-        new = [
-            path for path, head in _heads(page).items() if head != shape.get("heads", {}).get(path)
-        ]
-        has_same_records = any(known.get(path) == lists[path] == _HAS_ID for path in new)
-        if is_error(page) and not shape.get("is_error"):
-            return None if has_same_records or (known and lists.items() > known.items()) else False
-        if known:
-            if lists == known or has_same_records:
-                return True
-            return False if lists.keys().isdisjoint(known) else None
-        if lists:
-            return True if isinstance(page, list) or _HAS_ID in lists.values() else None
-        if shape.get("kind", _kind_of(page)) != _kind_of(page):
+    def _has_records(self, page: object) -> bool:
+        """Return whether a reply has a list where the earlier pages had their records."""
+        earlier = self.details.get("earlier") or self.details.get("shape", {})  # As in 0.4.0
+        heads, known = _heads(page), earlier.get("heads", {})
+        if not heads or (is_error(page) and not earlier.get("is_error")):
             return False
-        return True if shape and shape["page"] == _hash(page) else None
-
-
-def _hash(page: object) -> int | None:
-    text = contents(page)
-    return None if text is None else digest(text)
-
-
-def _kind_of(value: object) -> str:
-    return _HAS_ID if id_of(value) else type(value).__name__
-
-
-def _describe_lists(page: object) -> dict[str, str]:
-    """Return what each of a page's lists holds, by a hash of its path."""
-    described = {}
-    for path, values in islice(lists_in(page), _MAX_LISTS):
-        kind, names = _kind_of(values[0]), sorted(map(str, fields_of(values[0])))
-        described[str(digest(path))] = kind if kind == _HAS_ID else str(digest(f"{kind} {names}"))
-    return described
+        # A list that every reply has, such as a report's columns, is not enough.
+        has_changed = any(heads[path] != known[path] for path in heads.keys() & known.keys())
+        return has_changed or heads.keys() >= known.keys()
 
 
 def _heads(page: object) -> dict[str, int]:
-    """Return a hash of the first element of each of those lists."""
+    """Return a hash of the first element of each of a page's lists, by a hash of its path."""
     lists = islice(lists_in(page), _MAX_LISTS)
     return {str(digest(path)): digest(identity(values[0])) for path, values in lists}
 

@@ -3,32 +3,46 @@
 from __future__ import annotations
 
 import inspect
-from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final
 
 from vtrr_django.domain.values import describe_kind
 from vtrr_django.exceptions import Discard, JobStopped, Snooze, VTRRError
-from vtrr_django.steps.codec import CODEC, Unsupported
+from vtrr_django.steps.codec import CODEC, dump_or_empty
 from vtrr_django.steps.identity import digest, identity
-from vtrr_django.steps.readers import page_refresh
 from vtrr_django.steps.readers.base import Awaiting, ItemReader
+from vtrr_django.steps.readers.elements import Elements
 from vtrr_django.steps.readers.page_cursors import CursorHistory
 from vtrr_django.steps.readers.page_records import is_error, top_lists
-from vtrr_django.steps.records import INTERNAL, Saved, load_value
+from vtrr_django.steps.readers.page_refresh import (
+    finished_steps,
+    has_credentials,
+    has_generated_ids,
+    main_records,
+    obstacle,
+    renewed,
+    renewed_pages,
+    unseen_ids,
+)
+from vtrr_django.steps.records import Saved, load_value
 from vtrr_django.steps.scopes import Scope
 
 MAX_LENGTH: Final = 100_000
 """The maximum length of a saved page's JSON."""
 
 _USE_A_STEP: Final = "Call the API in a step inside that function"
+_KEEPS_VALUES: Final = (
+    "retries with the values that loop {!r} had when a step finished, apart from credentials. To "
+    "get current ones, fetch the record again in the step that needs it, or restart the job."
+)
 
 
 class Pages(ItemReader):
     """Reads a loop's items from a function that maps a cursor to an item and the next cursor.
 
     A cursor may not give the same page twice, so an unfinished page that has steps is saved. If
-    that is impossible, a checksum of its records is. A retry updates the saved page's records,
-    because values such as signed URLs expire. ``docs/reference/storage.md`` lists what is saved.
+    that is impossible, a checksum of its records is. A retry renews the saved page's credentials,
+    such as signed URLs. ``docs/reference/storage.md`` lists what is saved.
     """
 
     def start(self) -> Awaiting[None]:
@@ -56,8 +70,7 @@ class Pages(ItemReader):
             self._current = CODEC.load(begun["pages"])
             self._cursor, self._details = begun["cursor"], dict(begun["details"])
             if self._is_retry:
-                if self._needs_refresh():
-                    yield from self._refresh()
+                yield from self._refresh(is_stuck="was_retried" in begun)
                 begun["was_retried"] = True
             return self._current[:]
         while len(self._current) < length and self._has_next():
@@ -66,6 +79,11 @@ class Pages(ItemReader):
             self._refuse(
                 "The function has returned another page than the one whose steps were saved. "
                 f"{_USE_A_STEP}, and restart the job."
+            )
+        if begun:
+            self._call.keeper.warn(
+                f"resumes a page of loop {self._call.name!r} that could not be saved, so it may "
+                f"have other values than its finished steps saw. {_USE_A_STEP}."
             )
         return self._current[:]
 
@@ -102,33 +120,40 @@ class Pages(ItemReader):
         cursor = None if cursor == "" else cursor  # Many APIs end with an empty token.
         return page, self._call.job.dump_value(self._call.name, cursor, replaces=given)
 
-    def _needs_refresh(self) -> bool:
-        """Return whether to fetch the saved page again. A call may cost money, or remove a page."""
-        begun = self._record
-        is_scroll = self._details.get("stalls", 0) >= max(2, self._done() - 1)
-        if is_scroll or "ahead" in self._details or begun.get("is_final"):
-            return False
-        may_expire = page_refresh.may_expire(begun["pages"])
-        if (obstacle := page_refresh.obstacle(self._current, self.position.inner)) and may_expire:
-            self._warn_of_saved_page(obstacle)
-        return not obstacle and (may_expire or "was_retried" in begun)
-
     def _warn_of_saved_page(self, cause: str) -> None:
         name = self._call.name
         self._call.keeper.warn(f"retries with the saved page of loop {name!r}, because {cause}.")
 
-    def _refresh(self) -> Awaiting[None]:
-        begun, saved = self._record, self._current
+    def _refresh(self, *, is_stuck: bool) -> Awaiting[None]:
+        """Renew the saved page's credentials. A call may cost money, or remove a page.
+
+        Once a retry has failed too, also renew plain URLs, and the records that no step has seen.
+        """
+        saved = self._current
+        unseen = unseen_ids(saved, self.position.inner) if is_stuck else set()
+        if is_stuck and not unseen:
+            self._call.keeper.warn(_KEEPS_VALUES.format(self._call.name))
+        is_scroll = self._details.get("stalls", 0) >= max(2, self._done() - 1)
+        is_needed = unseen or has_credentials(saved, any_url=is_stuck)
+        if is_scroll or "ahead" in self._details or not is_needed:
+            return
+        if cause := obstacle(saved, self.position.inner):
+            self._warn_of_saved_page(cause)
+            return
         fresh, cursor = yield from self._fetch_again()
-        ids = page_refresh.main_ids(fresh, saved)
-        if page_refresh.is_same(saved, fresh):
-            self._current, self._cursor = fresh, cursor
-        elif ids and ids.isdisjoint(page_refresh.main_ids(saved, saved)):
+        before, after = main_records(saved, saved), main_records(fresh, saved)
+        if before.keys() & after.keys():
+            self._current = renewed_pages(saved, fresh, any_url=is_stuck)
+            for key in unseen & after.keys():
+                if type(before[key]) is type(after[key]) is dict:
+                    before[key].clear()
+                    before[key].update(after[key])
+            if list(before) == list(after):  # The saved cursor may have expired too.
+                self._cursor = cursor
+        elif has_generated_ids(before, after):
+            self._warn_of_saved_page("its records have new ids. Use the same ones in each call")
+        elif after:
             yield from self._keep_if_consumed(fresh, cursor)
-        else:
-            page_refresh.update_records(saved, fresh)
-        if _dump(self._current) != begun["pages"]:
-            begun["before"] = {"pages": begun["pages"], "step": begun.get("step")}
 
     def _fetch_again(self) -> Awaiting[tuple[list[Any], str]]:
         """Fetch the current item again, as far as possible. Its cursor may have expired."""
@@ -147,18 +172,20 @@ class Pages(ItemReader):
     def _keep_if_consumed(self, pages: list[Any], cursor: str) -> Awaiting[None]:
         """Make other records the next items, if the function returns each record only once."""
         again, last_cursor = yield from self._fetch_again()
-        ids = page_refresh.main_ids(again, self._current)
-        if ids.isdisjoint(page_refresh.main_ids(pages, self._current)):
-            ahead = [_dump(page) for page in (pages + again if ids else pages)]
+        ids = main_records(again, self._current).keys()
+        if ids.isdisjoint(main_records(pages, self._current)):
+            ahead = [dump_or_empty(page) for page in (pages + again if ids else pages)]
             if not all(ahead):
                 problem = "The function returns other records in each call."
                 self._refuse(f"{problem} {_USE_A_STEP}, and restart the job.")
+            self._warn_of_saved_page("each call returns other ids, which become the next pages")
             self._details["ahead"], self._cursor = ahead, last_cursor if ids else cursor
 
     def watch(self, item: Scope) -> None:
         if item.names:
             return  # The function's own steps give a later run the same page.
-        self._item, text, was_saved = item, _dump(self._current), "pages" in self._record
+        item.pages = self._current
+        self._item, text, was_saved = item, dump_or_empty(self._current), "pages" in self._record
         if text and (was_saved or len(text) <= MAX_LENGTH):
             self._record.pop("checksum", None)
             self._record.update(pages=text, cursor=self._cursor, details=self._details.copy())
@@ -166,20 +193,6 @@ class Pages(ItemReader):
             self._record = {"checksum": _checksum(self._current)}
         if was_saved and self._is_retry:
             item.report_change()
-
-    def check_finished(self, item: Scope) -> None:
-        """Fail if new values have made the job skip the step at which it had failed."""
-        before = self._record.get("before", {})
-        if (step := before.get("step")) is None or step in item.names or step in item.failures:
-            return
-        del self._record["before"]
-        self._record.update(pages=before["pages"], is_final=True)
-        item.report_change()
-        self._refuse(
-            f"The retry has fetched new values for its page, and then skipped step {step!r}. "
-            "Requeue the job to finish this page with its earlier values. If a condition around a "
-            "step can change, decide it in a step."
-        )
 
     def _has_steps(self) -> bool:
         """Return whether the page has a finished step of its own.
@@ -194,8 +207,6 @@ class Pages(ItemReader):
 
     def unfinished(self) -> Saved:
         begun = self._record.copy() if self._record and self._has_steps() else None
-        if begun and self._item:
-            begun["step"] = _last_step(self._item)
         return self._with_details(length=len(self._current), begun=begun, same_attempt=True)
 
     def finish(self) -> None:
@@ -203,24 +214,41 @@ class Pages(ItemReader):
         self._item, self._record = None, {}
 
 
-def _dump(value: object) -> str:
-    """Return a value as it is saved, or "" if it cannot be."""
-    with suppress(Unsupported, RecursionError):
-        return CODEC.dump(value)
-    return ""
+class PageRecords(Elements):
+    """Reads a list inside a page, which a later run fetches again unless it has its own steps.
+
+    A record with a finished step is therefore saved, and keeps all values but its credentials.
+    A snooze drops it, because the task may be waiting for it to change.
+    """
+
+    _text = ""
+    _item: Scope
+
+    def read(self) -> Awaiting[list[Any]]:
+        yield from ()
+        saved = self.position
+        self._text = saved.details.get("records", "") if saved.inner else ""
+        if self._text and self._text != dump_or_empty(self._current):
+            if not saved.details.get("same_attempt"):
+                self._call.keeper.warn(_KEEPS_VALUES.format(self._call.name))
+            return list(renewed(CODEC.load(self._text), self._current, any_url=True))
+        return self._current[:]
+
+    def watch(self, item: Scope) -> None:
+        self._item, self._text = item, self._text or dump_or_empty(self._current)
+
+    def unfinished(self) -> Saved:
+        saved = super().unfinished()
+        if 0 < len(self._text) <= MAX_LENGTH and any(finished_steps(self._item.saved.copy())):
+            return replace(
+                saved, details={**saved.details, "records": self._text, "same_attempt": True}
+            )
+        return saved
 
 
 def _checksum(pages: list[Any]) -> int:
     """Hash the list fields of API pages, ignoring other fields such as a request id."""
     return digest(identity([top_lists(page) or page for page in pages]))
-
-
-def _last_step(item: Scope) -> str | None:
-    """Return the step that has failed last, or else the last step or loop that was saved."""
-    saved = item.saved.copy()
-    failed = [name for name in item.failures.copy() if name not in saved]
-    name = next((name for name in reversed([*saved, *failed]) if name[0] != INTERNAL), "")
-    return name if name and "://" not in name else None  # A new URL would change the name.
 
 
 def _ends_the_run(error: Exception) -> bool:

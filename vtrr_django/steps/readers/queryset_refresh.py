@@ -14,71 +14,59 @@ from typing import Any
 from django.db.models import Model
 from django.utils.functional import cached_property
 
+from vtrr_django.steps.loaded import changed_attributes, mark_unchanged, stamp_of
 from vtrr_django.steps.readers.base import LoopCall
-from vtrr_django.steps.records import refuse
 from vtrr_django.steps.rows import Rows, prefetched, set_prefetched
 
 _CACHED = (cached_property, functools.cached_property)
 
 
 class LoadedRows:
-    """The instances in a queryset's cache. They keep the fields that the task has assigned."""
+    """The instances in a queryset's cache. They keep the values that the task has changed."""
 
     def __init__(self, rows: Rows, call: LoopCall) -> None:
-        self._instances, self._loop = rows.cached, call.name
-        self._follows_work = call.job.has_progressed
-        owners = {None, *map(id, rows.cached.values())}
-        assigned = [one for one in call.assigned if one.owner in owners]
-        self._certain = {one.name for one in assigned if one.is_certain}
-        self._possible = {one.name for one in assigned}
-
-    def refresh(self, rows: Iterable[tuple[Any, Any]]) -> None:
-        """Copy rows that were just read, each after its key, to the loaded instances."""
-        if not self._instances:
-            return
-        refresh = _Refresh()
-        for key, row in rows:
-            if key in self._instances:
-                refresh.copy(row, old := self._instances[key], self._kept(row, old))
-        refresh.finish()
-
-    def _kept(self, new: Any, old: Any) -> set[str]:
-        """Return the fields that the task has changed. Fail if a step may have changed them too."""
-        kept = set(self._certain)
-        for field in old._meta.concrete_fields if self._possible else ():
-            names, value = {field.name, field.attname}, vars(old).get(field.attname)
-            if isinstance(value, (dict, list)):
-                names.add(f"{field.name}[]")
-            is_unclear = names & self._possible and not names & kept
-            if is_unclear and vars(new).get(field.attname, value) != value:
-                if self._follows_work:
-                    refuse(
-                        self._loop,
-                        f"The loaded rows' {field.name!r} differs from the database. Either the "
-                        "task has not saved it, or a step has updated it. Pass rows.all() for the "
-                        "database's values, or list(rows) for those in memory.",
-                    )
-                kept.add(field.name)
-        return kept
-
-    def get(self, key: object, row: object) -> object:
-        return self._instances.get(key, row)
-
-
-class _Refresh:
-    """Copies the values of new instances, and of their related ones, to the old instances."""
-
-    def __init__(self) -> None:
+        self._instances, self._call = rows.cached, call
+        self._follows_work, self._has_warned = call.job.has_progressed, False
         self._done: set[int] = set()
         self._pending: list[tuple[Any, Any]] = []
         self._unread: list[Any] = []
 
-    def copy(self, new: Any, old: Any, kept: Collection[str] = ()) -> None:
+    def get(self, key: object, row: object) -> object:
+        return self._instances.get(key, row)
+
+    def refresh(self, rows: Iterable[tuple[Any, Any]]) -> None:
+        """Copy rows that were just read, each after its key, to the loaded instances."""
+        if self._instances:
+            for key, row in rows:
+                if key in self._instances:
+                    self._copy(row, self._instances[key])
+            self._copy_related()
+            self._done.clear()
+
+    def _copy(self, new: Any, old: Any) -> None:
         self._done.add(id(old))
-        fields = [one for one in old._meta.concrete_fields if {one.name, one.attname} & {*kept}]
-        kept = {*kept, *(one.name for one in fields), *(one.attname for one in fields)}
+        if (kept := changed_attributes(old, new)) is None:
+            kept = self._kept_without_record(new, old)
+        kept = {name for name in kept if stamp_of(old, name) not in self._call.job.stored}
+        kept |= {one.name for one in old._meta.concrete_fields if one.attname in kept}
         self._copy_relations(new, old, kept)
         self._copy_values(new, old, kept)
+        mark_unchanged(old, vars(old).keys() - kept)
+
+    def _kept_without_record(self, new: Any, old: Any) -> set[str]:
+        """Keep the values in memory, as a plain loop would, unless a step may have updated them."""
+        own, stored = vars(old), vars(new)
+        names = {one.attname for one in old._meta.concrete_fields} & own.keys() & stored.keys()
+        different = {name for name in names if own[name] != stored[name]}
+        if different and not self._has_warned:
+            self._has_warned = True
+            self._call.keeper.warn(
+                f"cannot tell whether it has changed {old._meta.label}.{min(different)} before "
+                f"loop {self._call.name!r}, and uses the value in "
+                f"{'the database' if self._follows_work else 'memory'}. Pass list(rows) for the "
+                "values in memory, or rows.all() for those in the database."
+            )
+        return set() if self._follows_work else different
 
     def _copy_values(self, new: Any, old: Any, kept: Collection[str]) -> None:
         values, deferred = vars(old), new.get_deferred_fields()
@@ -123,13 +111,13 @@ class _Refresh:
         self._done.update(id(one) for one in new)
         return matched
 
-    def finish(self) -> None:
+    def _copy_related(self) -> None:
         """Copy the related instances, and read those that the query has not returned."""
         while self._pending or self._unread:
             while self._pending:
                 new, old = self._pending.pop()
                 if id(old) not in self._done:
-                    self.copy(new, old)
+                    self._copy(new, old)
             groups = defaultdict(list)
             for one in self._unread:
                 if one is not None and not one._state.adding and id(one) not in self._done:

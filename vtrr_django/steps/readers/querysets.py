@@ -264,6 +264,10 @@ class _WholeRows(Elements):
 
     def start(self) -> Awaiting[None]:
         self._items = self._rows.read_all()
+        if self._rows.cached and len({row.pk for row in self._items}) == len(self._items):
+            loaded = LoadedRows(self._rows, self._call)
+            loaded.refresh((row.pk, row) for row in self._items)
+            self._items = [loaded.get(row.pk, row) for row in self._items]
         self._end = self._cursor(self._items[-1:])
         yield from super().start()
 

@@ -84,6 +84,7 @@ class CeleryRunnable:
         self.default_retry_delay: float = task.default_retry_delay
         self.store_result, self.atomic = runnable.store_result, runnable.atomic
         self.has_lock = getattr(runnable, "has_lock", False)
+        self.function = getattr(runnable, "function", None)
 
     def started(self, lease: Lease, context: TaskContext) -> None:
         self.runnable.started(lease, context)

@@ -1,0 +1,156 @@
+"""Record the values that a job's model instances had when they were last loaded or saved.
+
+Django doesn't track changes, so only such a record shows whether an instance differs from its row
+because it is outdated, or because the task has changed it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from contextvars import ContextVar, Token
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from functools import cache, wraps
+from typing import Any, Final
+from uuid import UUID
+from weakref import WeakKeyDictionary
+
+from django.db.models import Model, QuerySet
+from django.db.models.fields.files import FieldFile
+from django.db.models.signals import post_save
+
+from vtrr_django.steps.identity import digest
+from vtrr_django.steps.rows import has_instances
+from vtrr_django.steps.scopes import entered_scope
+from vtrr_django.steps.source import may_loop
+
+IS_RECORDING: Final = ContextVar("vtrr_is_recording", default=False)
+
+MAX_STORED: Final = 10_000
+"""How many of the values that a step has saved are kept with its result."""
+
+_IMMUTABLE: Final = frozenset(
+    (str, int, float, bool, bytes, type(None), Decimal, UUID, date, datetime, time, timedelta)
+)
+
+_records: WeakKeyDictionary[object, tuple[Any, ...]] = WeakKeyDictionary()
+"""By each instance's ``_state``, because instances of one row are equal. Pickles don't have it.
+
+A record is a shared tuple of names, followed by the values. A dict would be three times as large.
+"""
+_names: dict[tuple[str, ...], tuple[str, ...]] = {}
+
+
+def start_recording(task: object) -> Token[bool]:
+    """Record the instances that this context loads, if a task's function may reach a loop."""
+    if is_needed := IS_RECORDING.get() or may_loop(task):
+        _install()
+    return IS_RECORDING.set(is_needed)
+
+
+def changed_attributes(instance: Model, current: Model) -> set[str] | None:
+    """Return the attributes that differ from both the record and the ``current`` row, if known."""
+    if (record := _read(instance)) is None:
+        return None
+    stored = _snapshot(current)
+    return {
+        name
+        for name, value in _snapshot(instance).items()
+        if name in record or name in _field_attributes(type(instance))
+        if value not in (record.get(name, ...), stored.get(name, ...))
+    }
+
+
+def mark_unchanged(instance: Model, names: Iterable[str] | None) -> None:
+    """Record the present values of some fields or attributes, or of all fields."""
+    if (record := _read(instance)) is not None:
+        fields, values = _field_attributes(type(instance)), _snapshot(instance)
+        attributes = (fields.get(name, name) for name in (fields if names is None else names))
+        _write(instance, record | {name: values[name] for name in attributes if name in values})
+
+
+def stamp_of(instance: Model, name: str) -> int:
+    """Identify the value of one row's attribute, in any process."""
+    return digest(f"{instance._meta.label} {instance.pk} {name} {vars(instance).get(name)!r}")
+
+
+def _mark_stored(instance: Model, update_fields: Collection[str] | None, **kwargs: Any) -> None:
+    """Record a save, also in the running steps. A later run assigns again, but skips those."""
+    if (record := _read(instance)) is not None and (scope := entered_scope()) is not None:
+        fields, values = _field_attributes(type(instance)), _snapshot(instance)
+        names = update_fields or [one for one in fields if values.get(one) != record.get(one)]
+        for step in (one for one in scope.chain if one.step_name and len(one.stored) < MAX_STORED):
+            step.stored.update(stamp_of(instance, fields.get(one, one)) for one in names)
+    mark_unchanged(instance, update_fields)
+
+
+def _read(instance: Model) -> dict[str, object] | None:
+    record = _records.get(instance._state)
+    return None if record is None else dict(zip(record[0], record[1:], strict=True))
+
+
+def _write(instance: Model, values: dict[str, object]) -> None:
+    names = tuple(values)
+    _records[instance._state] = (_names.setdefault(names, names), *values.values())
+
+
+@cache
+def _field_attributes(model: Any) -> dict[str, str]:
+    return {name: f.attname for f in model._meta.concrete_fields for name in (f.name, f.attname)}
+
+
+def _snapshot(instance: Model) -> dict[str, object]:
+    return {
+        name: value if type(value) in _IMMUTABLE else _fingerprint(instance, name, value)
+        for name, value in vars(instance).items()
+        if name[0] != "_" or name in _field_attributes(type(instance))
+    }
+
+
+def _fingerprint(instance: Model, name: str, value: Any) -> object:
+    """Describe a value that can change in place. The text of other objects could need a query."""
+    if issubclass(type(value), FieldFile):
+        return value.name
+    is_container = type(value) in (dict, list, set) and not has_instances(value)
+    is_data = is_container or name in _field_attributes(type(instance))
+    return hash(repr(value)) if is_data else id(value)
+
+
+def _record_loaded(rows: Iterable[Any]) -> None:
+    for row in rows:
+        if issubclass(type(row), Model) and row._state not in _records:
+            _write(row, _snapshot(row))
+            if related := vars(row._state).get("fields_cache"):  # Reading it would create it.
+                _record_loaded(related.values())
+
+
+@cache
+def _install() -> None:
+    """Wrap the methods that load or store an instance's values without sending a signal."""
+    querysets: Any = QuerySet
+    fetch, update, refresh = querysets._fetch_all, querysets.bulk_update, Model.refresh_from_db
+
+    @wraps(fetch)
+    def fetch_all(self: Any) -> None:
+        is_new = self._result_cache is None
+        fetch(self)
+        if is_new and self._fields is None and IS_RECORDING.get():
+            _record_loaded(self._result_cache)
+
+    @wraps(update)
+    def bulk_update(self: Any, objs: Any, fields: Any, *args: Any, **kwargs: Any) -> object:
+        count = update(self, objs := tuple(objs), fields, *args, **kwargs)
+        for instance in objs:
+            _mark_stored(instance, fields)
+        return count
+
+    @wraps(refresh)
+    def refresh_from_db(
+        self: Any, using: Any = None, fields: Any = None, *args: Any, **kwargs: Any
+    ) -> None:
+        refresh(self, using, fields, *args, **kwargs)
+        mark_unchanged(self, fields)
+
+    querysets._fetch_all, querysets.bulk_update = fetch_all, bulk_update
+    Model.refresh_from_db = refresh_from_db  # type: ignore[method-assign]
+    post_save.connect(_mark_stored)
