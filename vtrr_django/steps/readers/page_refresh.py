@@ -1,6 +1,7 @@
 """Renew the credentials in saved records, from those that a later run has fetched again.
 
-All other values must stay, because finished steps have acted on them.
+All other values must stay, because finished steps have acted on them. The saved page also stays if
+its records have no ids, the call raises an exception, or the cursor is a scroll id.
 """
 
 from __future__ import annotations
