@@ -340,6 +340,20 @@ def test_a_value_that_a_skipped_step_has_saved_is_no_unsaved_change(queue, users
     assert [user.first_name for user in users.order_by("pk")] == ["newer", "changed"]
 
 
+@pytest.mark.parametrize(("fields", "name"), [(None, "newer"), (["email"], "changed")])
+def test_a_change_that_a_skipped_loop_has_saved_is_no_unsaved_change(queue, users, fields, name):
+    def task(self):
+        rename(rows := users.all())
+        for row in self.iterate("first", rows):
+            row.save(update_fields=fields)
+        self.step("rename", users.update, first_name="newer")
+        for row in self.iterate("second", rows):
+            row.save()
+
+    assert not run(queue, task).reason
+    assert [user.first_name for user in users.all()] == [name] * 2
+
+
 def test_the_values_that_a_yield_has_restored_are_no_unsaved_changes(queue, users):
     def task(self):
         list(rows := users.filter(username="a"))

@@ -61,6 +61,12 @@ def changed_attributes(instance: Model, current: Model) -> set[str] | None:
     }
 
 
+def unchanged_among(instance: Model, names: Iterable[str]) -> set[str]:
+    """Return those of some attributes that equal the record."""
+    record, values = _read(instance) or {}, _snapshot(instance)
+    return {name for name in names if name in record and record[name] == values.get(name)}
+
+
 def mark_unchanged(instance: Model, names: Iterable[str] | None) -> None:
     """Record the present values of some fields or attributes, or of all fields."""
     if (record := _read(instance)) is not None:

@@ -21,6 +21,11 @@ def _item_of(saved: Saved) -> object:
     return saved.item, saved.details.get("next_checksum")
 
 
+def _final_details(saved: Saved, *names: str) -> dict[str, Any]:
+    """Return the details that a reader needs to skip a finished loop."""
+    return {name: saved.details[name] for name in names if name in saved.details}
+
+
 class LoopConsumer:
     """A ``for`` statement, or other code that requests a loop's items.
 
@@ -83,7 +88,8 @@ class Loop:
         self._check_path(is_first=False)
         self._has_ended = self._has_progressed = True
         done, states = self._saved.done, self._last_states(is_finished=True)
-        self._record(Saved(finished=True, done=done, total=done, states=states))
+        details = _final_details(self._saved, "saved")
+        self._record(Saved(finished=True, done=done, total=done, details=details, states=states))
         self._report()
         self._keeper.after_work(self._parent)
         return []
@@ -225,7 +231,7 @@ class Loop:
         saved = self._unfinished(self._saved.inner)
         if kind is Exit.BREAK:
             self._item.is_finished = self._has_progressed = True
-            details = {"length": saved.details["length"]}
+            details = _final_details(saved, "length", "saved")
             self._update(Saved(finished=True, done=saved.done, details=details, states=states))
         elif causes := [error for error in errors if place.has_raised(error)]:
             self._saved = saved

@@ -14,7 +14,7 @@ from typing import Any
 from django.db.models import Model
 from django.utils.functional import cached_property
 
-from vtrr_django.steps.loaded import changed_attributes, mark_unchanged, stamp_of
+from vtrr_django.steps.loaded import changed_attributes, mark_unchanged, stamp_of, unchanged_among
 from vtrr_django.steps.readers.base import LoopCall
 from vtrr_django.steps.rows import Rows, prefetched, set_prefetched
 
@@ -27,6 +27,7 @@ class LoadedRows:
     def __init__(self, rows: Rows, call: LoopCall) -> None:
         self._instances, self._call = rows.cached, call
         self._follows_work, self._has_warned = call.job.has_progressed, False
+        self._kept: dict[int, set[str]] = {}
         self._done: set[int] = set()
         self._pending: list[tuple[Any, Any]] = []
         self._unread: list[Any] = []
@@ -43,11 +44,18 @@ class LoadedRows:
             self._copy_related()
             self._done.clear()
 
+    def saved_changes(self, rows: Iterable[Any]) -> set[str]:
+        """Return the fields that were changed above the loop, and that these rows have saved."""
+        changed = (row for row in rows if id(row) in self._kept)
+        return {name for row in changed for name in unchanged_among(row, self._kept.pop(id(row)))}
+
     def _copy(self, new: Any, old: Any) -> None:
         self._done.add(id(old))
         if (kept := changed_attributes(old, new)) is None:
             kept = self._kept_without_record(new, old)
         kept = {name for name in kept if stamp_of(old, name) not in self._call.job.stored}
+        if kept:
+            self._kept[id(old)] = kept.copy()
         kept |= {one.name for one in old._meta.concrete_fields if one.attname in kept}
         self._copy_relations(new, old, kept)
         self._copy_values(new, old, kept)

@@ -17,6 +17,7 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.steps.changes import Changes, ItemRows, with_changes
 from vtrr_django.steps.codec import CODEC, Unsupported
 from vtrr_django.steps.identity import identity
+from vtrr_django.steps.loaded import mark_unchanged
 from vtrr_django.steps.readers.base import Awaiting, ItemReader, LoopCall
 from vtrr_django.steps.readers.elements import Elements
 from vtrr_django.steps.readers.queryset_refresh import LoadedRows
@@ -121,7 +122,15 @@ class _KeyedRows(ItemReader):
             self._loaded.refresh((row.key, row.value) for row in found)
             self._read_at = time.monotonic()
         self._current = [rows.popleft() for _ in range(min(length, len(rows)))]
+        if not self._current:
+            self.pass_over()
         return bool(self._current)
+
+    def pass_over(self) -> None:
+        """The task has repeated its changes above the loop, but earlier runs have saved them."""
+        if names := self._call.saved.details.get("saved"):
+            for instance in self._items.cached.values():
+                mark_unchanged(instance, names)
 
     def read(self) -> Awaiting[list[Any]]:
         yield from ()
@@ -163,6 +172,8 @@ class _KeyedRows(ItemReader):
         total = saved.total and max(saved.total, done)
         self._changes = {}
         details = self._details([])
+        if names := self._loaded.saved_changes(self._values.values()):
+            details["saved"] = sorted(names.union(details.get("saved", ())))
         self.position = Saved(cursor, done=done, total=total, end=saved.end, details=details)
 
     def unfinished(self) -> Saved:
