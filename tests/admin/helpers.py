@@ -70,6 +70,7 @@ LIMITS = {
     "search_pages": "vtrr_django.reports.job_search.MAX_PAGES",
     "search_characters": "vtrr_django.reports.job_search.MAX_CHARACTERS",
     "search_matches": "vtrr_django.reports.job_search.MAX_MATCHES",
+    "planned": "vtrr_django.admin.queues.retries.MAX_PLANNED",
     "running_searched": "vtrr_django.admin.queues.job_list.MAX_SEARCHED",
     "running_per_search": "vtrr_django.admin.queues.job_list.MAX_PER_PAGE",
     "tenants": "vtrr_django.admin.queues.queue_detail.MAX_TENANTS",
@@ -135,6 +136,7 @@ def all_urls(queue):
         queue_url(queue, "partition", key=ready.partition_key),
         *(queue_url(queue, "jobs", state) for state in ("ready", "scheduled", "leased")),
         queue_url(queue, "jobs", "leased", worker=leased.worker_id),
+        queue_url(queue, "retries"),
         queue_url(queue, "tasks"),
         queue_url(queue, "search", partition=ready.partition_key),
         queue_url(queue, "search", q=ready.id),
@@ -186,6 +188,11 @@ def submit(client, page, action="", within="#content", **fields):
     forms = page.select(f"{within} form", method="post")
     [form] = [one for one in forms if one.attrs.get("action", "").rstrip("/").endswith(action)]
     return client.post(form.attrs.get("action", page.url), form.fields | fields)
+
+
+def confirm_run(client, page, button=0):
+    """Click a button on the page that confirms "Run now"."""
+    return submit(client, page, plan=page.select("#content button")[button]["value"])
 
 
 def messages(response):
@@ -295,6 +302,15 @@ def fail_jobs(queue, count):
     for job in queue.lease(count):
         assert queue.fail(job, "no such file")
     queue.archive()
+    return job_ids
+
+
+def add_retries(queue, *tenants, delay=3600, reason="no such file", **fields):
+    """Add a waiting retry for each tenant to a queue without ready jobs, and return their ids."""
+    job_ids = put(queue.engine, *tenants, **fields)
+    while jobs := queue.lease(len(job_ids)):
+        for job in jobs:
+            assert queue.retry(job, delay=delay, reason=OSError(reason))
     return job_ids
 
 

@@ -9,6 +9,7 @@ from tests.admin.helpers import (
     FAILED,
     action_url,
     add_failed,
+    add_retries,
     all_urls,
     choose,
     fill,
@@ -40,6 +41,7 @@ MARKUP = "'onx='\"ony=\"></pre><img/onerror=x>{{7}}"
 @pytest.mark.extended
 def test_untrusted_text_is_escaped_on_every_page(queue, root, small_chunks, text):
     payload = json.dumps({"args": [text], "kwargs": {text: 1}})
+    add_retries(queue, text, reason=text, task_name=text, payload=payload)
     fill(queue, text, text, text, task_name=text, payload=payload, parent_id=MARKUP)
     FailedJob.objects.update(traceback=text, error_class=text, msg_id=text)
     rows = add_failed("default", queue.name, id=MARKUP, task_name=text, parent_id=f"p{MARKUP}")
@@ -69,6 +71,8 @@ def test_untrusted_text_is_escaped_on_every_page(queue, root, small_chunks, text
         queue_url(queue, "purge", key=text),
         queue_url(queue, "erase", key=text),
         queue_url(queue, "jobs", "ready", partition=text, after=text),
+        queue_url(queue, "retries", partition=text, task=text),
+        queue_url(queue, "run_retries", partition=text, task=text),
         job_url(queue, live),
         history_url(rows[0]),
         history_url(rows[0], "history"),

@@ -19,6 +19,7 @@ from tests.admin.helpers import (
     action_url,
     add,
     add_failed,
+    add_retries,
     all_urls,
     choose,
     confirmation,
@@ -107,7 +108,7 @@ def test_even_superusers_cannot_add_change_or_delete_rows(alias, root):
 
 
 def test_every_queue_action_is_tested():
-    assert set(QUEUE_ACTIONS) == {*ACTION_PERMISSIONS, "purge"}
+    assert set(QUEUE_ACTIONS) == {*ACTION_PERMISSIONS, "purge", "run_now"}
 
 
 @pytest.mark.extended
@@ -116,6 +117,7 @@ def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, 
     def state():
         return queue.partitions(), failed_ids(), live_ids(), queue.depth().paused
 
+    retries = add_retries(queue, "acme") if action == "run_now" else []
     job_ids = fail_jobs(queue, 1) + put(queue.engine, "acme", "acme")
     queue.lease(1, "crashed")
     store.lapse(queue.name, "crashed")
@@ -123,8 +125,7 @@ def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, 
         queue.pause("acme")
     if action == "cancel_batch":
         job_ids = Tasks(queue).batch("ok")[0]
-    if action == "run_now":
-        job_ids = put(queue.engine, "acme", delay=3600)
+    job_ids = retries or job_ids
     data = {"partition": "acme", "share": 5, "limit": 5, "rate": "5/s", "id": job_ids, "seen": 1}
     url, before = action_url(queue, action), state()
 

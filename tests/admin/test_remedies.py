@@ -10,6 +10,7 @@ from tests.admin.helpers import (
     add_failed,
     both_engines,
     choose,
+    confirm_run,
     get_page,
     job_url,
     logged,
@@ -46,7 +47,8 @@ def test_selected_jobs_run_now_unless_they_wait_for_a_lock(queue, staff):
     assert post_forms(get_page(staff(*VIEW_PERMISSIONS), job_url(queue, delayed[0]))) == []
     page = get_page(client, queue_url(queue, "jobs", "scheduled"))
     [button] = post_forms(page)[0].select("button")
-    response = client.post(button["formaction"], {"id": [held, *delayed[:2]]})
+    confirmation = parse(client.post(button["formaction"], {"id": [held, *delayed[:2]]}))
+    response = confirm_run(client, confirmation)
     assert messages(response) == [("success", 2, 1)]
     assert {job.id for job in queue.jobs("scheduled").jobs} == {held, delayed[2]}
     [entry] = logged()
@@ -56,7 +58,8 @@ def test_selected_jobs_run_now_unless_they_wait_for_a_lock(queue, staff):
 @both_engines
 def test_the_page_after_run_now_shows_a_job_that_has_just_finished(queue, root):
     [job_id] = put(queue.engine, "acme", delay=3600)
-    response = submit(root, get_page(root, job_url(queue, job_id)), "run_now")
+    confirmation = parse(submit(root, get_page(root, job_url(queue, job_id)), "run_now"))
+    response = confirm_run(root, confirmation)
     assert queue.ack(*queue.lease())
     assert "Completed at" in get_page(root, response.url).text
 

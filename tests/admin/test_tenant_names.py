@@ -10,6 +10,7 @@ from tests.admin.helpers import (
     FAILED,
     QUEUES,
     action_url,
+    add_retries,
     all_urls,
     choose,
     fill,
@@ -45,6 +46,7 @@ def tenants(client, queue, **query):
 def test_every_page_shows_names_and_keys_with_one_call(queue, root, use_names):
     key, calls = "987654", []
     Group.objects.create(pk=key, name=NAME)
+    add_retries(queue, key)
     fill(queue, key)
     urls = [url for url in all_urls(queue) if not url.endswith((QUEUES, "/history/"))]
     put(queue.engine, "")

@@ -13,6 +13,7 @@ from django.contrib.sessions.backends.db import SessionStore
 from selenium.common.exceptions import (
     NoAlertPresentException,
     StaleElementReferenceException,
+    TimeoutException,
     WebDriverException,
 )
 from selenium.webdriver import Chrome
@@ -128,6 +129,11 @@ class Browser:
     def wait_for(self, selector):
         """Wait until an element matches and has text, and return the text."""
         return until(lambda: "".join(self.texts(selector)), lambda: f"{selector} in {self.text}")
+
+    def arrive_at(self, selector):
+        """Like ``wait_for()``, while one page leads to the next and may interrupt a script."""
+        wait = WebDriverWait(self.driver, WAIT_TIMEOUT, 0.1, [TimeoutException])
+        return wait.until(lambda _: "".join(self.texts(selector)))
 
     def click(self, selector):
         self.one(selector).click()

@@ -1,12 +1,13 @@
-"""End three incidents with a real worker and default settings, in at most three clicks each."""
+"""End incidents with a real worker and default settings, in at most four clicks each."""
 
 from contextlib import closing
 
 import pytest
 
-from tests.admin.helpers import FAILED, job_url
+from tests.admin.helpers import FAILED, job_url, queue_url
 from tests.app import tasks
 from tests.browser.site_process import Site
+from tests.contract.jobs import put
 from tests.management.manage import is_running, start_worker
 from tests.races.waiting import until
 
@@ -80,3 +81,23 @@ def test_two_kinds_of_failure_have_the_same_class(boss, wait, tmp_path):
 
     wait(have_status("completed", *unavailable))
     assert [queue.find(job_id).finished_at for job_id in bad] == failed_at
+
+
+@pytest.mark.parametrize("earlier", [0, pytest.param(100_000, marks=pytest.mark.slow)])
+def test_retries_wait_among_reminders_after_an_outage(boss, wait, tmp_path, earlier):
+    call = {"args": [str(tmp_path / "up")], "kwargs": {"retry_after": 6 * 3600}}
+    retries = [job for key in ("acme", "globex") for job in tasks.deliver.queue(key, [call] * 120)]
+    wait(lambda: queue.depth().scheduled == 240)
+    reminders = put(queue.engine, *["acme"] * (12 + earlier), delay=3600)
+    reminders += put(queue.engine, *["globex"] * 12, delay=12 * 3600)
+    (tmp_path / "up").touch()
+
+    boss.open(queue_url(queue))
+    boss.follow("[href$='/retries/']")
+    boss.follow("#vtrr-run-all")
+    assert boss.arrive_at("button[name=plan]") == "Run 240 retries now"
+    boss.follow("button[name=plan]")
+
+    assert "240 jobs" in boss.arrive_at(".messagelist")
+    wait(have_status("completed", *retries))
+    assert queue.depth().scheduled == len(reminders)

@@ -9,6 +9,8 @@ from decimal import Decimal
 
 import pytest
 
+from tests.admin import helpers as admin
+from tests.api.signing import staff_user
 from tests.backend import tasks as django_tasks
 from tests.backend.helpers import on
 from tests.batches.helpers import summary
@@ -413,6 +415,22 @@ def test_a_retry_can_run_now(runner, key):
         return runner.queue.run_now(scheduled[0].id if scheduled else job_id)
 
     runner.until(run_now)
+    assert seen(runner, key, "retries", 2) == [0, 1]
+
+
+@supported("run_now()")
+def test_the_admin_lists_and_runs_a_retry(runner, key, settings):
+    settings.ROOT_URLCONF = "tests.admin.urls"
+    client = admin.log_in(staff_user(is_superuser=True))
+    runner.enqueue(key, ["retry later"])
+
+    url = admin.queue_url(runner.queue, "retries", partition=key)
+    runner.until(lambda: admin.get_page(client, url).select(".vtrr-jobs"))
+    url = admin.queue_url(runner.queue, "run_retries", partition=key)
+    confirmation = admin.get_page(client, url)
+    assert confirmation.texts("#content button") == ["Run 1 retry now"]
+    admin.confirm_run(client, confirmation)
+
     assert seen(runner, key, "retries", 2) == [0, 1]
 
 

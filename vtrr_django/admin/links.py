@@ -47,6 +47,9 @@ class Links:
     def jobs(self, queue: str, state: str, key: str | None = None, **query: str) -> str:
         return self.url(QueueState, "jobs", queue, state, **_tenant_filter(key) | query)
 
+    def retries(self, queue: str, key: str | None, page: str = "retries", **query: str) -> str:
+        return self.url(QueueState, page, queue, **_tenant_filter(key) | query)
+
     def search(self, queue: str, key: str | None, **query: str) -> str:
         return self.url(QueueState, "search", queue, **_tenant_filter(key) | query)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from vtrr_django.db.transactions import after_commit
@@ -16,27 +16,33 @@ from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.inspect import InspectableQueue, checked_ids
 
 
-def run_all_now(queue: InspectableQueue, ids: Iterable[str]) -> list[str]:
-    """Implement ``Queue.run_now()`` for several jobs. Return the ids of those that had a delay."""
+def run_all_now(
+    queue: InspectableQueue,
+    ids: Iterable[str],
+    condition: Callable[[JobInfo], bool] = lambda job: True,
+) -> list[str]:
+    """Implement ``Queue.run_now()`` for several jobs. Return the ids of those that had a delay.
+
+    ``condition`` is checked just before each job's delay is ended.
+    """
     if not queue.engine.has_locks:
         raise ConfigurationError(f"The ENGINE of queue {queue.name!r} doesn't support run_now().")
     wanted, snapshot = checked_ids(ids), Snapshot(queue)
     done: list[str] = []
     with count_progress(lambda: len(done)):
         for job_id in wanted:
-            if _run_now(snapshot, job_id):
+            job = queue.job(job_id)
+            if job is not None and condition(job) and _run_now(snapshot, job):
                 done.append(job_id)
     return done
 
 
-def _run_now(snapshot: Snapshot, job_id: str) -> bool:
+def _run_now(snapshot: Snapshot, job: JobInfo) -> bool:
     queue = snapshot.queue
     dispatcher = queue.dispatcher  # Fail before the first write if Celery is missing.
-    if (job := queue.job(job_id)) is None:
-        return False
     if job.state is State.LEASED:
-        token = _token_of_retry_message(queue, job_id)
-        make_ready = partial(_end_retry_message, queue, job_id, token) if token else None
+        token = _token_of_retry_message(queue, job.id)
+        make_ready = partial(_end_retry_message, queue, job.id, token) if token else None
     else:
         is_delayed = has_delay(job_reasons.obstacles(snapshot, job))
         make_ready = partial(_end_delay, queue, job) if is_delayed else None

@@ -36,6 +36,7 @@ class JobSearch:
     """A search of one tenant's jobs, or of all if ``key`` is None.
 
     Attributes:
+        max_matches: Replaces ``MAX_MATCHES``.
         scanned: The number of jobs that were compared.
         remaining: A cursor for each state that has more jobs.
     """
@@ -43,6 +44,7 @@ class JobSearch:
     queue: Queue
     key: str | None
     terms: SearchTerms
+    max_matches: int | None = None
     scanned: int = 0
     remaining: dict[str, str] = field(default_factory=dict)
     _found: dict[tuple[str, datetime | None], JobInfo | JobStatus] = field(default_factory=dict)
@@ -74,18 +76,22 @@ class JobSearch:
 
     def _scan(self, state: str, after: str | None) -> str | None:
         characters = matches = 0
+        max_matches = self.max_matches or MAX_MATCHES
         for _ in range(MAX_PAGES):
             page = self._page(state, after)
             self.scanned += len(page.jobs)
             for job in page.jobs:
                 characters += len(job.payload)
-                if self.terms.match(job):
+                if self._match(job):
                     self._found[job.id, job.enqueued_at] = job
                     matches += 1
             after = page.next
-            if after is None or characters >= MAX_CHARACTERS or matches >= MAX_MATCHES:
+            if after is None or characters >= MAX_CHARACTERS or matches >= max_matches:
                 break
         return after
+
+    def _match(self, job: JobInfo | JobStatus) -> bool:
+        return self.terms.match(job)
 
     def _page(self, state: str, after: str | None) -> JobPage | StatusPage:
         if state in LIVE_STATES:

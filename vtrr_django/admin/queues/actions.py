@@ -12,7 +12,7 @@ from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.formats import get_format
 from django.utils.http import url_has_allowed_host_and_scheme
 from django.utils.text import get_text_list
-from django.utils.translation import gettext, ngettext
+from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.bulk.actions import ACTIONS
@@ -29,7 +29,6 @@ from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError, VTRRError, count_progress
 from vtrr_django.models import QueueState
 from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.run_now import run_all_now
 from vtrr_django.reports.activity import count_history
 
 T = TypeVar("T")
@@ -45,7 +44,6 @@ ACTION_PERMISSIONS: Final = {
     "cancel": PURGE,
     "stop": PURGE,
     "force_stop": PURGE,
-    "run_now": STEER,
     "cancel_batch": PURGE,
 }
 """The methods of ``ActionView`` that a URL can name, and their permissions."""
@@ -54,6 +52,8 @@ REQUEUE_SECONDS: Final = 5.0
 REQUEUE_CHUNK: Final = 1000
 MAX_LOGGED_IDS: Final = 20
 MAX_URL_LENGTH: Final = 2000
+
+_INTERRUPTED: Final = gettext_lazy("An error then interrupted the action.")
 
 
 class BaseActionView(QueueView):
@@ -78,17 +78,23 @@ class BaseActionView(QueueView):
 
     def changed(self, message: str, detail: str = "", ids: list[str] | int = 0) -> None:
         """Report and log a change. ``detail`` is only displayed, and ``ids`` are only logged."""
-        shown, logged, level = f"{message} {detail}".strip(), message, messages.SUCCESS
+        self.log(message, ids)
+        self.report(f"{message} {detail}".strip())
+
+    def log(self, message: str, ids: list[str] | int) -> None:
         if isinstance(ids, list):
             text = ngettext("Job ID: %s.", "Job IDs: %s.", len(ids))
-            logged += " " + text % markup.listing(ids[:MAX_LOGGED_IDS], len(ids))
+            message += " " + text % markup.listing(ids[:MAX_LOGGED_IDS], len(ids))
         if self.interrupted_by is not None:
-            text = gettext("An error then interrupted the action.")
-            shown, logged = f"{shown} {text} {self.interrupted_by}", f"{logged} {text}"
-            level = messages.ERROR
-        logged = logged if self.key is None else self._with_subject(logged)
-        self.model_admin.log_change(self.request, QueueState(queue=self.queue.name), logged)
-        self.notify(shown, level)
+            message += f" {_INTERRUPTED}"
+        message = message if self.key is None else self._with_subject(message)
+        self.model_admin.log_change(self.request, QueueState(queue=self.queue.name), message)
+
+    def report(self, message: str) -> None:
+        if self.interrupted_by is None:
+            self.notify(message, messages.SUCCESS)
+        else:
+            self.notify(f"{message} {_INTERRUPTED} {self.interrupted_by}", messages.ERROR)
 
     def notify(self, message: str, level: int = messages.INFO) -> None:
         messages.add_message(self.request, level, self._with_subject(message))
@@ -100,12 +106,15 @@ class BaseActionView(QueueView):
         name = self.names.text(self.key)
         return gettext("Tenant {name}: {message}").format(name=name, message=message)
 
-    def redirect_back(self) -> HttpResponse:
+    @property
+    def back_url(self) -> str:
+        """The page that has the form, or else the queue's page."""
         request, url = self.request, self.request.POST.get("next", "")
         safe = url_has_allowed_host_and_scheme(url, request.get_host(), request.is_secure())
-        if not safe or len(url) > MAX_URL_LENGTH:
-            url = self.links.queue(self.queue.name)
-        return HttpResponseRedirect(url)
+        return url if safe and len(url) <= MAX_URL_LENGTH else self.links.queue(self.queue.name)
+
+    def redirect_back(self) -> HttpResponse:
+        return HttpResponseRedirect(self.back_url)
 
 
 class ButtonView(BaseActionView):
@@ -264,25 +273,6 @@ class ActionView(ButtonView):
             self.changed(text % number(n), detail, result)
         else:
             self.notify(gettext("No jobs were cancelled.") + f" {detail}")
-
-    def run_now(self) -> None:
-        ids, detail = list(dict.fromkeys(self.request.POST.getlist("id"))), ""
-        if not ids:
-            self.notify(gettext("Select the jobs to run first."), messages.WARNING)
-            return
-        result = self.attempt(lambda: run_all_now(self.queue, ids))
-        n = result if isinstance(result, int) else len(result)
-        if not self.interrupted_by and (missed := len(ids) - n):
-            detail = ngettext(
-                "%s job is waiting for its lock, or is no longer delayed.",
-                "%s jobs are waiting for their locks, or are no longer delayed.",
-                missed,
-            ) % number(missed)
-        if n:
-            text = ngettext("Ended the delay of %s job.", "Ended the delays of %s jobs.", n)
-            self.changed(text % number(n), detail, result)
-        else:
-            self.notify(detail)
 
     def force_stop(self) -> None:
         self.stop(force=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final
@@ -37,51 +38,85 @@ _TITLES: Final = {
 }
 
 
-class JobListView(QueueView):
+class BaseJobListView(QueueView):
+    """A list of live jobs. ``key`` is the tenant to list, or None for all tenants."""
+
+    key: str | None = None
+
+    def read_key(self) -> list[str]:
+        """Set ``key`` from the query string, and return any notes about it."""
+        params = self.request.GET
+        self.key = typed = "" if "none" in params else params.get("partition") or None
+        if typed:
+            self.key = strip_key(self.queue, typed) or None
+        if self.key == typed:
+            return []
+        return [gettext("The spaces around the tenant key were ignored.")]
+
+    def list_context(self, state: str, jobs: Sequence[JobInfo]) -> dict[str, Any]:
+        """Load the tenants' names, and return the tabs, the filter and the allowed actions."""
+        name, key = self.queue.name, self.key
+        self.names.load([key, *(job.partition_key for job in jobs)])
+        tabs = [(tab, state_label(tab), self.links.jobs(name, tab, key)) for tab in _TITLES]
+        return {
+            "state": state,
+            "tabs": [*tabs, ("retries", gettext("Retries"), self.links.retries(name, key))],
+            "key": key,
+            "key_name": None if key is None else self.names.html(key),
+            "key_url": None if key is None else self.links.tenant(name, key),
+            "may_cancel": state != "leased" and has_perm(self.request, PURGE),
+            "may_run": state in ("scheduled", "retries") and has_perm(self.request, STEER),
+        }
+
+    def row(self, job: JobInfo, cells: dict[str, str]) -> dict[str, Any]:
+        """Return the columns that every list has, followed by ``cells``."""
+        see_payloads = has_perm(self.request, SEE_PAYLOADS)
+        return {
+            "id": job.id,
+            "name": markup.name(job.id),
+            "url": self.links.job(self.queue.name, job.id),
+            "task": task_cell(job.task_name, job.payload if see_payloads else None),
+            "tenant": self.names.html(job.partition_key),
+            "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
+            "cells": cells,
+        }
+
+
+class JobListView(BaseJobListView):
     """Show one page of jobs, using the engine's cursor."""
 
     def get(self, request: HttpRequest, state: str) -> HttpResponse:
         if state not in _TITLES:
             raise Http404(gettext("Unknown job state: %(state)s") % {"state": state})
-        key = typed = "" if "none" in request.GET else request.GET.get("partition") or None
-        queue, after = self.queue, request.GET.get("after") or None
+        queue, after, notes = self.queue, request.GET.get("after") or None, []
         worker = request.GET.get("worker", "") if state == "leased" else ""
         try:
-            if typed:
-                key = strip_key(queue, typed) or None
+            notes = self.read_key()
             if worker:
-                page = self._jobs_of_worker(worker, key, after)
+                page = self._jobs_of_worker(worker, self.key, after)
             else:
-                page = queue.jobs(state, partition_key=key, after=after, limit=PER_PAGE)
+                page = queue.jobs(state, partition_key=self.key, after=after, limit=PER_PAGE)
             depth, message = queue.engine.depth(), ""
         except (*OUTAGE_ERRORS, ValidationError) as error:
             page, depth, message = JobPage(jobs=[]), None, str(error)
-        notes = [] if key == typed else [gettext("The spaces around the tenant key were ignored.")]
-        if key and depth and not page.jobs:
-            notes += self.unknown_tenant_notes(key, depth)
-        self.names.load([key, *(job.partition_key for job in page.jobs)])
+        if self.key and depth and not page.jobs:
+            notes += self.unknown_tenant_notes(self.key, depth)
+        context = self.list_context(state, page.jobs)
         running = {job.id: job.enqueued_at for job in page.jobs if job.state is State.LEASED}
         progress = progress_cells(self, running)
         now, held = depth.now if depth else None, held_ids(self, page.jobs)
         url = partial(self.links.jobs, queue.name)
-        here = partial(url, state, key, **({"worker": worker} if worker else {}))
-        context = {
+        here = partial(url, state, self.key, **({"worker": worker} if worker else {}))
+        context |= {
             "title": _TITLES[state],
-            "state": state,
-            "tabs": [(tab, state_label(tab), url(tab, key)) for tab in _TITLES],
-            "key": key,
-            "key_name": None if key is None else self.names.html(key),
-            "key_url": None if key is None else self.links.tenant(queue.name, key),
             "all_url": url(state),
             "worker": worker and markup.name(worker),
-            "all_workers_url": url(state, key),
+            "all_workers_url": url(state, self.key),
             "first_url": here() if "after" in request.GET else "",
             "next_url": page.next and here(after=page.next),
             "error": message,
             "notes": notes,
             "jobs": [self._row(job, now, progress, job.id in held) for job in page.jobs],
-            "may_cancel": state != "leased" and has_perm(request, PURGE),
-            "may_run": state == "scheduled" and has_perm(request, STEER),
         }
         return self.render("jobs.html", context)
 
@@ -101,7 +136,6 @@ class JobListView(QueueView):
         self, job: JobInfo, now: datetime | None, progress: dict[str, str], is_held: bool
     ) -> dict[str, Any]:
         cells, options = {}, load_options(job.payload)
-        see_payloads = has_perm(self.request, SEE_PAYLOADS)
         if job.state is State.LEASED:
             cells[gettext("Run time")] = markup.elapsed_time(job.leased_at, now)
             if progress:
@@ -125,13 +159,4 @@ class JobListView(QueueView):
             cells[gettext("Weight")] = number(job.weight)
         cells[gettext("Retries used")] = number(retries_used(job, options))
         cells[gettext("Expired leases")] = number(job.timeouts)
-        return {
-            "id": job.id,
-            "name": markup.name(job.id),
-            "url": self.links.job(self.queue.name, job.id),
-            "task": task_cell(job.task_name, job.payload if see_payloads else None),
-            "tenant": self.names.html(job.partition_key),
-            "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
-            "stop_requested": stop_badge(options, job.enqueued_at),
-            "cells": cells,
-        }
+        return self.row(job, cells) | {"stop_requested": stop_badge(options, job.enqueued_at)}

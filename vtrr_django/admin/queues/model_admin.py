@@ -27,6 +27,8 @@ from vtrr_django.admin.queues.lookup import LookupView
 from vtrr_django.admin.queues.purge import PurgeView
 from vtrr_django.admin.queues.queue_detail import QueueDetailView
 from vtrr_django.admin.queues.queue_list import queue_list_context
+from vtrr_django.admin.queues.retries import RetryListView, RunRetriesView
+from vtrr_django.admin.queues.run_now import RunNowView
 from vtrr_django.admin.queues.schedules import ScheduleActionView
 from vtrr_django.admin.queues.tasks import TaskListView
 from vtrr_django.admin.queues.tenant_detail import TenantDetailView
@@ -72,6 +74,8 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
             url("<slug:name>/", QueueDetailView, "detail"),
             url("<slug:name>/partition/", TenantDetailView, "partition"),
             url("<slug:name>/jobs/<slug:state>/", JobListView, "jobs"),
+            url("<slug:name>/retries/", RetryListView, "retries"),
+            url("<slug:name>/retries/run/", RunRetriesView, "run_retries"),
             url("<slug:name>/job/<str:quoted_id>/", JobDetailView, "job"),
             url("<slug:name>/job/<str:quoted_id>/force/", ForceStopView, "force_stop"),
             url("<slug:name>/search/", JobSearchView, "search"),
@@ -83,6 +87,7 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
             url("<slug:name>/schedule/", ScheduleActionView, "schedule"),
             url("<slug:name>/schedule/run/", RunScheduleView, "run_schedule"),
             url("<slug:name>/requeue/", RequeueAllView, "requeue"),
+            url("<slug:name>/do/run_now/", RunNowView, "run_now"),
             url("<slug:name>/do/<slug:verb>/", ActionView, "do"),
             url("<slug:object_id>/history/", self.history_view, "history"),
             url("<slug:quoted_name>/change/", self.change_redirect, "change"),

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 from typing import Final, NamedTuple
 
-from vtrr_django.domain.job import Cause, JobInfo, Outcome, OutcomeKind
+from vtrr_django.domain.job import CELERY_MESSAGE, Cause, JobInfo, Outcome, OutcomeKind
+from vtrr_django.domain.payloads.payload import load_options
 
 MAX_TEXT_LENGTH: Final = 200
 
@@ -37,7 +38,22 @@ def _shortened(text: str) -> str:
 
 def postponement_of(job: JobInfo) -> Postponement:
     """Return why a job was scheduled. Older workers and custom engines don't record that."""
+    return _recorded(job) or Postponement("retry" if job.delivery_count else "delayed")
+
+
+def is_known_retry(job: JobInfo) -> bool:
+    """Return whether the stored data proves that a scheduled job is waiting for a retry.
+
+    Its ``delivery_count`` alone doesn't, because a job can be snoozed after a failure.
+    """
+    if recorded := _recorded(job):
+        return recorded.code == "retry"
+    # Under make_fair(), a retry is a new job that has the count from Celery's message.
+    return job.delivery_count > 0 and CELERY_MESSAGE in load_options(job.payload)
+
+
+def _recorded(job: JobInfo) -> Postponement | None:
     try:
         return Postponement(*json.loads(job.postponement or ""))
     except (ValueError, TypeError):
-        return Postponement("retry" if job.delivery_count else "delayed")
+        return None

@@ -13,6 +13,7 @@ from vtrr_django.domain.job.explanation import Reason, RelatedJob
 from vtrr_django.domain.job.locks import Stage, stored_lock
 from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.postponement import postponement_of
+from vtrr_django.domain.job.states import State
 from vtrr_django.queues.explain.snapshot import MAX_AHEAD, Snapshot
 
 MAX_HOLDERS: Final = 10
@@ -108,6 +109,13 @@ def _delay(snapshot: Snapshot, job: JobInfo) -> Reason:
     return Reason(
         code=code, message=message, until=job.ready_at, error_class=error_class, error=text
     )
+
+
+def retry(snapshot: Snapshot, job: JobInfo) -> Reason | None:
+    """Return the reason, with the last error, if a scheduled or leased job awaits a retry."""
+    if job.state is State.LEASED:
+        return next((one for one in lease(snapshot, job) if one.code == "retry"), None)
+    return _delay(snapshot, job) if postponement_of(job).code == "retry" else None
 
 
 def turn(snapshot: Snapshot, job: JobInfo) -> Iterator[Reason]:

@@ -1,5 +1,5 @@
-// Add a "select all" checkbox, and prevent double submissions, whose second response
-// would hide the first one's message.
+// Add a "select all" checkbox, continue long actions, and prevent double submissions, whose second
+// response would hide the first one's message.
 "use strict";
 
 // After Back, browsers restore checkboxes by position, which could select different jobs.
@@ -19,6 +19,10 @@ document.addEventListener("submit", (event) => {
 window.addEventListener("pageshow", () => {
   for (const form of document.querySelectorAll("form[data-vtrr-sent]")) delete form.dataset.vtrrSent;
 });
+
+// An action that takes several requests continues by itself. Without JavaScript, the user clicks
+// Continue.
+document.querySelector("form[data-vtrr-continue]")?.requestSubmit();
 
 for (const all of document.querySelectorAll("input[data-vtrr-all]")) {
   const others = [...all.form.querySelectorAll(`input[name="${all.dataset.vtrrAll}"]`)];
