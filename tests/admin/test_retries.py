@@ -23,7 +23,9 @@ from tests.admin.helpers import (
 )
 from tests.admin.html import numbers
 from tests.contract.jobs import all_pages, ids_of, put
-from tests.contract.stores import every_store
+from tests.contract.stores import SQL_STORES, every_store
+from tests.contract.test_statistics import analyze
+from tests.engines.test_released_methods import wrapper_of
 from tests.locks import helpers as locks
 from vtrr_django.domain.job.states import State
 from vtrr_django.exceptions import StoreUnavailable
@@ -226,6 +228,25 @@ def test_an_outage_reports_how_many_jobs_were_run(queue, root, small_steps, monk
     assert messages(response) == [("error", successes)]
 
 
+def test_a_celery_retry_that_is_missing_from_the_statistics_is_reported(make_queue, root):
+    queue = make_queue(CELERY_QUEUE="celery")
+    put(queue.engine, "retried", "running")
+    queue.engine.lease(1, worker_id="w", lease_seconds=86_400)
+    queue.engine.lease(1, worker_id="w", lease_seconds=queue.config.lease_seconds)
+
+    page = get_page(root, queue_url(queue, "retries"))
+    assert (listed(page), numbers(page.one(".vtrr-note").text)) == ([], [1])
+    assert messages(root.post(queue_url(queue, "run_retries"))) == [("info", 1)]
+
+
+def test_a_custom_engine_lists_retries_but_cannot_run_them(queue, root, monkeypatch):
+    retries = add_retries(queue, "acme")
+    monkeypatch.setattr(type(queue), "engine", wrapper_of(queue.engine))
+
+    assert listed(get_page(root, queue_url(queue, "retries"))) == retries
+    assert "run_now()" in error_message(confirm_run(root, find_all(root, queue)))
+
+
 def test_errors_and_running_need_their_permissions(queue, root, staff):
     retries = add_retries(queue, "acme", reason="CANARY")
     url, confirmation = queue_url(queue, "retries"), find_all(root, queue)
@@ -259,13 +280,15 @@ def test_a_request_does_the_same_work_for_any_number_of_scheduled_jobs(
     def work(page):
         reads.reset_mock()
         with CaptureQueriesContext(connections[queue.config.database]) as queries:
-            get_page(root, queue_url(queue, page))
+            get_page(root, queue_url(queue, page, partition="acme"))
         return len(queries), reads.call_count, sum(c.kwargs["limit"] for c in reads.call_args_list)
 
     retries, counts = add_retries(queue, *["acme"] * 240), []
     monkeypatch.setattr(queue.engine, "jobs", reads := Mock(wraps=queue.engine.jobs))
     for more in (25_000, 75_000):
         put(queue.engine, *["acme"] * more, delay=60)
+        if store.name in SQL_STORES:
+            analyze(store)
         counts.append([work("retries"), work("run_retries")])
 
     assert counts[0] == counts[1]

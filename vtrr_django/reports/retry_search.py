@@ -10,6 +10,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.queues.explain import job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
+from vtrr_django.queues.inspect import checked_key
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.job_search import JobSearch
 from vtrr_django.reports.search_terms import SearchTerms
@@ -19,29 +20,38 @@ class RetrySearch(JobSearch):
     """A search by tenant and part of a task's name.
 
     It includes jobs that have failed before, if the reason for their delay was not recorded.
+
+    Attributes:
+        unrecognized: The number of jobs that have the long lease of a Celery retry, but no failed
+            attempt in the statistics. They might be running, so ``run_now()`` skips them.
     """
 
     def __init__(
         self, queue: Queue, key: str | None, task: str, max_matches: int | None = None
     ) -> None:
-        super().__init__(queue, key, SearchTerms(task, "", see_payloads=False), max_matches)
+        # On SQL, each page of one tenant's scheduled jobs would look up every possible priority.
+        super().__init__(queue, None, SearchTerms(task, "", see_payloads=False), max_matches)
+        self._tenant = checked_key(key)
         self.snapshot = Snapshot(queue)
+        self.unrecognized = 0
 
-    @property
-    def retries(self) -> list[JobInfo]:
-        """The matches, in the order in which they are due."""
-        return [job for job in self._found.values() if isinstance(job, JobInfo)]
-
-    def scan(self, cursors: Mapping[str, str | None]) -> None:
-        """Continue from ``cursors``, or start if there are none."""
+    def find(self, cursors: Mapping[str, str]) -> list[JobInfo]:
+        """Return the retries after ``cursors``, or the first ones if that is empty."""
         # Celery's self.retry() usually keeps the job's lease.
         states = ("scheduled", "leased") if self.queue.config.celery_queue else ("scheduled",)
-        started = {state: cursors[state] for state in states if state in cursors}
-        super().scan(started or dict.fromkeys(states))
+        self.scan({one: cursors[one] for one in states if one in cursors} or dict.fromkeys(states))
+        found = [job for job in self._found.values() if isinstance(job, JobInfo)]
+        retries = [
+            job
+            for job in found
+            if job.state is State.SCHEDULED or job_reasons.retry(self.snapshot, job)
+        ]
+        self.unrecognized = len(found) - len(retries)
+        return retries
 
     def _match(self, job: JobInfo | JobStatus) -> bool:
-        if not (isinstance(job, JobInfo) and self.terms.match_task(job)):
+        if self._tenant not in (None, job.partition_key) or not self.terms.match_task(job):
             return False
-        if job.state is State.LEASED:
-            return job_reasons.retry(self.snapshot, job) is not None
-        return postponement_of(job).code == "retry"
+        if isinstance(job, JobInfo) and job.state is State.LEASED:
+            return job_reasons.has_retry_lease(self.snapshot, job)
+        return isinstance(job, JobInfo) and postponement_of(job).code == "retry"

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any, Final
 
 from django.contrib import messages
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
-from django.utils.translation import gettext
+from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.markup import number
@@ -26,6 +25,8 @@ from vtrr_django.reports.retry_search import RetrySearch
 
 MAX_PLANNED: Final = 10_000
 """The most retries that one action runs. Its token must fit in a request's body."""
+
+MATCHES_PER_REQUEST: Final = 1000
 
 
 class BaseRetryView(BaseJobListView):
@@ -57,14 +58,13 @@ class RetryListView(BaseRetryView):
         params, notes = self.request.GET, self.read_key()
         cursors = {state: params[state] for state in ("scheduled", "leased") if params.get(state)}
         search = RetrySearch(self.queue, self.key, self.task)
-        search.scan(cursors)
-        jobs, snapshot = search.retries, search.snapshot
-        if self.key and not (search.scanned or cursors):
+        jobs, snapshot = search.find(cursors), search.snapshot
+        if self.key and not (jobs or cursors):
             notes += self.unknown_tenant_notes(self.key, snapshot.depth)
-        row = partial(self._row, snapshot, held_ids(self, jobs))
+        held = held_ids(self, jobs)
         return self.list_context("retries", jobs) | {
-            "notes": notes,
-            "jobs": list(map(row, jobs)),
+            "notes": notes + _unrecognized_notes(search.unrecognized),
+            "jobs": [self._row(snapshot, job, job.id in held) for job in jobs],
             "scanned": search.scanned,
             "scanned_text": number(search.scanned),
             "first_url": cursors and self.url(),
@@ -72,8 +72,8 @@ class RetryListView(BaseRetryView):
             "run_url": (jobs or cursors or search.remaining) and self.url("run_retries"),
         }
 
-    def _row(self, snapshot: Snapshot, held: set[str], job: JobInfo) -> dict[str, Any]:
-        if job.id in held:
+    def _row(self, snapshot: Snapshot, job: JobInfo, is_held: bool) -> dict[str, Any]:
+        if is_held:
             due = markup.state_badge("locked")
         elif job.state is State.LEASED:  # Only its Celery message has the time.
             due = markup.EMPTY
@@ -109,22 +109,25 @@ class RunRetriesView(BaseRetryView):
         if plan.cursors and len(plan.jobs) < MAX_PLANNED:
             text = gettext("Searching for retries. Jobs read: %(scanned)s. Matches: %(found)s.")
             return show_progress(self, plan, text % counts, self.url())
+        notes = _unrecognized_notes(plan.unrecognized)
         if not plan.jobs:
-            messages.info(request, gettext("No matching retries."))
+            messages.info(request, notes[0] if notes else gettext("No matching retries."))
             return HttpResponseRedirect(self.url())
-        limited = gettext("Only the first %(found)s matches are included. There may be more.")
-        notes = [limited % counts] if plan.cursors else []
+        if plan.cursors:
+            text = gettext("Only the first %(found)s matches are included. There may be more.")
+            notes.append(text % counts)
         context = {"back_url": self.url(), "notes": notes, "filters": self._describe_filters()}
         return confirm(self, plan, context)
 
     post = get
 
     def _extend(self, plan: RunPlan) -> None:
-        search = RetrySearch(self.queue, self.key, self.task, MAX_PLANNED - len(plan.jobs))
-        search.scan(plan.cursors)
-        plan.jobs |= {job.id: PlannedJob.of(job) for job in search.retries}
+        max_matches = min(MATCHES_PER_REQUEST, MAX_PLANNED - len(plan.jobs))
+        search = RetrySearch(self.queue, self.key, self.task, max_matches)
+        plan.jobs |= {job.id: PlannedJob.of(job) for job in search.find(plan.cursors)}
         plan.cursors = search.remaining
         plan.scanned += search.scanned
+        plan.unrecognized += search.unrecognized
 
     def _describe_filters(self) -> str:
         filters = []
@@ -134,3 +137,14 @@ class RunRetriesView(BaseRetryView):
             self.names.load([self.key])
             filters.append(gettext("Tenant: %s.") % self.names.text(self.key))
         return " ".join(filters)
+
+
+def _unrecognized_notes(n: int) -> list[str]:
+    text = ngettext(
+        "%s running job seems to be waiting for a Celery retry, but its failure was not recorded. "
+        "It is not included, and will run when it is due.",
+        "%s running jobs seem to be waiting for Celery retries, but their failures were not "
+        "recorded. They are not included, and will run when they are due.",
+        n,
+    )
+    return [text % number(n)] if n else []

@@ -39,11 +39,13 @@ class RunPlan:
         jobs: The jobs that remain to be run, by ID.
         cursors: Where the search for retries continues, if it has not reached the end.
         scanned: The number of jobs that the search has read.
+        unrecognized: The number of Celery retries that it has found, but that cannot be run.
     """
 
     jobs: dict[str, PlannedJob] = field(default_factory=dict)
     cursors: dict[str, str] = field(default_factory=dict)
     scanned: int = 0
+    unrecognized: int = 0
     done: int = 0
     skipped: int = 0
 

@@ -146,19 +146,24 @@ def _rank(snapshot: Snapshot, job: JobInfo) -> tuple[int, float]:
     return -job.priority, (job.ready_at or snapshot.now).timestamp()
 
 
+def has_retry_lease(snapshot: Snapshot, job: JobInfo) -> bool:
+    """Return whether a lease is as long as Celery's ``self.retry()`` makes it for its message."""
+    config, expires_at = snapshot.queue.config, job.lease_expires_at or snapshot.now
+    seconds = (expires_at - snapshot.now).total_seconds()
+    return bool(config.celery_queue) and seconds > 2 * config.lease_seconds
+
+
 def lease(snapshot: Snapshot, job: JobInfo) -> Iterator[Reason]:
     """Yield why a job that has a lease is not running."""
     if job.lease_expires_at is None or job.leased_at is None:
         return
-    config, seconds = snapshot.queue.config, (job.lease_expires_at - snapshot.now).total_seconds()
-    if seconds < 0:
+    if job.lease_expires_at < snapshot.now:
         yield Reason(
             code="lease_expired",
             message=gettext("The job's worker has stopped responding."),
             hint=gettext("Another worker, or “manage.py vtrr_reclaim”, will reclaim the job."),
         )
-    elif config.celery_queue and seconds > 2 * config.lease_seconds:
-        # Celery's self.retry() extends the lease, and resumes it with a delayed message.
+    elif has_retry_lease(snapshot, job):
         for attempt in snapshot.queue.figures.attempts(job.id)[:1]:
             if attempt.at >= job.leased_at:
                 message = gettext("The last attempt failed, and the job will be retried.")
