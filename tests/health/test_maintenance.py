@@ -102,6 +102,20 @@ def test_stopped_beat_is_a_warning_for_a_day(make_queue):
         assert found.facts["silent_seconds"] >= seconds
 
 
+@pytest.mark.usefixtures("memory_broker")
+def test_silent_beat_is_only_a_warning_if_nothing_else_reclaims(make_queue):
+    queue = make_queue(CELERY_QUEUE="health")
+    queue.measure(beat=True)
+    age(queue, 600)  # In a backlog, its messages wait behind the triggers.
+    queue.reclaim()
+    queue.measure("worker")
+    found = findings(queue)["beat"]
+    assert (found.status, found.facts["silent_seconds"] >= 600) == ("ok", True)
+
+    age(queue, 181)
+    assert status(queue, "beat") == "warning"
+
+
 def test_health_max_ready(make_queue):
     queue = make_queue(HEALTH_MAX_READY=2)
     put(queue, "a", "b")

@@ -29,6 +29,8 @@ def beat_finding(probe: Probe, totals: Totals) -> Finding | None:
         message = f"The django-celery-beat periodic tasks cannot be read: {error}"
     elif celery or interval:
         status, message = _evaluate(age, interval, limit, celery=celery)
+        if status != "ok" and (reclaimed := _recent_reclaim(totals, limit)):
+            status, message = "ok", reclaimed
     else:
         return None
     return finding(
@@ -38,6 +40,19 @@ def beat_finding(probe: Probe, totals: Totals) -> Finding | None:
         seen_at=totals.beat_at,
         silent_seconds=age,
         interval_seconds=interval or None,
+    )
+
+
+def _recent_reclaim(totals: Totals, limit: float) -> str | None:
+    """Return a message if another process does beat's work, whose messages wait in a backlog."""
+    if totals.reclaimed_at is None:
+        return None
+    age = (totals.now - totals.reclaimed_at).total_seconds()
+    if age > limit:
+        return None
+    return (
+        f"A worker or vtrr_reclaim maintained the queue {duration(age)} ago. Beat's task has not "
+        "run recently, which is normal while Celery's workers are busy."
     )
 
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from typing import Any, Final
 
+from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu.exceptions import ChannelError
 
 from vtrr_django.contrib.celery.internals import is_redis_channel, priority_list
@@ -57,6 +60,9 @@ _VISIBILITY_OPTIONS: Final = ("visibility_timeout", "peek_lock_seconds")
 RECLAIM_PRIORITY: Final = 9
 """The lowest priority on Redis, which keeps reclaim messages in a separate list."""
 
+MAX_EXAMINED: Final = 200
+"""How many of that list's messages are checked for expiry. Several queues can share it."""
+
 
 @contextmanager
 def acquire_producer(app: Any) -> Iterator[Any]:
@@ -89,7 +95,7 @@ def count_messages(channel: Any, lists: Sequence[str]) -> int:
 def trigger_lists(channel: Any, app: Any, celery_queue: str) -> list[str]:
     """Return the Redis lists that can hold triggers.
 
-    The list of reclaim messages is excluded, because beat fills it while no worker is running.
+    The list of reclaim messages is excluded, because they wait there until no trigger is left.
     """
     lists = dict.fromkeys(
         priority_list(channel, celery_queue, step) for step in channel.priority_steps
@@ -98,6 +104,26 @@ def trigger_lists(channel: Any, app: Any, celery_queue: str) -> list[str]:
     if reclaims != priority_list(channel, celery_queue, app.conf.task_default_priority or 0):
         lists.pop(reclaims, None)
     return list(lists)
+
+
+def delete_expired(channel: Any, task_name: str, options: Mapping[str, Any]) -> None:
+    """Delete a task's expired messages from the Redis list to which these options send one."""
+    if not is_redis_channel(channel):
+        return
+    celery_queue = getattr(options["queue"], "name", options["queue"])
+    keys = [priority_list(channel, celery_queue, options.get("priority") or 0)]
+    with redis_connection(channel) as connection:
+        newest = pack_commands(channel, connection, "LRANGE", keys, "0", str(MAX_EXAMINED - 1))
+        for message in execute_commands(connection, newest, 1)[0]:
+            headers = json.loads(message).get("headers") or {}
+            if headers.get("task") == task_name and _has_expired(headers):
+                remove = pack_commands(channel, connection, "LREM", keys, "1", message)
+                execute_commands(connection, remove, 1)
+
+
+def _has_expired(headers: Mapping[str, Any]) -> bool:
+    expires = headers.get("expires")
+    return bool(expires) and maybe_make_aware(maybe_iso8601(expires)) < datetime.now(UTC)
 
 
 @contextmanager

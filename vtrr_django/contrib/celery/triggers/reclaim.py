@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, cast
 
-from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY
+from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY, delete_expired, logger
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.periodic.beat_tasks import reclaim_task
 from vtrr_django.execution.maintenance import OPTIONAL_STEPS, MaintenanceStep, create_steps
@@ -33,6 +33,22 @@ def beat_schedule(queue: Queue) -> dict[str, dict[str, Any]]:
     }
 
 
+class ReclaimMixin:
+    """Deletes the task's expired messages from a Redis broker whenever beat sends another.
+
+    Redis doesn't expire them, and workers don't get to them while any triggers are waiting.
+    """
+
+    def apply_async(self: Any, *args: Any, **options: Any) -> Any:
+        result = cast("Any", super()).apply_async(*args, **options)
+        if (producer := options.get("producer")) is not None and options.get("queue"):
+            try:
+                delete_expired(producer.channel, self.name, options)
+            except Exception as error:  # noqa: BLE001 - the new message has been sent
+                logger.warning("Could not delete the expired messages of %s: %s", self.name, error)
+        return result
+
+
 def register(app: Any, queue: Queue, *, periodic: bool) -> None:
     """Register the reclaim task on an app. With ``periodic``, also schedule it."""
     name = reclaim_task(queue.name)
@@ -43,7 +59,13 @@ def register(app: Any, queue: Queue, *, periodic: bool) -> None:
 
         reclaim.__doc__ = f"Reclaim expired leases and send triggers for queue {queue.name}."
         app.task(
-            reclaim, name=name, shared=False, ignore_result=True, acks_late=False, max_retries=0
+            reclaim,
+            name=name,
+            base=type("ReclaimTask", (ReclaimMixin, app.Task), {}),
+            shared=False,
+            ignore_result=True,
+            acks_late=False,
+            max_retries=0,
         )
     if periodic:
         for key, entry in beat_schedule(queue).items():
