@@ -30,6 +30,11 @@ def declared_queues(params: Mapping[str, Any]) -> list[str] | None:
     return None
 
 
+def allows_queue(name: str) -> bool:
+    """Return whether any ``FairBackend`` accepts tasks for a queue in the settings."""
+    return any(names is None or name in names for names in map(declared_queues, fair_backends()))
+
+
 def outdated_backport() -> str | None:
     """Return a message if django-tasks has been imported and is too old."""
     version = getattr(sys.modules.get(BACKPORT), "__version__", None)

@@ -14,6 +14,7 @@ from django.apps import apps
 from django.utils.module_loading import import_string
 
 from vtrr_django import conf
+from vtrr_django.conf.task_backends import allows_queue
 from vtrr_django.core import events
 from vtrr_django.core.dispatch import Dispatcher, load_dispatcher
 from vtrr_django.core.unique.merging import settle_requeued
@@ -35,7 +36,9 @@ if TYPE_CHECKING:
 logger = logging.getLogger("vtrr_django.queue")
 
 _unattached: dict[BaseQueue, None] = {}
-"""Queues whose tasks were registered before the apps were ready."""
+"""Queues whose tasks were registered before our app's ``ready()``."""
+
+_is_ready = False
 
 
 class BaseQueue(TaskRegistry):
@@ -76,6 +79,11 @@ class BaseQueue(TaskRegistry):
     @property
     def is_in_settings(self) -> bool:
         return self._fixed_config is None
+
+    @property
+    def has_tasks(self) -> bool:
+        """Whether a task or handler is registered, or Django's tasks may use the queue."""
+        return bool(self._runnables) or self.has_django_tasks or allows_queue(self.name)
 
     @property
     def declared_config(self) -> QueueConfig:
@@ -177,12 +185,16 @@ class BaseQueue(TaskRegistry):
         super()._register(runnable)
         if apps.ready:
             self.attach()
-        else:  # The settings may not be loaded yet.
-            _unattached[self] = None
+            return
+        _unattached[self] = None  # The settings may not be loaded yet.
+        if _is_ready:  # The ready() of a later app has imported the task.
+            attach_all()
 
 
 def attach_all() -> None:
     """Register with Celery the tasks that were defined before the apps were ready."""
+    global _is_ready  # noqa: PLW0603 - a process loads its apps once
+    _is_ready = True
     while _unattached:
         queue, _ = _unattached.popitem()
         # The system checks and the queue's first use report invalid settings.
