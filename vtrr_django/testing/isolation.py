@@ -128,7 +128,7 @@ def warn_unless_isolated(queue: Queue) -> None:
     config = queue.config
     if not isinstance(queue, Queue):
         problem, advice = "its jobs are on a remote server", "Make sure that it is a test server."
-    elif database_engine(queue) is None:
+    elif database_engine(queue) is None and not getattr(queue.engine, "is_fake", False):
         problem = f"its ENGINE is {config.engine!r}, which may hold jobs from outside this test"
     elif not _is_test_database(config.database):
         problem = f"database {config.database!r} is not a test database"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests import launcher
 from tests.contract.jobs import drain, job
 from tests.engines.redis.test_checks import found, ids
 from tests.engines.redis.test_cluster import engine_with
@@ -48,3 +49,22 @@ def test_a_missing_required_command_is_named(without, command, options):
     for text in (message.msg, str(caught.value)):
         assert "ACL" in text
         assert f"'{command}'" in text.upper()
+
+
+WITHOUT_LUA = """
+import sys
+sys.modules["lupa"] = None
+import django, fakeredis
+django.setup()
+from vtrr_django import get_queue
+from vtrr_django.engines.redis.engine import RedisEngine
+RedisEngine("default", get_queue().config, fakeredis.FakeRedis()).depth()
+"""
+
+
+@pytest.mark.extended
+def test_fakeredis_without_lua_is_named():
+    env = {"DJANGO_SETTINGS_MODULE": "tests.management.settings"}
+    error = launcher.run("-c", WITHOUT_LUA, env=env, fresh=True).err.splitlines()[-1]
+    assert 'pip install "fakeredis[lua]"' in error
+    assert "ACL" not in error

@@ -139,7 +139,7 @@ def check_server(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
         yield Error(str(error), "All keys of a queue must be in one slot.", where, "vtrr.E017")
     except REDIS_ERRORS as error:
         yield checks.Warning(
-            f"Redis is unavailable: {explain(error)}",
+            f"Redis is unavailable: {explain(error, router.client)}",
             hint="Start Redis, or correct the queue's CACHE or URL setting.",
             obj=where,
             id="vtrr.W014",

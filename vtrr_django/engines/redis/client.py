@@ -97,6 +97,12 @@ def detect_closed_connections(client: Any) -> None:
         client.connection_pool.maint_notifications_enabled = lambda: False
 
 
+def is_fake(client: Client | None) -> bool:
+    """Return whether the client uses fakeredis, whose data is in this process."""
+    kind = getattr(getattr(client, "connection_pool", None), "connection_class", None)
+    return any(base.__module__.startswith("fakeredis") for base in getattr(kind, "__mro__", ()))
+
+
 def is_cluster_node(client: Any) -> bool:
     """Return whether the client's server is part of a cluster."""
     if "path" in client.connection_pool.connection_kwargs:

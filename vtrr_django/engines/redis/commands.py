@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
@@ -13,7 +14,7 @@ from vtrr_django.domain.settings.per_tenant import varies
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.redis.address import store_id
-from vtrr_django.engines.redis.client import REDIS_ERRORS, Client
+from vtrr_django.engines.redis.client import REDIS_ERRORS, Client, is_fake
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS, key_names
 from vtrr_django.engines.redis.listener import RedisListener, subscribe
@@ -46,6 +47,8 @@ _MIN_BULK_LIMIT: Final = 1024 * 1024
 """The lowest value that Redis allows for ``proto-max-bulk-len``."""
 
 _TOO_FEW_REPLICAS: Final = "The Redis master has fewer replicas than min-replicas-to-write."
+
+_NO_SCRIPTS: Final = re.compile(r"unknown command .(eval|script)", re.IGNORECASE)
 
 Command = tuple[Any, ...]
 
@@ -209,10 +212,11 @@ class Commands:
                 "was stored. Waiting jobs will still run. Increase maxmemory or wait for them to "
                 f"finish. Error: {error}"
             )
-        return StoreUnavailable(f"Redis is unavailable for queue {self.queue!r}: {explain(error)}")
+        reason = explain(error, self.client)
+        return StoreUnavailable(f"Redis is unavailable for queue {self.queue!r}: {reason}")
 
 
-def explain(error: Exception) -> str:
+def explain(error: Exception, client: Client | None) -> str:
     """Return an error's message, reworded if Redis's own doesn't name the cause."""
     # redis-py 5 has no class for MOVED outside its cluster client.
     if isinstance(error, errors.AskError | errors.TryAgainError) or str(error).startswith("MOVED "):
@@ -221,11 +225,7 @@ def explain(error: Exception) -> str:
             "other nodes, the client must be allowed to run CLUSTER SLOTS and COMMAND."
         )
     if isinstance(error, errors.NoPermissionError) or "unknown command" in str(error):
-        reason = str(error).partition(", with args")[0]  # They can include a job's arguments.
-        return (
-            f"The server rejected a command that the queue needs ({reason}). Check the user's ACL, "
-            "and that the command is not renamed or disabled."
-        )
+        return _explain_rejection(error, client)
     if "NOREPLICAS" in str(error):
         return f"{_TOO_FEW_REPLICAS} This is normal during a failover."
     if "SELECT is not allowed" in str(error):
@@ -233,6 +233,16 @@ def explain(error: Exception) -> str:
     if "DB index is out of range" in str(error):  # Valkey 9 also replies this in a cluster.
         return "The URL's database number is too high. In a cluster, use only database 0."
     return str(error)
+
+
+def _explain_rejection(error: Exception, client: Client | None) -> str:
+    reason = str(error).partition(", with args")[0]  # They can include a job's arguments.
+    if is_fake(client) and _NO_SCRIPTS.search(reason):
+        return 'fakeredis needs an extra to run Lua scripts. Run: pip install "fakeredis[lua]"'
+    return (
+        f"The server rejected a command that the queue needs ({reason}). Check the user's ACL, "
+        "and that the command is not renamed or disabled."
+    )
 
 
 def missing_replicas(info: dict[str, Any], required: int) -> str:

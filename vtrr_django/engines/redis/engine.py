@@ -44,7 +44,7 @@ from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.builtin import BuiltinEngine
 from vtrr_django.engines.redis import codec, holds, idle, inspect, unique
 from vtrr_django.engines.redis.browse import Browser
-from vtrr_django.engines.redis.client import Client
+from vtrr_django.engines.redis.client import Client, is_fake
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.enqueue import Enqueuer
 from vtrr_django.engines.redis.erase import erase_tenant
@@ -77,6 +77,7 @@ class RedisEngine(BuiltinEngine):
             client = config.options.get("CLIENT")  # from VTRRQueue
         self.commands = Commands(name, config, client)
         self.store_id = self.commands.store_id
+        self.is_fake = is_fake(self.commands.client)
         self.store = Store(config.database, slow())
         self._history = History(name, config, self.store, self.changed_batches)
         self._outbox = Outbox(self.commands, self._history, self.store)
