@@ -56,7 +56,7 @@ def test_comma_separated_queues(shop):
     with pytest.raises(CommandError, match="not configured"):
         call("vtrr_prune", "--queue=,")
     with pytest.raises(CommandError, match="once for each queue"):
-        call("vtrr_pause", "--queue=mails,uploads")
+        call("vtrr_purge", "--queue=mails,uploads")
     assert not shop.mails.depth().paused
     call("vtrr_pause", "--queue= mails ")
     assert shop.mails.depth().paused

@@ -8,8 +8,8 @@ from typing import Any, Final
 from django.db import connections, router
 from django.db.models import Max, Min
 
-from vtrr_django.conf import get_settings
 from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.registry import known_queues
 
 FinishedJob = CompletedJob | FailedJob
@@ -21,10 +21,10 @@ RECENT_ROWS: Final = 1000
 
 def history_database(queue: str | None) -> str:
     """Return the database of a queue's history. The default is the router's, if it has queues."""
-    queues = get_settings().queues
+    queues = declared_queues()
     if queue is not None and queue in queues:
-        return queues[queue].database
-    used = [config.database for config in queues.values()]
+        return queues[queue].config.database
+    used = [one.config.database for one in queues.values()]
     routed: str = router.db_for_read(FailedJob)
     return routed if routed in used else used[0]
 
@@ -77,5 +77,6 @@ def recent_names(model: HistoryModel, alias: str, queue: str | None) -> tuple[se
         rows = rows.filter(queue=queue).order_by(f"-{finished_field(model)}")
     columns = ["task_name", "error_class"] if model is FailedJob else ["task_name"]
     recent = set(rows.values_list(*columns)[:RECENT_ROWS])
-    tasks = {task for q in known_queues() if queue in (None, q.name) for task in q.runnables}
+    queues = {*known_queues(), *declared_queues().values()}
+    tasks = {task for q in queues if queue in (None, q.name) for task in q.runnables}
     return tasks | {row[0] for row in recent}, {row[1] for row in recent if len(row) > 1}

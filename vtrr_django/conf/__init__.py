@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
@@ -112,10 +112,15 @@ def get_config(name: str) -> QueueConfig:
     try:
         return queues[name]
     except KeyError:
-        raise UnknownQueueError(
-            f"Queue {name!r} is not configured.{did_you_mean(name, queues)} Add it to "
-            f"VTRR['QUEUES'] or use a configured queue: {', '.join(sorted(queues))}."
-        ) from None
+        raise unknown_queue(name, queues) from None
+
+
+def unknown_queue(name: str, known: Collection[str]) -> UnknownQueueError:
+    """Return the error for a name that is not among the known queues."""
+    return UnknownQueueError(
+        f"Queue {name!r} is not configured.{did_you_mean(name, known)} Add it to "
+        f"VTRR['QUEUES'] or use a configured queue: {', '.join(sorted(known))}."
+    )
 
 
 def add_queues(source: QueueSource) -> None:

@@ -138,6 +138,8 @@ class LeaseTracker:
         end_process: Ends the process for a job's forced stop. It is None if the runner cannot.
         ending: Overdue leases that are renewed until the process ends, so they keep their locks.
         grants_grace: Whether other workers get time to reconnect after a possible outage.
+        takes_jobs: Whether to lease. Otherwise, the worker only maintains the queue, and doesn't
+            count as one of its workers, until it finds that it has a task for it.
         slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
         is_stopping: Returns whether resumable jobs should yield, so that the worker can exit.
         other_queues: The queues that resumable jobs can yield to, if the worker has any.
@@ -162,6 +164,7 @@ class LeaseTracker:
         self.end_process: Callable[[Lease], object] | None = None
         self.ending: set[Lease] = set()
         self.grants_grace = False
+        self.takes_jobs = True
         self.slots = 0
         self.is_stopping: Callable[[], bool] = lambda: False
         self.other_queues: OtherQueues | None = None
@@ -192,6 +195,10 @@ class LeaseTracker:
             with untraced(), repeatable():
                 if stale:
                     self.hooks.before_store()
+                if not self.takes_jobs:
+                    self.takes_jobs = self.source.find_tasks()
+                    if not self.takes_jobs:
+                        return []
                 if any(prefetches):
                     self.recover()
                 if self._problems:
@@ -291,8 +298,14 @@ class LeaseTracker:
         """This worker's slots for ``RESERVE``. A stopping worker only counts busy slots."""
         return self.slots or len(self.held())
 
+    @property
+    def reported_id(self) -> str:
+        """The worker to record as alive in the queue's statistics, or ""."""
+        return self.worker_id if self.takes_jobs else ""
+
     def report_slots(self) -> None:
-        self.source.report_slots(self.worker_id, self.reported_slots)
+        if self.takes_jobs:
+            self.source.report_slots(self.worker_id, self.reported_slots)
 
     def save_now(self, lease: Lease, outcome: Outcome) -> None:
         """Save one job's outcome now. If that fails, the worker's next call to the store does."""

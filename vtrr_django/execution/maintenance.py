@@ -173,7 +173,11 @@ def create_steps(
         ),
         "unlock": (partial(call, source, source.repair_locks), 0.0, interval),
         "finish": (finish, 0.0, interval),
-        "measure": (partial(queue.measure, worker_id, beat=beat), FIRST_MEASURE, MEASURE_INTERVAL),
+        "measure": (
+            lambda: queue.measure(tracker.reported_id if tracker else worker_id, beat=beat),
+            FIRST_MEASURE,
+            MEASURE_INTERVAL,
+        ),
         "inventory": (source.record_inventory, FIRST_MEASURE, INVENTORY_INTERVAL),
         "prune": (queue.prune, FIRST_PRUNE, PRUNE_INTERVAL),
     }

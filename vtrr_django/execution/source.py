@@ -100,6 +100,15 @@ class JobSource(ABC):
         """The registered tasks and handlers, by name."""
         return {}
 
+    @property
+    def has_tasks(self) -> bool:
+        """Whether this process may have a task for the queue's jobs."""
+        return True
+
+    def find_tasks(self) -> bool:
+        """Like ``has_tasks``, but also check the queue's ready jobs."""
+        return self.has_tasks
+
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         """Save outcomes and lease more jobs. The default calls :meth:`finish_and_lease`."""
         call = partial(self.finish_and_lease, worker_id=request.worker_id)

@@ -21,8 +21,8 @@ from vtrr_django.health.status import reached_limit
 from vtrr_django.health.stuck import limits_finding, starving_finding
 from vtrr_django.health.tenants import tenants_finding
 from vtrr_django.health.workers import workers_finding
+from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import all_queues
 from vtrr_django.stats.reader import Totals
 
 MAX_OUTBOX_JOBS: Final = 10_000
@@ -39,7 +39,7 @@ def check_health(queues: Iterable[Queue] | None = None) -> HealthReport:
     check waits for each one only once, until its client times out.
 
     Args:
-        queues: The queues to check. Defaults to all configured queues.
+        queues: The queues to check. Defaults to all configured queues and each ``VTRRQueue``.
     """
     return _check(ProbeSession.probe_all, queues)
 
@@ -54,7 +54,9 @@ def _check(
     probe: Callable[[ProbeSession, list[Queue]], list[Probe]], queues: Iterable[Queue] | None
 ) -> HealthReport:
     try:
-        probes = probe(ProbeSession(), all_queues() if queues is None else list(queues))
+        probes = probe(
+            ProbeSession(), list(declared_queues().values() if queues is None else queues)
+        )
     except ConfigurationError as error:
         return HealthReport(queues=(), findings=(finding("settings", "critical", str(error)),))
     return HealthReport(queues=tuple(map(_check_queue, probes)))

@@ -20,8 +20,9 @@ from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
 from vtrr_django.health import beat_schedule, yields
 from vtrr_django.health.recent import RecentCounts, recent_counts, remember_if_large
+from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import all_queues, depths, dues, store_key
+from vtrr_django.queues.registry import depths, dues, store_key
 from vtrr_django.reports.activity import QueueActivity, load_activity
 from vtrr_django.stats.reader import SeenWorker, Totals, busy_workers, is_active
 from vtrr_django.stats.unblocking import startable_seconds
@@ -153,7 +154,7 @@ class ProbeSession:
         """Return the IDs of the workers that hold a lease in any queue, or None if unknown."""
         busy: set[str] = set()
         names: dict[str, list[str]] = {}
-        for queue in all_queues():
+        for queue in declared_queues().values():
             names.setdefault(queue.config.database, []).append(queue.name)
         for alias, queues in names.items():
             query = partial(busy_workers, Store(alias), queues, since)
@@ -243,7 +244,7 @@ class Probe:
     def totals(self) -> Totals | None:
         """The cumulative statistics."""
         config = self.queue.config
-        if self.stats is None and config.place == (config.engine, config.database):
+        if self.stats is None and self.store_key.store == (config.engine, config.database):
             self.history_error = self.error  # It is the same database.
             return None
         return self.query_database(self.queue.figures.totals, "reading statistics")

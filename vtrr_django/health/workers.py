@@ -15,6 +15,7 @@ from vtrr_django.health.report import Finding, Status, finding
 from vtrr_django.queues.queue import Queue
 from vtrr_django.stats.reader import ALIVE, SeenWorker, Totals
 from vtrr_django.stats.unblocking import startable_seconds
+from vtrr_django.tasks.discovery import load_tasks
 
 STALL_SECONDS: Final = 60.0
 """How long a worker may be idle while jobs are waiting.
@@ -107,10 +108,20 @@ def _no_workers(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status
     fix = "Start vtrr_worker." if celery is None else f"Start a Celery worker with -Q {celery}."
     if source := probe.queue.holds_for:
         fix = f"Start a Celery worker with -Q {source}. Its app must call make_fair()."
+    elif celery is None and not _has_tasks(probe.queue):
+        fix = (
+            "No task is registered on this queue. Start its remote worker, or import its tasks in "
+            "the tasks.py of an installed app and restart vtrr_worker."
+        )
     return (
         "critical" if late else "warning",
         f"{missing}, and jobs have been ready for {duration(max(waits))}. {fix}",
     )
+
+
+def _has_tasks(queue: Queue) -> bool:
+    load_tasks(strict=False)
+    return queue.has_tasks
 
 
 def _was_just_limited(probe: Probe, depth: QueueStats, tenant: PartitionStats) -> bool:

@@ -42,7 +42,7 @@ class LocalGroup:
         self._names = list(self._sources)
         self._engines = [source.queue.engine for source in self._sources.values()]
         self._store = Store(trackers[0].config.database)
-        self._worker_ids = {one.name: one.worker_id for one in trackers}
+        self._worker_ids = {one.name: one.reported_id for one in trackers}
 
     def idle(self) -> set[str]:
         names = self._engines[0].idle_queues(self._engines)
@@ -64,8 +64,9 @@ class LocalGroup:
         return actions[step]() if step in actions else set()
 
     def _report_slots(self) -> set[str]:
-        slots = {(one.name, one.worker_id): one.reported_slots for one in self._trackers}
-        capacity.save_slots(self._store, slots)
+        serving = [one for one in self._trackers if one.takes_jobs]
+        if slots := {(one.name, one.worker_id): one.reported_slots for one in serving}:
+            capacity.save_slots(self._store, slots)
         totals = capacity.read_slots(self._store, self._names)
         for name, source in self._sources.items():
             source.reserve.set_total(totals[name])

@@ -69,6 +69,8 @@ def _query_each(
 
 def store_key(config: QueueConfig) -> StoreKey:
     """Identify the store and server that hold a queue's unfinished jobs."""
+    if (client := config.options.get("CLIENT")) is not None:  # Each VTRRQueue may have its own.
+        return StoreKey(store=id(client), server=id(client))
     server = _server_of(config)
     return StoreKey(store=config.place, server=config.place if server is None else server)
 

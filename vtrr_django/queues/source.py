@@ -29,10 +29,12 @@ from vtrr_django.domain.context.successors import FAN_OUT_OPTION, is_fan_out
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.forced_stop import failure, forced_stop_of
 from vtrr_django.domain.job.progress import Report
+from vtrr_django.domain.job.states import State
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.outage_grace import Contact
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
+from vtrr_django.domain.payloads.payload import read_metadata
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration
 from vtrr_django.exceptions import Snooze, StoreUnavailable, is_yield
@@ -76,6 +78,17 @@ class LocalSource(JobSource):
     @property
     def runnables(self) -> Mapping[str, Runnable]:
         return self.queue.runnables
+
+    @property
+    def has_tasks(self) -> bool:
+        return self.queue.has_tasks
+
+    def find_tasks(self) -> bool:
+        """Django's tasks can still run after their queue was removed from ``settings.TASKS``."""
+        if self.has_tasks:
+            return True
+        page = self.with_grace(lambda deadline: self.queue.engine.jobs(State.READY, limit=1))
+        return any(read_metadata(job.payload) is not None for job in page.jobs)
 
     def open_listener(self, sources: Sequence[LocalSource]) -> Listener | None:
         engines = [one.queue.engine for one in sources if one.config.notify]

@@ -18,6 +18,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql import orphans as rows
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
 from vtrr_django.queues import left_behind
+from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.left_behind import LeftBehind
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
@@ -30,7 +31,7 @@ Orphans = OrphanedJobs | LeftBehind
 
 def find(queues: Iterable[Queue]) -> list[Orphans]:
     """Return what is orphaned in the databases and stores that these queues use."""
-    queues = list(queues)
+    queues = [queue for queue in queues if queue.is_in_settings]
     aliases = [queue.config.database for queue in queues]
     return [*in_databases(aliases, queues), *in_stores(queues)]
 
@@ -73,7 +74,8 @@ def in_stores(queues: Iterable[Queue]) -> list[OrphanedJobs]:
             found += type(engines[0]).strays(engines)
         except OUTAGE_ERRORS:
             continue
-    return found
+    in_code = {name for name, queue in declared_queues().items() if not queue.is_in_settings}
+    return [one for one in found if one.queue not in in_code]
 
 
 def _engines(queues: Iterable[Queue]) -> Iterable[Engine]:

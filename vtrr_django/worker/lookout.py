@@ -49,7 +49,7 @@ class Lookout(BackgroundThread):
             return True
         try:
             with queue.tracker.store_connections():
-                found = store.next_tenant() is not None
+                found = store.next_tenant() is not None and queue.tracker.takes_jobs
         except Exception as error:  # noqa: BLE001 - the fetcher logs the outage
             queue.wants_slot = False
             self._fetcher.failed(turn, error)

@@ -97,6 +97,7 @@ class Worker:
         self.heartbeat_file = heartbeat_file
         self.heartbeat: HeartbeatFile | None = None
         self.parent: WatchingParent | None = None
+        self.skips_queues_without_tasks = False
         self.on_first_signal: Callable[[], None] = lambda: None
         self._supervisor: Supervisor | None = None
         self._stopped = False
@@ -180,6 +181,9 @@ class Worker:
             heartbeat.create()
         prefix = "" if self.parent is None else self.parent.prefix
         trackers = [LeaseTracker(source, worker_id, self.hooks, prefix) for source in self.sources]
+        if self.skips_queues_without_tasks:
+            for tracker in trackers:
+                tracker.takes_jobs = tracker.source.has_tasks
         fetcher = Fetcher(
             trackers,
             poll_interval=self.poll_interval,

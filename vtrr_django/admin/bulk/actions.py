@@ -10,7 +10,7 @@ from django.contrib.admin.models import CHANGE, DELETION
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from vtrr_django.admin.markup import number
-from vtrr_django.conf import get_settings
+from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
 
 if TYPE_CHECKING:
@@ -80,16 +80,16 @@ ACTIONS: Final = {action.name: action for action in (REQUEUE, COPY, DISCARD)}
 
 def skip_reason(queue: str, alias: str) -> str | None:
     """Return why a queue's failed jobs in a database must be skipped, or None."""
-    config = get_settings().queues.get(queue)
-    if config is None:
+    found = declared_queues().get(queue)
+    if found is None:
         return gettext(
             "Queue %(queue)s is no longer configured. Add it to VTRR['QUEUES'] and try again."
         ) % {"queue": queue}
-    if config.database != alias:
+    if (current := found.config.database) != alias:
         return gettext(
             "Queue %(queue)s now uses database %(current)s, but these jobs are in %(old)s. "
             "Move the rows, or set the queue's DATABASE to %(old)s."
-        ) % {"queue": queue, "current": repr(config.database), "old": repr(alias)}
+        ) % {"queue": queue, "current": repr(current), "old": repr(alias)}
     return None
 
 

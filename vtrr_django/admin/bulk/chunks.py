@@ -23,7 +23,8 @@ from vtrr_django.admin.search import Selection
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.exceptions import DuplicateJobError, ValidationError, VTRRError
 from vtrr_django.models import BulkAction, FailedJob
-from vtrr_django.queues.queue import Queue, get_queue
+from vtrr_django.queues.declared import declared_queues
+from vtrr_django.queues.queue import Queue
 
 CHUNK_SIZE: Final = 250
 REQUEST_SECONDS: Final = 1.0
@@ -104,7 +105,7 @@ class _Chunk:
                     if name in self.run.excluded or skip_reason(name, self.table.db):
                         self.skipped[name] = len(jobs)
                     else:
-                        self._process_queue(get_queue(name), jobs)
+                        self._process_queue(declared_queues()[name], jobs)
             complete = True
         finally:
             progress.update(self.run, partial(self._record, complete=complete))

@@ -24,8 +24,8 @@ from vtrr_django.admin.markup import REASON_LENGTH, number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.search import MESSAGE_VAR, Selection
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.conf import get_settings
 from vtrr_django.models import FailedJob
+from vtrr_django.queues.declared import declared_queues
 
 BEFORE_VAR: Final = "before"
 INVALID_FILTER: Final = gettext_lazy(
@@ -57,8 +57,8 @@ class HistoryChangeList(ChangeList):
             raise IncorrectLookupParameters(str(error)) from error
         if ERROR_FLAG in request.GET and request.method == "GET":
             messages.warning(request, INVALID_FILTER)
-        alias, configured = selection.database, get_settings().queues
-        self.other_queues = [name for name in configured if configured[name].database != alias]
+        alias, configured = selection.database, declared_queues()
+        self.other_queues = [q.name for q in configured.values() if q.config.database != alias]
         self.spans = queue_spans(model, alias)
         tasks, error_classes = recent_names(model, alias, selection.queue)
         self._see_payloads = has_perm(request, SEE_PAYLOADS)
@@ -76,7 +76,7 @@ class HistoryChangeList(ChangeList):
     def _search_urls(self, links: Links) -> dict[str, str]:
         """Return each queue's page that also searches arguments and Celery task IDs."""
         queue, key, term = self.selection.queue, self.selection.partition, self.selection.term
-        names = [name for name in get_settings().queues if term and queue in (None, name)]
+        names = [name for name in declared_queues() if term and queue in (None, name)]
         return {name: url for name in names if (url := links.search(name, key, q=term))}
 
     @property

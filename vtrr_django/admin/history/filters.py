@@ -9,7 +9,7 @@ from django.http import HttpRequest
 from django.utils.translation import gettext, gettext_lazy
 
 from vtrr_django.admin import markup
-from vtrr_django.conf import get_settings
+from vtrr_django.queues.declared import declared_queues
 
 MAX_CHOICES: Final = 100
 
@@ -38,7 +38,7 @@ class QueueFilter(_Filter):
     parameter_name = "queue"
 
     def label(self, value: str) -> str:
-        if value in get_settings().queues:
+        if value in declared_queues():
             return super().label(value)
         return gettext("%(queue)s (not configured)") % {"queue": super().label(value)}
 

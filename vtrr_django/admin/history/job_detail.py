@@ -24,7 +24,6 @@ from vtrr_django.admin.links import Links
 from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.conf import get_settings
 from vtrr_django.core.steps import read_steps
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import CELERY_MESSAGE, LEASE_TIMEOUT, JobInfo, expiry_time
@@ -33,7 +32,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
-from vtrr_django.queues.queue import get_queue
+from vtrr_django.queues.declared import declared_queues
 from vtrr_django.redact import (
     arguments_for_people,
     context_for_people,
@@ -57,9 +56,8 @@ def find_job(model: HistoryModel, key: str) -> Any:
 def find_result(queue: str, job_id: str) -> JobResult | None:
     """Return a job's stored result, unless it has expired."""
     rows = JobResult.objects.using(history_database(queue)).filter(queue=queue, id=job_id)
-    config = get_settings().queues.get(queue)
-    if config is not None and config.result_ttl is not None:
-        rows = rows.filter(completed_at__gt=timezone.now() - timedelta(seconds=config.result_ttl))
+    if (found := declared_queues().get(queue)) and (ttl := found.config.result_ttl) is not None:
+        rows = rows.filter(completed_at__gt=timezone.now() - timedelta(seconds=ttl))
     return rows.first()
 
 
@@ -91,7 +89,7 @@ def job_context(request: HttpRequest, links: Links, job: FinishedJob) -> dict[st
         texts.append((gettext("Steps"), steps_text(job)))
         texts.append((gettext("Arguments"), arguments_for_people(job.task_name, job.payload)))
         texts.append((gettext("Context"), context_for_people(job.task_name, job.payload)))
-    failed, configured = isinstance(job, FailedJob), job.queue in get_settings().queues
+    failed, configured = isinstance(job, FailedJob), job.queue in declared_queues()
     label = gettext("Failed job {id}") if failed else gettext("Completed job {id}")
     lineage = Lineage(job.queue, str(job._state.db), links, links.finished_job)
     key = job.partition_key
@@ -170,7 +168,7 @@ def redirect_missing(
     if (url := links.finished_job(other, queue, job_id)) and find_job(other, key):
         failed = other is FailedJob
         text = gettext("Job {id} has failed.") if failed else gettext("Job {id} has completed.")
-    elif queue in get_settings().queues and _is_unfinished(queue, job_id):
+    elif queue in declared_queues() and _is_unfinished(queue, job_id):
         url = links.job(queue, job_id)
         text = gettext("Job {id} is now waiting or running.")
     else:
@@ -184,6 +182,6 @@ def redirect_missing(
 
 def _is_unfinished(queue: str, job_id: str) -> bool:
     try:
-        return get_queue(queue).job(job_id) is not None
+        return declared_queues()[queue].job(job_id) is not None
     except VTRRError:
         return False

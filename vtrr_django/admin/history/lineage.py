@@ -23,7 +23,8 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.queues.registry import all_queues, live_jobs
+from vtrr_django.queues.declared import declared_queues
+from vtrr_django.queues.registry import live_jobs
 from vtrr_django.routers import queue_databases
 from vtrr_django.stats.reader import StatisticsReader
 
@@ -84,8 +85,8 @@ class Lineage:
         return found
 
     def _unfinished(self, job_id: str) -> list[dict[str, Any]]:
-        own = [queue for queue in all_queues() if queue.name == self._queue]
-        others = [queue for queue in all_queues() if queue.name != self._queue]
+        own = [queue for queue in declared_queues().values() if queue.name == self._queue]
+        others = [queue for queue in declared_queues().values() if queue.name != self._queue]
         try:
             jobs = live_jobs(own, job_id) or live_jobs(others, job_id)
         except VTRRError:  # The ID is invalid.

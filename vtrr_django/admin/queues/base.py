@@ -12,19 +12,18 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.links import Links
 from vtrr_django.admin.rendering import AdminView, render
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.conf import get_settings
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
-from vtrr_django.queues.queue import Queue, get_queue
-from vtrr_django.queues.registry import all_queues
+from vtrr_django.queues.declared import declared_queues
+from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.tenant_lookup import check_quiet_tenant
 
 
 def configured_queue(name: str) -> Queue:
     """Return a queue, or raise Http404 if it is not configured."""
     try:
-        if name in get_settings().queues:
-            return get_queue(name)
+        if queue := declared_queues().get(name):
+            return queue
     except ConfigurationError as error:
         raise Http404(str(error)) from error
     raise Http404(gettext("Queue %(queue)s is not configured.") % {"queue": name})
@@ -69,7 +68,7 @@ class AllQueuesView(AdminView):
         if not self.model_admin.has_view_permission(request):
             raise PermissionDenied
         try:
-            self.queues = all_queues()
+            self.queues = list(declared_queues().values())
         except ConfigurationError as error:
             raise Http404(str(error)) from error
         self.links = Links(request, self.model_admin.admin_site)

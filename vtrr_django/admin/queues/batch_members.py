@@ -13,13 +13,12 @@ from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.explanation import badge_state, reason_rows
 from vtrr_django.batches.reading import BatchReader
-from vtrr_django.conf import get_settings
 from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.models import BatchMember, FailedJob
 from vtrr_django.models.batches import FAILED, PENDING
+from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.explain import explain_job
 from vtrr_django.queues.explain.snapshot import Snapshot
-from vtrr_django.queues.queue import get_queue
 
 MAX_LISTED: Final = 20
 
@@ -54,9 +53,8 @@ class MemberRows:
         return sorted(rows, key=lambda row: row.get("order", (0,)))
 
     def _explain(self, member: BatchMember) -> dict[str, Any]:
-        if self.error or member.queue not in get_settings().queues:
+        if self.error or (queue := declared_queues().get(member.queue)) is None:
             return {}
-        queue = get_queue(member.queue)
         try:
             if (job := queue.job(member.job_id)) is None:
                 return {}  # It has just ended.

@@ -28,7 +28,6 @@ from vtrr_django.admin.queues.explanation import badge_state, reason_rows
 from vtrr_django.admin.queues.locks import held_ids, lock_fields
 from vtrr_django.admin.queues.progress import progress_cells, stop_badge
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.conf import get_settings
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import JobInfo
@@ -39,6 +38,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import Batch, CompletedJob, FailedJob, JobResult, QueueState
+from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.explain import explain_job
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.run_now import has_delay
@@ -94,7 +94,7 @@ class JobDetailView(QueueView):
         }
 
     def _relative_url(self, model: HistoryModel, queue: str, job_id: str) -> str:
-        if queue in get_settings().queues:
+        if queue in declared_queues():
             return self.links.job(queue, job_id)
         return self.links.finished_job(model, queue, job_id)
 

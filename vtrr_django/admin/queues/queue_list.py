@@ -18,7 +18,7 @@ from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.probe import Probe, overviews
 from vtrr_django.health.status import queue_notes, queue_state
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.queues.registry import all_queues
+from vtrr_django.queues.declared import declared_queues
 from vtrr_django.reports import orphans
 
 
@@ -34,7 +34,7 @@ class Stat(NamedTuple):
 def queue_list_context(links: Links) -> dict[str, Any]:
     """Return the template context."""
     try:
-        results = overviews(all_queues())
+        results = overviews(list(declared_queues().values()))
         available = [item.queue for item in results if not (item.error or item.history_error)]
         warnings = orphans.warnings(orphans.find(available))
     except ConfigurationError as error:

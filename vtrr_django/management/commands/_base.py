@@ -33,7 +33,9 @@ from vtrr_django.management.commands._options import (
     add_queue_argument,
     add_tenant_argument,
     require_tenant,
-    select_queue,
+    select_queues,
+    select_some_queues,
+    select_tenants,
 )
 from vtrr_django.models import Job, JobResult
 from vtrr_django.queues.queue import Queue
@@ -131,29 +133,39 @@ class QueueCommand(BaseCommand):
 
 
 class TenantCommand(QueueCommand):
-    """A command for one queue or one of its tenants."""
+    """A command for some queues or some of their tenants."""
 
     needs_tenant = False
 
     def add_arguments(self, parser: CommandParser) -> None:
-        add_queue_argument(parser)
+        add_queue_argument(parser, several=True)
         add_tenant_argument(
             parser,
             'The key (partition_key) of a tenant. Use "" for jobs without a tenant.'
-            + (" Required." if self.needs_tenant else " Default: the whole queue."),
+            + (" Required." if self.needs_tenant else " Default: the whole queue.")
+            + " Can be repeated.",
         )
 
-    def select(self, options: dict[str, Any]) -> tuple[Queue, Any]:
-        """Return the queue and the tenant's key, if any."""
+    def select(self, options: dict[str, Any]) -> tuple[MultiQueueRunner, Sequence[Any]]:
+        """Return a runner for the selected queues, and the tenants' keys or else ``[None]``."""
         if self.needs_tenant:
             require_tenant(options)
-        queue, key = select_queue(options["queue"]), options["partition"]
-        self.warn_if_unknown(queue, key, options)
-        return queue, key
+        if not options.get("all_queues"):
+            queues = select_some_queues(options["queue"])
+        elif options["queue"] is None:
+            queues = select_queues(None)
+        else:
+            raise CommandError("--all-queues cannot be combined with --queue.")
+        for key in (keys := select_tenants(options["partition"])):
+            if len(queues) == 1:
+                self.warn_if_unknown(queues[0], key, options)
+            else:  # This has its own runner, so that a failed lookup doesn't skip the queue.
+                self.warn_if_unknown_everywhere(MultiQueueRunner(queues), key, options)
+        return MultiQueueRunner(queues), keys or [None]
 
 
 class PauseCommand(TenantCommand):
-    """A command that pauses or resumes one queue or all queues, or a tenant in them."""
+    """A command that pauses or resumes queues, or tenants in them."""
 
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)
@@ -162,19 +174,6 @@ class PauseCommand(TenantCommand):
             action="store_true",
             help="Apply to all configured queues. Cannot be combined with --queue.",
         )
-
-    def select_all(self, options: dict[str, Any]) -> tuple[MultiQueueRunner, str | None]:
-        """Return a runner for the selected queues, and the tenant's key, if any."""
-        if not options.get("all_queues"):
-            queue, key = self.select(options)
-            return MultiQueueRunner([queue]), key
-        if options["queue"] is not None:
-            raise CommandError("--all-queues cannot be combined with --queue.")
-        if (key := options["partition"]) is not None:
-            key = check_partition_key(key, "--tenant", required=False)
-            # This has its own runner, so that a failed lookup doesn't skip the queue.
-            self.warn_if_unknown_everywhere(MultiQueueRunner(all_queues()), key, options)
-        return MultiQueueRunner(all_queues()), key
 
 
 def _number(kind: type[Number], text: str) -> Number:

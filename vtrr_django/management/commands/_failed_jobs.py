@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from functools import partial
+from functools import partial, reduce
+from operator import or_
 from typing import Any, Final, NamedTuple
 
 from django.db.models import Q, QuerySet
@@ -16,7 +17,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.management.commands._messages import printable
 from vtrr_django.models import FailedJob
-from vtrr_django.queues.inspect import checked_ids, checked_key
+from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.errors import class_contains, message_contains
 
@@ -34,20 +35,28 @@ class Match(NamedTuple):
 def select(queue: Queue, options: dict[str, Any]) -> list[Match]:
     """Return the failed jobs that match the command's options, oldest first."""
     rows = _rows(queue).order_by("failed_at", "seq").values_list(*Match._fields)
-    if (key := checked_key(options["partition"])) is not None:
-        rows = rows.filter(partition_key=key)
-    if task := options["task"]:
-        # endswith would ignore case on SQLite.
-        is_short_name = Exact(Right("task_name", len(task) + 1), f".{task}")
-        rows = rows.filter(Q(task_name=task) | Q(is_short_name))
-    if error := options["error"]:
-        rows = rows.filter(class_contains(error) | message_contains(error))
+    if keys := options["partition"]:
+        rows = rows.filter(partition_key__in=keys)
+    if tasks := options["task"]:
+        rows = rows.filter(reduce(or_, map(_has_task, tasks)))
+    if errors := options["error"]:
+        rows = rows.filter(reduce(or_, map(_has_error, errors)))
     by_id = [rows.filter(id__in=ids) for ids in chunked(checked_ids(options["ids"]), MAX_KEYS)]
     queue.archive()  # Include the failed jobs that are still in Redis.
     store, matches = Store(queue.config.database), list[Match]()
     for part in by_id or [rows[: options["limit"]]]:
         matches += map(Match._make, store.with_retries(partial(list, part)))
     return matches
+
+
+def _has_task(task: str) -> Q:
+    # endswith would ignore case on SQLite.
+    is_short_name = Exact(Right("task_name", len(task) + 1), f".{task}")
+    return Q(task_name=task) | Q(is_short_name)
+
+
+def _has_error(error: str) -> Q:
+    return class_contains(error) | message_contains(error)
 
 
 def summary(queue: Queue, matches: Sequence[Match]) -> Iterator[str]:

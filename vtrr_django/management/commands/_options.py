@@ -2,18 +2,47 @@
 
 from __future__ import annotations
 
-from argparse import SUPPRESS, ArgumentTypeError
+from argparse import SUPPRESS, Action, ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Sequence
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
-from vtrr_django.conf import get_config
+from vtrr_django.conf import get_settings, unknown_queue
 from vtrr_django.conf.numbers import (
     parse_seconds,
 )
+from vtrr_django.domain.values import check_partition_key
+from vtrr_django.queues.declared import declared_queues, is_placeholder
 from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.queues.registry import all_queues
+
+
+class Repeatable(Action):
+    """Stores an option's value, or a list if it has several. Subclasses expect the plain value."""
+
+    def __call__(
+        self, parser: ArgumentParser, namespace: Namespace, value: Any, option_string: Any = None
+    ) -> None:
+        values = values_of([*values_of(getattr(namespace, self.dest)), value])
+        setattr(namespace, self.dest, values if len(values) > 1 else value)
+
+
+def values_of(option: Any) -> list[Any]:
+    """Return the distinct values of a :class:`Repeatable` option."""
+    if isinstance(option, list):
+        return list(dict.fromkeys(option))
+    return [] if option is None else [option]
+
+
+def only_value(option: Any, flag: str, noun: str) -> Any:
+    """Return an option's value, or raise CommandError if it has several."""
+    if len(values := values_of(option)) > 1:
+        raise CommandError(
+            f"{flag}: Must be one {noun}, not {len(values)} ({', '.join(map(str, values))}). Run "
+            f"this command once for each {noun}."
+        )
+    return values[0] if values else option
 
 
 def seconds_argument(text: str) -> float:
@@ -35,21 +64,27 @@ def add_queues_argument(parser: CommandParser, default: str = "all configured qu
     )
 
 
-def add_queue_argument(parser: CommandParser) -> None:
-    """Add ``--queue``, for one queue."""
+def add_queue_argument(parser: CommandParser, *, several: bool = False) -> None:
+    """Add ``--queue``, which defaults to the only queue. ``several`` describes it as repeatable."""
     parser.add_argument(
         "--queue",
+        action=Repeatable,
         metavar="NAME",
-        help="The queue's name. Required if more than one queue is configured.",
+        help="The queue's name. Required if more than one queue is configured."
+        + (" Can be repeated." if several else ""),
     )
 
 
 def add_tenant_argument(parser: CommandParser, help_text: str, *, alias: bool = True) -> None:
     """Add ``--tenant`` and its alias ``--partition``. Both set ``options["partition"]``."""
     # They are separate arguments, because call_command() only accepts one name for each.
-    parser.add_argument("--tenant", dest="partition", metavar="KEY", help=help_text)
+    parser.add_argument(
+        "--tenant", action=Repeatable, dest="partition", metavar="KEY", help=help_text
+    )
     if alias:
-        parser.add_argument("--partition", metavar="KEY", help="An alias of --tenant.")
+        parser.add_argument(
+            "--partition", action=Repeatable, metavar="KEY", help="An alias of --tenant."
+        )
     # --tenant would make this abbreviation of --traceback ambiguous.
     parser.add_argument("--t", dest="traceback", action="store_true", help=SUPPRESS)
 
@@ -58,6 +93,12 @@ def require_tenant(options: dict[str, Any]) -> None:
     """Raise CommandError, with the exit status of a usage error, if no tenant was specified."""
     if options["partition"] is None:
         raise CommandError("--tenant is required.", returncode=2)
+
+
+def select_tenants(option: Any) -> list[str]:
+    """Return the keys that ``--tenant`` names, after validating all of them."""
+    keys = [check_partition_key(key, "--tenant", required=False) for key in values_of(option)]
+    return list(dict.fromkeys(keys))
 
 
 def add_noinput_argument(parser: CommandParser) -> None:
@@ -72,13 +113,19 @@ def add_noinput_argument(parser: CommandParser) -> None:
 
 
 def select_queues(names: str | Sequence[str] | None) -> list[Queue]:
-    """Return the named queues, or all configured queues for None."""
+    """Return the named queues, or all declared queues for None."""
     if names is None:
-        return all_queues()
-    selected = _split_names(names)
-    for name in selected:
-        get_config(name)  # Raises UnknownQueueError.
-    return [get_queue(name) for name in selected]
+        return list(declared_queues().values())
+    return [_named_queue(name) for name in _split_names(names)]
+
+
+def _named_queue(name: str) -> Queue:
+    if name in get_settings().queues and not is_placeholder(get_queue(name)):
+        return get_queue(name)  # The parent process of vtrr_worker must not import the tasks.
+    queues = declared_queues()
+    if name not in queues:
+        raise unknown_queue(name, queues)
+    return queues[name]
 
 
 def _split_names(names: str | Sequence[str]) -> list[str]:
@@ -89,20 +136,21 @@ def _split_names(names: str | Sequence[str]) -> list[str]:
     return list(dict.fromkeys(split or values))
 
 
-def select_queue(name: str | None) -> Queue:
-    """Return the named queue, or the only configured queue for None."""
+def select_queue(name: str | Sequence[str] | None) -> Queue:
+    """Return the named queue, or the only queue for None."""
     if name is not None:
-        names = _split_names(name)
-        if len(names) > 1:
-            raise CommandError(
-                f"--queue: Must be one queue, not {len(names)} ({', '.join(names)}). Run this "
-                "command once for each queue."
-            )
-        return select_queues(names)[0]
-    queues = all_queues()
-    if len(queues) > 1:
+        return _named_queue(only_value(_split_names(name), "--queue", "queue"))
+    declared, (first, *others) = declared_queues(), all_queues()
+    if len(declared) == 1:
+        return next(iter(declared.values()))
+    if others or is_placeholder(first):
         raise CommandError(
-            f"--queue is required because {len(queues)} queues are configured: "
-            f"{', '.join(queue.name for queue in queues)}."
+            f"--queue is required because {len(declared)} queues are configured: "
+            f"{', '.join(declared)}."
         )
-    return queues[0]
+    return first  # Beside a VTRRQueue, it is still the default.
+
+
+def select_some_queues(names: str | Sequence[str] | None) -> list[Queue]:
+    """Return the named queues, or the only queue for None."""
+    return [select_queue(None)] if names is None else select_queues(names)

@@ -15,6 +15,7 @@ from vtrr_django.management.commands._options import (
     add_noinput_argument,
     add_queues_argument,
     add_tenant_argument,
+    only_value,
     require_tenant,
     seconds_argument,
     select_queues,
@@ -51,7 +52,8 @@ class Command(QueueCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         require_tenant(options)
-        key = checks.check_partition_key(options["partition"], "--tenant", required=True)
+        tenant = only_value(options["partition"], "--tenant", "tenant")
+        key = checks.check_partition_key(tenant, "--tenant", required=True)
         wait = checks.check_seconds(options["wait"], "--wait", 0, checks.MAX_DELAY)
         queues = select_queues(options["queue"])
         runner = MultiQueueRunner(queues)

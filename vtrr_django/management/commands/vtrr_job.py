@@ -19,8 +19,8 @@ from vtrr_django.domain.values import check_lookup_id
 from vtrr_django.locks.removed_queues import advice
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
 from vtrr_django.management.commands._messages import display_key, printable
-from vtrr_django.management.commands._options import select_queues
-from vtrr_django.queues.queue import Queue, get_queue
+from vtrr_django.management.commands._options import Repeatable, select_queue, select_queues
+from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.run_now import has_delay
 from vtrr_django.redact import visible_arguments
 from vtrr_django.reports.job_search import find_celery_task
@@ -62,7 +62,10 @@ class Command(QueueCommand):
             "id", type=str.strip, metavar="ID", help="A job's id, or a make_fair() task's id."
         )
         parser.add_argument(
-            "--queue", metavar="NAME", help="The job's queue. Default: search all queues."
+            "--queue",
+            action=Repeatable,
+            metavar="NAME",
+            help="A queue to search. Can be repeated. Default: all queues.",
         )
         parser.add_argument("--json", action="store_true", help="Print JSON. Default: text.")
         parser.add_argument(
@@ -124,7 +127,7 @@ class Command(QueueCommand):
 
 def _change(job: JobStatus, explanation: Explanation, options: dict[str, Any]) -> str:
     """Run or stop a job, and describe the result. Raise CommandError if nothing was changed."""
-    queue = get_queue(job.queue)
+    queue = select_queue(job.queue)
     if options["run_now"]:
         if not queue.run_now(job.id):
             why = str(explanation) or f"Its status is {explanation.status}."

@@ -21,8 +21,13 @@ class Command(PauseCommand):
     )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        runner, key = self.select_all(options)
-        runner.run(lambda queue: self.info(_pause(queue, key), options), *self.progress)
+        runner, keys = self.select(options)
+
+        def pause(queue: Queue) -> None:
+            for key in keys:
+                self.info(_pause(queue, key), options)
+
+        runner.run(pause, *self.progress)
         runner.raise_errors()
 
 

@@ -12,13 +12,16 @@ from django.core.management.base import CommandError, CommandParser
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import count_progress
-from vtrr_django.management.commands._base import QueueCommand
+from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
 from vtrr_django.management.commands._failed_jobs import select, summary
 from vtrr_django.management.commands._messages import quoted
 from vtrr_django.management.commands._options import (
+    Repeatable,
     add_queue_argument,
     add_tenant_argument,
-    select_queue,
+    select_some_queues,
+    select_tenants,
+    values_of,
 )
 from vtrr_django.queues.controls import MAX_PER_REQUEUE
 from vtrr_django.queues.queue import Queue
@@ -38,20 +41,26 @@ class Command(QueueCommand):
         parser.add_argument(
             "ids", nargs="*", type=str.strip, metavar="ID", help="The id of a failed job."
         )
-        add_queue_argument(parser)
+        add_queue_argument(parser, several=True)
         add_tenant_argument(
             parser,
-            'Requeue the failed jobs of this tenant. Use "" for jobs without a tenant.',
+            'Requeue the failed jobs of this tenant. Use "" for jobs without a tenant. Can be '
+            "repeated.",
         )
         parser.add_argument(
             "--task",
+            action=Repeatable,
             metavar="NAME",
-            help="Requeue the failed jobs of this task. You can omit its module.",
+            help="Requeue the failed jobs of this task. You can omit its module. Can be repeated.",
         )
         parser.add_argument(
             "--error",
+            action=Repeatable,
             metavar="TEXT",
-            help="Requeue the failed jobs whose error class or message contains this text.",
+            help=(
+                "Requeue the failed jobs whose error class or message contains this text. Can be "
+                "repeated."
+            ),
         )
         parser.add_argument(
             "--all", action="store_true", help="Requeue all failed jobs, oldest first."
@@ -74,11 +83,28 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        _check_options(options)
-        queue, key = select_queue(options["queue"]), options["partition"]
-        scope = f"in queue {queue.name}"
-        if key is not None:
-            scope = f"for tenant {quoted(key)} {scope}"
+        _clean_options(options)
+        queues, done = select_some_queues(options["queue"]), list[str]()
+
+        def requeue(queue: Queue) -> None:
+            left = options["limit"] and options["limit"] - len(done)
+            if left != 0:
+                done.extend(self._requeue_in(queue, options | {"limit": left}))
+
+        runner = MultiQueueRunner(queues)
+        runner.run(requeue, *self.progress)
+        runner.raise_errors()
+        if missed := sorted(set(options["ids"]) - set(done)):
+            names = " or ".join(queue.name for queue in queues)
+            raise CommandError(
+                f"These ids are not failed jobs in queue {names}: "
+                f"{', '.join(map(repr, missed))}. To select a tenant, use --tenant."
+            )
+
+    def _requeue_in(self, queue: Queue, options: dict[str, Any]) -> list[str]:
+        scope, keys = f"in queue {queue.name}", options["partition"]
+        if keys:
+            scope = f"for tenant {' or '.join(map(quoted, keys))} {scope}"
         if options["dry_run"]:
             matches = select(queue, options)
             done = [one.id for one in matches]
@@ -87,31 +113,29 @@ class Command(QueueCommand):
         else:
             done = _requeue(queue, options)
             result = f"Requeued {pluralize(len(done), 'job')} {scope}."
-        if not done and key is not None:
-            self.warn_if_unknown(queue, key, options)
+        if not done or len(keys) > 1:
+            for key in keys:
+                self.warn_if_unknown(queue, key, options)
+        if not done and keys:
             result = f"There are no failed jobs to requeue {scope}."
         if not done and (options["task"] or options["error"]):
             result = f"No failed jobs match {scope}. To list the others, use --all --dry-run."
         self.info(result, options)
-        if missed := sorted(set(options["ids"]) - set(done)):
-            raise CommandError(
-                f"These ids are not failed jobs in queue {queue.name}: "
-                f"{', '.join(map(repr, missed))}. To select a tenant, use --tenant."
-            )
+        return done
 
 
-def _check_options(options: dict[str, Any]) -> None:
+def _clean_options(options: dict[str, Any]) -> None:
+    """Validate the options, and make a list of each filter."""
     ids, limit = options["ids"], options["limit"]
-    selects_many = options["all"] or options["partition"] is not None
+    options["partition"] = select_tenants(options["partition"])
+    selects_many = options["all"] or bool(options["partition"])
     for name in ("task", "error"):
-        if options[name] is None:
-            continue
-        options[name] = text = str(options[name]).strip()
-        if not text:  # An unset shell variable must not select every job.
+        options[name] = texts = [str(one).strip() for one in values_of(options[name])]
+        if not all(texts):  # An unset shell variable must not select every job.
             raise CommandError(f"--{name} must not be empty.")
-        if ids:
+        if texts and ids:
             raise CommandError(f"Job ids cannot be combined with --{name}.")
-        selects_many = True
+        selects_many = selects_many or bool(texts)
     if ids and (selects_many or limit is not None):
         raise CommandError("Job ids cannot be combined with --all, --tenant or --limit.")
     if not ids and not selects_many:
@@ -121,13 +145,13 @@ def _check_options(options: dict[str, Any]) -> None:
 
 
 def _requeue(queue: Queue, options: dict[str, Any]) -> list[str]:
-    requeue = partial(queue.requeue, restart=options["restart"])
-    if options["task"] or options["error"]:
+    requeue, keys = partial(queue.requeue, restart=options["restart"]), options["partition"]
+    if options["task"] or options["error"] or len(keys) > 1:
         return _requeue_ids(requeue, [one.id for one in select(queue, options)])
     if options["ids"]:
         return requeue(options["ids"])
-    if options["partition"] is not None:
-        return _requeue_tenant(requeue, options["partition"], options["limit"])
+    if keys:
+        return _requeue_tenant(requeue, keys[0], options["limit"])
     return _requeue_all(requeue, options["limit"] or queue.stats()["failed"])
 
 

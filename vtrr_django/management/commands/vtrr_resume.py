@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -27,14 +27,19 @@ class Command(PauseCommand):
     )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        runner, key = self.select_all(options)
-        runner.run(lambda queue: self.info(_resume(queue, key), options), *self.progress)
-        runner.run(lambda queue: self._print_hints(queue, key, options))
+        runner, keys = self.select(options)
+
+        def resume(queue: Queue) -> None:
+            for key in keys:
+                self.info(_resume(queue, key), options)
+
+        runner.run(resume, *self.progress)
+        runner.run(lambda queue: self._print_hints(queue, keys, options))
         runner.raise_errors()
 
-    def _print_hints(self, queue: Queue, key: str | None, options: dict[str, Any]) -> None:
+    def _print_hints(self, queue: Queue, keys: Sequence[Any], options: dict[str, Any]) -> None:
         with suppress(StoreUnavailable):  # Resuming succeeded, and these hints are optional.
-            for hint in _queue_hints(queue) if key is None else _tenant_hints(queue, key):
+            for hint in _queue_hints(queue) if keys == [None] else _tenant_hints(queue, keys):
                 self.info(hint, options)
 
 
@@ -58,16 +63,17 @@ def _needs_resuming(queue: Queue, key: str | None) -> bool:
         return True
 
 
-def _tenant_hints(queue: Queue, key: str) -> Iterator[str]:
-    """Yield what still holds back a tenant's jobs."""
+def _tenant_hints(queue: Queue, keys: Sequence[str]) -> Iterator[str]:
+    """Yield what still holds back these tenants' jobs."""
     stats = queue.engine.depth()
     if state := "paused" if stats.paused else describe_throttle(stats):
         yield (
             f"Queue {queue.name} is still {state}. To resume it, run vtrr_resume without --tenant."
         )
-    for tenant in queue.partitions(key):
-        if tenant.rate:
-            yield f"The tenant's rate of {tenant.rate} still applies in queue {queue.name}."
+    for key in keys:
+        for tenant in queue.partitions(key):
+            if tenant.rate:
+                yield f"The rate of {tenant.rate} still applies to {describe_scope(key, queue)}."
 
 
 def _queue_hints(queue: Queue) -> Iterator[str]:

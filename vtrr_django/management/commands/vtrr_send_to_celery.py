@@ -33,7 +33,8 @@ class Command(QueueCommand):
             raise CommandError(f"Celery could not be imported: {error}") from error
         unfinished = []
         others = [] if options["queue"] else way_back.unconfigured_queues()
-        for queue in [*select_queues(options["queue"]), *others]:
+        queues = select_queues(options["queue"]) if options["queue"] else all_queues()
+        for queue in [*queues, *others]:
             counts: Counter[str] = Counter()
             try:
                 for result in way_back.send_to_broker(queue):

@@ -72,7 +72,7 @@ class Command(TenantCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = self.select(options)
+        runner, keys = self.select(options)
         changes = {
             name: None if options[f"unset_{name}"] else options[name]
             for name in ("share", "limit", "rate")
@@ -81,10 +81,16 @@ class Command(TenantCommand):
         if (rate := check_rate(changes.get("rate"), "rate")) and (warning := rate_warning(rate)):
             self.warn(f"Warning: {warning}", options)
             changes["rate"] = rate.text  # Otherwise set_partition() would warn again.
-        if changes:
-            queue.set_partition(key, **changes)
-        with count_progress(lambda: 1 if changes else 0):
-            self.stdout.write(_describe_tenant(queue, key))
+
+        def apply(queue: Queue) -> None:
+            for key in keys:
+                if changes:
+                    queue.set_partition(key, **changes)
+                with count_progress(lambda: 1 if changes else 0):
+                    self.stdout.write(_describe_tenant(queue, key))
+
+        runner.run(apply, *self.progress)
+        runner.raise_errors()
 
 
 def _describe_tenant(queue: Queue, key: str) -> str:

@@ -17,17 +17,19 @@ from django.db import Error as DatabaseFailure
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.settings.config import QueueRate
 from vtrr_django.domain.statistics.durations import duration
-from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import queue_state, tenant_state
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
 from vtrr_django.management.commands._messages import describe_throttle, display_key, quoted
 from vtrr_django.management.commands._options import (
+    Repeatable,
     add_queues_argument,
     add_tenant_argument,
     seconds_argument,
     select_queues,
+    select_tenants,
+    values_of,
 )
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues.queue import Queue
@@ -65,10 +67,13 @@ class Command(QueueCommand):
             action="store_true",
             help="Also list up to 1,000 tenants per queue, most ready jobs first.",
         )
-        add_tenant_argument(parser, "List only this tenant below the queues' totals.", alias=False)
+        add_tenant_argument(
+            parser, "List only this tenant below the queues' totals. Can be repeated.", alias=False
+        )
         # --partition is an abbreviation of this, so it works both with and without a key.
         parser.add_argument(
             "--partitions",
+            action=Repeatable,
             nargs="?",
             const=True,
             metavar="KEY",
@@ -95,11 +100,11 @@ class Command(QueueCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         queues = select_queues(options["queue"])
         partitions, watch = options["partitions"], options["watch"]
-        key = partitions if isinstance(partitions, str) else options.get("partition")
-        if key is not None:
-            key = check_partition_key(key, "--tenant", required=False)
+        aliased = [one for one in values_of(partitions) if isinstance(one, str)]
+        keys = select_tenants([*aliased, *values_of(options.get("partition"))])
+        for key in keys:
             self.warn_if_unknown_everywhere(MultiQueueRunner(queues), key, options)
-        load = partial(_load, queues, key, partitions=bool(partitions) or key is not None)
+        load = partial(_load, queues, keys, partitions=bool(partitions or keys))
         if options["json"]:
             results = load()
             data = [result.as_dict() for result in results]
@@ -137,7 +142,7 @@ class _Result:
 
     name: str
     rate: QueueRate | None
-    key: str | None
+    keys: Sequence[str]
     rate_limited_until: datetime | None = None
     state: str = ""
     throttle: str = ""
@@ -159,17 +164,17 @@ class _Result:
         return data
 
 
-def _load(queues: Sequence[Queue], key: str | None, *, partitions: bool) -> list[_Result]:
+def _load(queues: Sequence[Queue], keys: Sequence[str], *, partitions: bool) -> list[_Result]:
     """Load each queue. If all are unavailable, raise the first error."""
     session = ProbeSession()  # This also replaces connections that broke during --watch.
-    found = [_load_queue(Probe(queue, session), key, partitions=partitions) for queue in queues]
+    found = [_load_queue(Probe(queue, session), keys, partitions=partitions) for queue in queues]
     if not any(result.stats for result in found) and (error := found[0].error) is not None:
         raise error
     return found
 
 
-def _load_queue(probe: Probe, key: str | None, *, partitions: bool) -> _Result:
-    result = _Result(probe.queue.name, probe.queue.config.rate, key)
+def _load_queue(probe: Probe, keys: Sequence[str], *, partitions: bool) -> _Result:
+    result = _Result(probe.queue.name, probe.queue.config.rate, keys)
     try:
         result.stats = probe.queue.stats()
     except _OUTAGE_ERRORS as error:
@@ -190,7 +195,8 @@ def _load_queue(probe: Probe, key: str | None, *, partitions: bool) -> _Result:
         result.error = result.error or StoreUnavailable(probe.error)
     if partitions and result.stats:
         try:
-            result.partitions = probe.queue.partitions(key)
+            selected: Sequence[str | None] = keys or [None]
+            result.partitions = [one for key in selected for one in probe.queue.partitions(key)]
         except _OUTAGE_ERRORS as error:
             result.error = result.error or error
     return result
@@ -219,7 +225,7 @@ def _report(results: Sequence[_Result]) -> str:
     parts = [table(QUEUE_HEADERS, [_queue_row(result) for result in results])]
     for result in results:
         if result.partitions is not None:
-            parts.append(_partition_report(result.name, result.key, result.partitions))
+            parts += _partition_reports(result.name, result.keys, result.partitions)
     if limits := [line for result in results for line in _describe_limits(result)]:
         parts.append("\n".join(limits))
     return "\n\n".join(parts)
@@ -257,11 +263,19 @@ def _queue_row(result: _Result) -> list[object]:
     ]
 
 
-def _partition_report(name: str, key: str | None, found: Sequence[PartitionStats]) -> str:
-    if not found and key is not None:
-        return f"Tenant {quoted(key)} has no waiting or running jobs in queue {name}."
-    if not found:
-        return f"Queue {name} has no tenants with jobs or settings."
+def _partition_reports(
+    name: str, keys: Sequence[str], found: Sequence[PartitionStats]
+) -> Iterator[str]:
+    if found:
+        yield _partition_table(name, found)
+    elif not keys:
+        yield f"Queue {name} has no tenants with jobs or settings."
+    for key in keys:
+        if all(tenant.partition_key != key for tenant in found):
+            yield f"Tenant {quoted(key)} has no waiting or running jobs in queue {name}."
+
+
+def _partition_table(name: str, found: Sequence[PartitionStats]) -> str:
     headers, rows = list(TENANT_HEADERS), [_partition_row(tenant) for tenant in found]
     if any(tenant.rate for tenant in found):
         column = headers.index("limit") + 1

@@ -9,7 +9,7 @@ from django.core.management.base import CommandError, CommandParser
 from vtrr_django.domain.values import pluralize
 from vtrr_django.locks.removed_queues import IN_USE_SECONDS, RemovedQueues
 from vtrr_django.management.commands._base import QueueCommand
-from vtrr_django.management.commands._options import add_noinput_argument
+from vtrr_django.management.commands._options import Repeatable, add_noinput_argument, only_value
 from vtrr_django.queues.registry import all_queues
 
 
@@ -24,6 +24,7 @@ class Command(QueueCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument(
             "--queue",
+            action=Repeatable,
             required=True,
             metavar="NAME",
             help="A queue that is no longer in the settings. Required.",
@@ -31,7 +32,7 @@ class Command(QueueCommand):
         add_noinput_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        name = options["queue"].strip()
+        name = only_value(options["queue"], "--queue", "queue").strip()
         databases = _with_locks_of(name)
         jobs = pluralize(sum(one.count(name) for one in databases), "job")
         _check_unused(name, databases)

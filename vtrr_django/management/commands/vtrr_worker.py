@@ -18,7 +18,7 @@ from django.core.management.base import CommandError, CommandParser
 from django.db import connections
 
 from vtrr_django.checks.schemas import check_tenant_schemas
-from vtrr_django.conf import get_config, get_settings
+from vtrr_django.conf import get_config
 from vtrr_django.connections import DjangoHooks, close_before_fork
 from vtrr_django.domain.context.environment import original_environment
 from vtrr_django.exceptions import UnknownQueueError
@@ -35,7 +35,7 @@ from vtrr_django.management.commands._worker_options import (
 )
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.recovery import QueueRecovery
-from vtrr_django.queues.registry import known_queues
+from vtrr_django.queues.registry import all_queues, known_queues
 from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.worker import Worker, launch, replace_process
 from vtrr_django.worker.child import EXIT_SECONDS, ParentLink
@@ -61,6 +61,13 @@ _WRAPPED = (
 )
 _FORKS = "worker processes are forked, so it won't see what jobs change in memory"
 _STAYS = "and keep its threads (%s), jobs run in this process, so a crash ends the worker"
+
+_NO_TASKS = (
+    "Queue %s has no registered tasks or handlers, so this worker %s. If it should run them, "
+    "define or import the tasks in the tasks.py of an installed app."
+)
+_POSTPONES = "will postpone its jobs"
+_MAINTAINS = "maintains it, but leaves its jobs to other workers"
 
 logger = logging.getLogger("vtrr_django.commands")
 
@@ -154,7 +161,7 @@ class Command(QueueCommand):
         for message in check_tenant_schemas(databases=[one.config.database for one in queues]):
             if not message.is_silenced():  # The other tenants' jobs can still run.
                 logger.log(message.level, "(%s) %s %s", message.id, message.msg, message.hint)
-        _log_registered_tasks(queues)
+        _log_registered_tasks(queues, are_named=options["queue"] is not None)
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
                 connection.close()  # the worker's threads have their own
@@ -238,7 +245,7 @@ def _worker(queues: Sequence[Queue], options: dict[str, Any], number: int = 0) -
     def numbered(option: str) -> Any:
         return f"{options[option]}.{number}" if number and options[option] else options[option]
 
-    return Worker(
+    worker = Worker(
         queues,
         worker_id=numbered("worker_id"),
         concurrency=options["concurrency"],
@@ -250,12 +257,15 @@ def _worker(queues: Sequence[Queue], options: dict[str, Any], number: int = 0) -
         replace=partial(replace_process, original_environment()),
         heartbeat_file=numbered("heartbeat_file"),
     )
+    worker.skips_queues_without_tasks = options["queue"] is None
+    return worker
 
 
 def _queues(names: Sequence[str] | None) -> list[Queue]:
-    queues = select_queues(names)
     if names is None:
-        queues = [one for one in queues if one.config.celery_queue is None and not one.holds_for]
+        queues = [q for q in all_queues() if q.config.celery_queue is None and not q.holds_for]
+    else:
+        queues = select_queues(names)
     if not queues:
         raise CommandError(
             "Every configured queue has a CELERY_QUEUE or is used by make_fair(). Start a Celery "
@@ -270,17 +280,13 @@ def _queues(names: Sequence[str] | None) -> list[Queue]:
     return queues
 
 
-def _log_registered_tasks(queues: Sequence[Queue]) -> None:
+def _log_registered_tasks(queues: Sequence[Queue], *, are_named: bool) -> None:
     for queue in queues:
         names = sorted(queue.runnables)
         if names:
             logger.info("Registered tasks for queue %s: %s.", queue.name, ", ".join(names))
-        elif not get_settings().django_tasks:
-            logger.warning(
-                "Queue %s has no registered tasks or handlers, so this worker cannot run its "
-                "jobs. Define them in the tasks.py of an installed app.",
-                queue.name,
-            )
+        elif not queue.has_tasks:
+            logger.warning(_NO_TASKS, queue.name, _POSTPONES if are_named else _MAINTAINS)
         if queue.schedules:
             logger.info("Schedules for queue %s: %s.", queue.name, ", ".join(queue.schedules))
     for queue in known_queues():

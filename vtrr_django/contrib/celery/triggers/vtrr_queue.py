@@ -13,6 +13,7 @@ from vtrr_django.contrib.celery.triggers.registration import CeleryDispatcher
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.exceptions import ConfigurationError, ValidationError
+from vtrr_django.queues.declared import DECLARATIONS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.task import Runnable
 
@@ -22,8 +23,11 @@ DEFAULT_LEASE_SECONDS = 60.0
 class _ConfiguredQueue(Queue):
     """A queue that is configured by arguments instead of settings."""
 
-    def __init__(self, name: str, config: QueueConfig, app: Any, *, periodic: bool) -> None:
+    def __init__(
+        self, name: str, config: QueueConfig, app: Any, declaration: VTRRQueue, *, periodic: bool
+    ) -> None:
         super().__init__(name, config)
+        self._declaration = declaration  # A module may keep only the task.
         self._dispatcher = CeleryDispatcher(self, app, periodic=periodic)
 
     def _register(self, runnable: Runnable) -> None:
@@ -106,9 +110,10 @@ class VTRRQueue:
         config = conf.parse({"QUEUES": {name: settings}}).queues[name]
         # The engine is created on first use, because it can't be imported before django.setup().
         config = replace(config, options={**config.options, "CLIENT": redis_client})
-        self.queue = _ConfiguredQueue(
-            name, config, celery_app, periodic=reclaim_interval is not None
+        self.queue: Queue = _ConfiguredQueue(
+            name, config, celery_app, self, periodic=reclaim_interval is not None
         )
+        DECLARATIONS.add(self)
 
     def __repr__(self) -> str:
         return f"<VTRRQueue {self.queue.name!r}>"
