@@ -70,10 +70,15 @@ def run_commands(project, block):
     return "".join(python(project, *shlex.split(command)) for command in commands)
 
 
-def add_files(project, page):
-    """Append each block that starts with a file name to that file. Return the other Python."""
+def add_files(project, page, without=None):
+    """Append each block that starts with a file name to that file. Return the other Python.
+
+    Blocks that contain the text ``without`` are skipped.
+    """
     snippets = ""
     for language, code in CODE_BLOCK.findall(read(page)):
+        if without and without in code:
+            continue
         if django.VERSION < (6, 0):
             code = code.replace("django.tasks", "django_tasks")  # noqa: PLW2901
         if name := re.match(r"(?:#|<!--) (\S+\.(?:py|html))\b", code):

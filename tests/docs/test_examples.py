@@ -1,11 +1,9 @@
 """Run the examples of each topic's guide and reference in a copy of the tutorial's project."""
 
 import re
-import shlex
 
 import pytest
 
-from tests.contrib.beat.nested import PYTEST
 from tests.docs.pages import PAGES, blocks
 from tests.docs.project import add_files, python, run_code, shell, start
 from tests.redis_setups import SentinelSetup
@@ -161,28 +159,10 @@ for call in {list(RESUMED_CALLS)!r}:
     assert lines == [line for expected in RESUMED_CALLS.values() for line in expected]
 
 
-@pytest.mark.slow
-def test_redis_and_celery(project, own_redis):
-    server = own_redis()
-    add_files(project, "guides/redis-and-celery")
-    add_files(project, "guides/testing")
-    settings = project / "mysite/settings.py"
-    settings.write_text(settings.read_text().replace(":6379/", f":{server.port}/"))
-
-    assert "Ran 1 test" in python(project, "manage.py", "test")
-    options = ("--disable-plugin-autoload", "-p", "django", "-p", "vtrr_django", "--no-migrations")
-    assert "1 passed" in python(project, *PYTEST, *options, "--ds", "mysite.settings")
-    assert server.client().info("keyspace") == {}, "The documented test must not use Redis."
-
-    *enqueue, command = blocks("guides/redis-and-celery", "console")[-1].splitlines()
-    python(project, *shlex.split("\n".join(enqueue))[1:])
-    with start(project, "-m", *command.split(), preload="celery.bin.celery") as worker:
-        worker.wait_for("Processing e.pdf for acme")
-
-
 @pytest.mark.extended
 def test_existing_celery(project):
-    add_files(project, "guides/redis-and-celery")  # This creates the Celery app.
+    # This creates the Celery app.
+    add_files(project, "guides/redis-and-celery", without="django_celery_beat")
     with (project / "mysite/settings.py").open("a") as settings:
         settings.write("del VTRR\nCELERY_BROKER_URL = 'memory://'\n")
     (project / "mysite/urls.py").write_text("urlpatterns = []")
@@ -214,7 +194,7 @@ def test_sentinel(project, own_redis):
 
 
 def test_no_page_has_untested_python():
-    # tests/api and tests/standalone run their pages' examples. contributing.md's is a test.
+    # Other modules run the examples of these topics. contributing.md's is a test.
     topics = [*EXPECTED, "client", "existing-celery", "redis-and-celery", "standalone", "stores"]
     tested = {"README", "contributing", "guides/moving", "guides/testing"}
     tested = tested.union(*map(pages_of, topics))

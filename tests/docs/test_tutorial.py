@@ -1,10 +1,11 @@
 """The tutorial does what it says, and the README repeats examples that are run."""
 
 import re
+from textwrap import indent
 
 import pytest
 
-from tests.docs.pages import blocks, example
+from tests.docs.pages import blocks, example, read
 from tests.docs.project import run_code
 
 
@@ -37,10 +38,15 @@ print(client.get("/").text)
 
 
 def test_the_readme_repeats_examples_that_are_run():
-    settings, task, enqueue, backend, celery = blocks("README", "python")
+    settings, task, enqueue, redis, upload, backend, celery = blocks("README", "python")
     assert '"COST": "runtime"' in settings
     assert '"COST": "runtime"' in example("tutorial/first-project", "VTRR =")
     assert task in blocks("tutorial/first-project", "python")
     assert enqueue in blocks("guides/tenants", "python")
+    caches, _, queue = redis.partition('VTRR["QUEUES"]["default"] |= ')
+    assert caches in example("guides/redis-and-celery", "django_redis.cache")
+    for setting in queue.strip("{}\n").split(", "):
+        assert setting in read("guides/redis-and-celery")
+    assert indent(upload, "    ") in example("guides/redis-and-celery", "def upload")
     assert backend in blocks("guides/django-tasks", "python")
     assert celery in blocks("guides/existing-celery", "python")

@@ -1,0 +1,172 @@
+"""Build the project of the guide "Redis and Celery", and run its services, crontab and test."""
+
+import json
+import re
+import subprocess
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+from tests import services
+from tests.contrib.beat.nested import PYTEST
+from tests.docs.pages import blocks
+from tests.docs.project import add_files, python, run_code, run_commands, start
+from tests.races.waiting import until
+
+GUIDE = "guides/redis-and-celery"
+RECLAIM_MESSAGES = "vtrr_default\x06\x169"
+
+# The app imports its tasks in ready(), and its jobs are slow, or hang while a file exists.
+SLOW_JOBS = {
+    "uploads/apps.py": "\n    def ready(self):\n        import uploads.signals\n",
+    "uploads/signals.py": """
+import contextlib, pathlib, time
+import uploads.tasks
+
+@contextlib.contextmanager
+def slowly(tenant):
+    time.sleep(0.5)
+    while pathlib.Path("hang").exists():
+        pathlib.Path("hanging").touch()
+        time.sleep(0.05)
+    yield
+""",
+    "mysite/settings.py": """
+VTRR["TENANT_SCOPE"] = "uploads.signals.slowly"
+VTRR["QUEUES"]["default"]["RECLAIM_INTERVAL"] = 1
+""",
+}
+
+
+def use_server(project, server):
+    settings = project / "mysite/settings.py"
+    settings.write_text(settings.read_text().replace(":6379/", f":{server.port}/"))
+
+
+class Deployment:
+    """The guide's project, with its own Redis."""
+
+    def __init__(self, project, server, stack):
+        self.project, self.stack = project, stack
+        self.broker = stack.enter_context(server.client())
+        self.jobs = stack.enter_context(self.broker.from_url(server.url(3)))
+
+    def start(self, service, *more):
+        """Start the command of the guide's service. Later options replace its own."""
+        [unit] = [one for one in blocks(GUIDE, "ini") if f"mysite-{service}.service" in one]
+        command = re.search(r"ExecStart=/srv/mysite/.venv/bin/(.*)", unit)[1].split()
+        arguments = ("-m", *command, "-l", "INFO", *more)
+        return self.stack.enter_context(
+            start(self.project, *arguments, preload="celery.bin.celery")
+        )
+
+    def upload(self, user, count):
+        code = f"""
+from django.core.files.uploadedfile import SimpleUploadedFile
+client.force_login(User.objects.get_or_create(username={user!r})[0])
+files = [SimpleUploadedFile(f"{user}-{{n}}.pdf", b"%PDF") for n in range({count})]
+assert len(client.post("/upload/", {{"files": files}}).json()["jobs"]) == {count}
+"""
+        run_code(self.project, code)
+
+    def stats(self):
+        return json.loads(python(self.project, "manage.py", "vtrr_stats", "--json"))[0]
+
+    def kill_during_a_job(self, worker, user):
+        """Kill a worker that has started this user's job, and let the job's lease expire."""
+        (self.project / "hang").touch()
+        self.upload(user, 1)
+        until((self.project / "hanging").exists, "the job to start")
+        worker.kill()
+        for name in ("hang", "hanging"):
+            (self.project / name).unlink()
+        [job_id] = self.jobs.zrange("vtrr:default:inflight", 0, -1)
+        self.jobs.zincrby("vtrr:default:inflight", -3600, job_id)
+        self.broker.delete("vtrr_default")  # Its triggers are lost too.
+        assert self.stats()["claimed"] == 1
+
+    def run_crontab(self):
+        [line] = blocks(GUIDE, "text")
+        command = line.split(maxsplit=5)[-1].replace("/srv/mysite", str(self.project))
+        done = subprocess.run(["/bin/sh", "-c", command], env={}, capture_output=True, check=False)
+        assert done.returncode == 0, done.stderr
+        return (done.stdout + done.stderr).decode()
+
+
+@pytest.fixture
+def site(project, own_redis):
+    services.need_package("django_celery_beat")
+    server = own_redis()
+    add_files(project, GUIDE)
+    use_server(project, server)
+    for name, code in SLOW_JOBS.items():
+        with (project / name).open("a") as file:
+            file.write(code)
+    assert "vtrr.W" not in python(project, "manage.py", "migrate")
+    (project / ".venv").symlink_to(sys.prefix)
+    with ExitStack() as stack:
+        yield Deployment(project, server, stack)
+
+
+@pytest.mark.beat
+@pytest.mark.extended
+def test_the_deployment(site):
+    # A small tenant overtakes a flood.
+    worker = site.start("celery")
+    site.upload("big", 1000)
+    worker.wait_for("Processing big-1.pdf")
+    site.upload("small", 1)
+    worker.wait_for("Processing small-0.pdf")
+    assert site.stats()["ready"] > 500
+
+    # Beat's messages wait behind the triggers. They don't pile up, and health doesn't blame beat.
+    beat = site.start("beat")
+    for sent in (3, 6, 9):
+        until(lambda n=sent: (beat.out + beat.err).count("Sending due task") >= n, "beat")
+        assert "Queue default: ok" in python(site.project, "manage.py", "vtrr_health")
+    assert site.broker.llen(RECLAIM_MESSAGES) <= 3
+    python(site.project, "manage.py", "vtrr_purge", "--no-input")
+    until(lambda: site.stats()["claimed"] == 0, "the running jobs to end")
+
+    # The queue's own workers would reclaim without beat, so another worker runs beat's task.
+    site.kill_during_a_job(worker, "ann")
+    with (site.project / "mysite/settings.py").open("a") as settings:
+        settings.write('VTRR["QUEUES"]["default"]["RECLAIM_QUEUE"] = "celery"\n')
+    python(site.project, "manage.py", "migrate")
+    other = site.start("celery", "-X", "vtrr_default")
+    other.wait_for("Reclaimed 1 expired lease")
+    until(lambda: site.broker.llen("vtrr_default"), "a trigger")
+    for process in (beat, other):
+        process.kill()
+    worker = site.start("celery")
+    worker.wait_for("Processing ann-0.pdf")
+    until(lambda: site.stats()["claimed"] == 0, "the job to end")
+
+    site.kill_during_a_job(worker, "bob")
+    assert "was reclaimed" in site.run_crontab()
+    assert site.run_crontab() == "", "Cron mails any output."
+    assert site.stats()["ready"] == 1
+    assert site.broker.llen("vtrr_default"), "It sends a trigger."
+    site.start("celery").wait_for("Processing bob-0.pdf")
+
+
+@pytest.mark.extended
+def test_the_tests_and_the_first_job(project, own_redis):
+    server = own_redis()
+    add_files(project, GUIDE, without="django_celery_beat")
+    add_files(project, "guides/testing")
+    use_server(project, server)
+
+    assert "Ran 1 test" in python(project, "manage.py", "test")
+    options = ("--disable-plugin-autoload", "-p", "django", "-p", "vtrr_django", "--no-migrations")
+    output = python(project, *PYTEST, *options, "--ds", "mysite.settings")
+    assert "2 passed" in output
+    assert "NotIsolatedWarning" not in output
+    assert server.client().info("keyspace") == {}, "The documented tests must not use Redis."
+
+    [block] = blocks(GUIDE, "console")
+    enqueue, _, command = block.partition("celery -A")
+    run_commands(project, enqueue)
+    with start(project, "-m", "celery", "-A", *command.split(), preload="celery.bin.celery") as one:
+        one.wait_for("Processing e.pdf for acme")
