@@ -38,6 +38,12 @@ def test_an_invalid_value_changes_nothing(shop, wrong):
     assert paused(shop.mails) == []
 
 
+def test_an_empty_list_does_not_select_every_tenant(only_mails):
+    with pytest.raises(CommandError, match="must not be empty"):
+        call("vtrr_pause", tenant=[])
+    assert not only_mails.mails.depth().paused
+
+
 def test_share(shop):
     call("vtrr_share", "--queue", "mails", "--queue", "uploads", *BOTH, "--share", "3")
     for queue in (shop.mails, shop.uploads):

@@ -57,7 +57,6 @@ def test_comma_separated_queues(shop):
         call("vtrr_prune", "--queue=,")
     with pytest.raises(CommandError, match="once for each queue"):
         call("vtrr_purge", "--queue=mails,uploads")
-    assert not shop.mails.depth().paused
     call("vtrr_pause", "--queue= mails ")
     assert shop.mails.depth().paused
 

@@ -52,7 +52,8 @@ def _recent_reclaim(totals: Totals, limit: float) -> str | None:
         return None
     return (
         f"A worker or vtrr_reclaim maintained the queue {duration(age)} ago. Beat's task has not "
-        "run recently, which is normal while Celery's workers are busy."
+        "run recently, which is normal while Celery's workers are busy. Otherwise, check that beat "
+        "is running."
     )
 
 

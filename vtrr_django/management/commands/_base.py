@@ -32,7 +32,9 @@ from vtrr_django.management.commands._messages import (
 from vtrr_django.management.commands._options import (
     add_queue_argument,
     add_tenant_argument,
+    only_value,
     require_tenant,
+    select_queue,
     select_queues,
     select_some_queues,
     select_tenants,
@@ -133,20 +135,30 @@ class QueueCommand(BaseCommand):
 
 
 class TenantCommand(QueueCommand):
-    """A command for some queues or some of their tenants."""
+    """A command for one queue or one of its tenants, or for several if it ``accepts_several``."""
 
     needs_tenant = False
+    accepts_several = False
 
     def add_arguments(self, parser: CommandParser) -> None:
-        add_queue_argument(parser, several=True)
+        add_queue_argument(parser, several=self.accepts_several)
         add_tenant_argument(
             parser,
             'The key (partition_key) of a tenant. Use "" for jobs without a tenant.'
             + (" Required." if self.needs_tenant else " Default: the whole queue.")
-            + " Can be repeated.",
+            + (" Can be repeated." if self.accepts_several else ""),
         )
 
-    def select(self, options: dict[str, Any]) -> tuple[MultiQueueRunner, Sequence[Any]]:
+    def select(self, options: dict[str, Any]) -> tuple[Queue, Any]:
+        """Return the queue and the tenant's key, if any. Refuse a second one of either."""
+        if self.needs_tenant:
+            require_tenant(options)
+        queue = select_queue(options["queue"])
+        key = only_value(options["partition"], "--tenant", "tenant")
+        self.warn_if_unknown(queue, key, options)
+        return queue, key
+
+    def select_several(self, options: dict[str, Any]) -> tuple[MultiQueueRunner, Sequence[Any]]:
         """Return a runner for the selected queues, and the tenants' keys or else ``[None]``."""
         if self.needs_tenant:
             require_tenant(options)
@@ -166,6 +178,8 @@ class TenantCommand(QueueCommand):
 
 class PauseCommand(TenantCommand):
     """A command that pauses or resumes queues, or tenants in them."""
+
+    accepts_several = True
 
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)

@@ -30,6 +30,8 @@ class Repeatable(Action):
 
 def values_of(option: Any) -> list[Any]:
     """Return the distinct values of a :class:`Repeatable` option."""
+    if option == []:  # From call_command(), it must not select everything.
+        raise CommandError("An option's list of values must not be empty.")
     if isinstance(option, list):
         return list(dict.fromkeys(option))
     return [] if option is None else [option]

@@ -8,21 +8,15 @@ from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.values import pluralize
-from vtrr_django.management.commands._base import QueueCommand
+from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import count_waiting, describe_scope
-from vtrr_django.management.commands._options import (
-    add_noinput_argument,
-    add_queue_argument,
-    add_tenant_argument,
-    only_value,
-    select_queue,
-)
+from vtrr_django.management.commands._options import add_noinput_argument
 from vtrr_django.queues import left_behind
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports import orphans
 
 
-class Command(QueueCommand):
+class Command(TenantCommand):
     """Delete the waiting jobs of a queue or one tenant."""
 
     progress = ("job", "deleted")
@@ -32,12 +26,7 @@ class Command(QueueCommand):
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        add_queue_argument(parser)
-        add_tenant_argument(
-            parser,
-            'The key (partition_key) of a tenant. Use "" for jobs without a tenant. Default: the '
-            "whole queue.",
-        )
+        super().add_arguments(parser)
         parser.add_argument(
             "--orphaned",
             action="store_true",
@@ -46,9 +35,7 @@ class Command(QueueCommand):
         add_noinput_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue = select_queue(options["queue"])
-        key = only_value(options["partition"], "--tenant", "tenant")
-        self.warn_if_unknown(queue, key, options)
+        queue, key = self.select(options)
         if options.get("orphaned"):
             if key is not None:
                 raise CommandError("--orphaned applies to a whole queue, so omit --tenant.")

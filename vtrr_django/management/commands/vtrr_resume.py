@@ -27,7 +27,7 @@ class Command(PauseCommand):
     )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        runner, keys = self.select(options)
+        runner, keys = self.select_several(options)
 
         def resume(queue: Queue) -> None:
             for key in keys:

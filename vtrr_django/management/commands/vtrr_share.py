@@ -18,7 +18,7 @@ from vtrr_django.reports.tenant_lookup import idle_tenants
 class Command(TenantCommand):
     """Show or change a tenant's share, concurrency limit and rate."""
 
-    needs_tenant = True
+    needs_tenant = accepts_several = True
     progress = ("", "saved")
     help = (
         "Shows or changes a tenant's share, concurrency limit and rate. Changes also apply to "
@@ -72,7 +72,7 @@ class Command(TenantCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
-        runner, keys = self.select(options)
+        runner, keys = self.select_several(options)
         changes = {
             name: None if options[f"unset_{name}"] else options[name]
             for name in ("share", "limit", "rate")

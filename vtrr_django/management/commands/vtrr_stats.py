@@ -101,7 +101,7 @@ class Command(QueueCommand):
         queues = select_queues(options["queue"])
         partitions, watch = options["partitions"], options["watch"]
         aliased = [one for one in values_of(partitions) if isinstance(one, str)]
-        keys = select_tenants([*aliased, *values_of(options.get("partition"))])
+        keys = select_tenants([*aliased, *values_of(options.get("partition"))] or None)
         for key in keys:
             self.warn_if_unknown_everywhere(MultiQueueRunner(queues), key, options)
         load = partial(_load, queues, keys, partitions=bool(partitions or keys))
