@@ -26,6 +26,9 @@ MAX_WORKERS: Final = 500
 MAX_ATTEMPTS: Final = 50
 """The number of recent failed attempts that a process keeps between saves."""
 
+MAX_MESSAGE_RETRIES: Final = 10_000
+"""The same for retries that wait in Celery's broker, which nothing else tells from running jobs."""
+
 
 @dataclass(slots=True)
 class TenantCounts:
@@ -105,6 +108,9 @@ class Counts:
     tasks: dict[str, TaskCounts] = field(default_factory=dict)
     workers: dict[str, int] = field(default_factory=dict)
     attempts: deque[RetriedAttempt] = field(default_factory=lambda: deque(maxlen=MAX_ATTEMPTS))
+    message_retries: deque[RetriedAttempt] = field(
+        default_factory=lambda: deque(maxlen=MAX_MESSAGE_RETRIES)
+    )
     reclaim_ran: bool = False
     unknown_task: bool = False
 
@@ -156,5 +162,6 @@ class Counts:
         for worker_id, leases in other.workers.items():
             self.add_leases(worker_id, leases)
         self.attempts.extend(other.attempts)
+        self.message_retries.extend(other.message_retries)
         self.reclaim_ran = self.reclaim_ran or other.reclaim_ran
         self.unknown_task = self.unknown_task or other.unknown_task

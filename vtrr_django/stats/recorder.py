@@ -166,8 +166,13 @@ class Recorder:
                 token = renewal.new_token or renewal.token
                 self._held[token] = key, worker_id, since, until, charged, task_name, weight
 
-    def finished(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> EndedLeases:
-        """Count outcomes and run times. Return what is known about the leases."""
+    def finished(
+        self, outcomes: Sequence[Outcome], done: Sequence[bool], *, keep_leases: bool = False
+    ) -> EndedLeases:
+        """Count outcomes and run times. Return what is known about the leases.
+
+        With ``keep_leases``, the outcomes are retries that wait for a Celery message.
+        """
         ended: EndedLeases = {}
         if not outcomes:
             return ended
@@ -197,7 +202,8 @@ class Recorder:
                     runs.total += runtime
                 _count_outcome(kind, counted, tenant, task_name, runtime)
                 if kind is not _ACK:
-                    _record_reason(outcome, counted, now, "" if held is None else held[1])
+                    worker_id = "" if held is None else held[1]
+                    _record_reason(outcome, counted, now, worker_id, keeps_lease=keep_leases)
         return ended
 
     def reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
@@ -259,10 +265,13 @@ def _count_release(
             counted.tenant(key).worker_seconds += outcome.runtime - charged
 
 
-def _record_reason(outcome: Outcome, counted: Counts, now: float, worker_id: str) -> None:
+def _record_reason(
+    outcome: Outcome, counted: Counts, now: float, worker_id: str, *, keeps_lease: bool
+) -> None:
     if outcome.kind is OutcomeKind.RETRY or outcome.retried:
         error = outcome.error_class, outcome.reason
-        counted.attempts.append(RetriedAttempt(outcome.job_id, now, worker_id, *error))
+        attempts = counted.message_retries if keeps_lease else counted.attempts
+        attempts.append(RetriedAttempt(outcome.job_id, now, worker_id, *error))
     elif outcome.cause is Cause.UNKNOWN_TASK:
         counted.unknown_task = True
 

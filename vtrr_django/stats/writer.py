@@ -231,7 +231,7 @@ class Writer:
                     *(self.name, attempt.job_id, now - round((local_now - attempt.at) * 1_000_000)),
                     *(attempt.worker_id, attempt.error_class[:255], attempt.reason),
                 )
-                for attempt in counted.attempts
+                for attempt in (*counted.attempts, *counted.message_retries)
             ],
         )
 

@@ -249,7 +249,7 @@ def _extend_lease(attempt: CeleryAttempt, delay: float) -> None:
         reason=error_text.reason(attempt.retry_cause),
         error_class=error_text.error_class(attempt.retry_cause),
     )
-    queue.recorder.finished([outcome], [extended])
+    queue.recorder.finished([outcome], [extended], keep_leases=True)
     if not extended:
         attempt.reclaimed = True
         logger.warning(

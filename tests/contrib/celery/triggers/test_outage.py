@@ -1,0 +1,27 @@
+"""After an outage, an operator runs the retries that are waiting in Celery's broker."""
+
+import pytest
+
+from tests.admin import helpers as admin
+from tests.admin.test_retries import find_all
+from tests.api.signing import staff_user
+from tests.races.waiting import until
+
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
+
+
+def test_all_retry_messages_of_a_burst_can_run_now(open_site, settings):
+    settings.ROOT_URLCONF = "tests.admin.urls"
+    with open_site("redis", "redis", {"plain": {}}) as site:
+        queue = site.queue("plain")
+        site.tasks["plain"].queue("a", [{"args": ["down", ["retry", 2000]]}] * 240)
+        worker = site.worker("--concurrency", "1")
+        site.heard("start", "down", count=240)
+        until(lambda: queue.figures.totals().counts["retried"] == 240, "the statistics to be saved")
+        assert (queue.depth().leased, worker.running) == (240, True)
+
+        client = admin.log_in(staff_user(is_superuser=True))
+        confirmation = find_all(client, queue)
+        assert confirmation.texts("#content button") == ["Run 240 retries now"]
+        admin.confirm_run(client, confirmation)
+        site.heard("start", "down", 1, count=240)
