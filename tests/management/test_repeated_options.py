@@ -6,6 +6,7 @@ import pytest
 from django.core.management import CommandError
 
 from tests.management.manage import call
+from vtrr_django.management.commands import vtrr_pause
 from vtrr_django.models import FailedJob
 
 BOTH = ("--tenant", "a", "--partition", "b")
@@ -42,6 +43,16 @@ def test_an_empty_list_does_not_select_every_tenant(only_mails):
     with pytest.raises(CommandError, match="must not be empty"):
         call("vtrr_pause", tenant=[])
     assert not only_mails.mails.depth().paused
+
+
+def test_a_value_replaces_the_default_of_a_subclass(shop):
+    class Command(vtrr_pause.Command):
+        def add_arguments(self, parser):
+            super().add_arguments(parser)
+            parser.set_defaults(queue="mails")
+
+    call(Command(), "--queue", "uploads", "--tenant", "a")
+    assert (paused(shop.mails), paused(shop.uploads)) == ([], ["a"])
 
 
 def test_share(shop):
@@ -88,6 +99,7 @@ def test_requeue(shop, options, left):
         ("vtrr_erase", "--no-input", *BOTH),
         ("vtrr_cancel", "b", "--queue", "uploads", "--queue", "mails"),
         ("vtrr_unlock", "--no-input", "--queue", "old", "--queue", "older"),
+        ("vtrr_import_liteworks", "old.db", "--queue", "mails", "--tenant", "a", "--tenant", "b"),
     ],
     ids=" ".join,
 )

@@ -19,7 +19,7 @@ def make_queue(name, url={url!r}):
 """
 
 TASKS = """
-from shop.queues import VTRRQueue, make_queue
+from shop.queues import make_queue
 
 @make_queue({name!r}).task
 def parse(self): pass
@@ -113,6 +113,13 @@ def test_other_commands(make_project):
     assert "Cancelled job one." in project.manage("vtrr_job", "one", "--stop")
 
 
+def test_a_task_in_a_module_that_tasks_py_imports(make_project, tmp_path):
+    project = make_project()
+    (tmp_path / "shop/tasks.py").rename(tmp_path / "shop/work.py")
+    (tmp_path / "shop/tasks.py").write_text("from shop import work")
+    assert "Queue uploads: ok" in project.manage("vtrr_health")
+
+
 def test_beside_a_configured_queue_in_the_same_redis(make_project, server):
     project = make_project(VTRR={"QUEUES": {"mails": {"ENGINE": "redis", "URL": server.url()}}})
     shell(project, "from shop.tasks import parse; parse.queue('a', [{}])")
@@ -155,6 +162,7 @@ print(*pages)
 def test_the_admin_does_not_import_other_tasks(make_project, tmp_path):
     project = make_project()
     (tmp_path / "shop/tasks.py").write_text("import celery")
+    (tmp_path / "shop/queues.py").unlink()
     code = """
 import sys
 print(client.get("/admin/vtrr_django/queuestate/").status_code, "shop.tasks" in sys.modules)

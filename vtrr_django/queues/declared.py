@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from types import ModuleType
 from typing import Protocol
 from weakref import WeakSet
 
-from django.apps import AppConfig, apps
+from django.apps import apps
 from django.conf import settings
 
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
-from vtrr_django.tasks.discovery import load_tasks
+from vtrr_django.tasks.discovery import has_tasks, load_tasks
+from vtrr_django.tasks.task import Task
 
 
 class Declaration(Protocol):
@@ -33,7 +34,7 @@ def declared_queues() -> dict[str, Queue]:
     If both kinds have the same name, the settings take precedence.
     """
     queues = {queue.name: queue for queue in all_queues()}
-    for queue in _in_task_modules():
+    for queue in _in_modules():
         if queue.name not in queues or is_placeholder(queues[queue.name]):
             queues[queue.name] = queue
     return queues
@@ -47,17 +48,29 @@ def is_placeholder(queue: Queue) -> bool:
     return isinstance(value, Mapping) and "QUEUES" not in value
 
 
-def _in_task_modules() -> list[Queue]:
-    """Return each ``VTRRQueue`` that a tasks module has, or whose task it has.
+def _in_modules() -> list[Queue]:
+    """Return each ``VTRRQueue`` that is, or whose task is, a global of a module with tasks.
 
-    That leaves out those that a test has created.
+    That leaves out those that a test function has created.
     """
     # Otherwise, the admin would make a web process import modules that only workers need.
-    if DECLARATIONS or any(map(_mentions_vtrr_queue, apps.get_app_configs())):
+    if DECLARATIONS or _may_have_vtrr_queue():
         load_tasks(strict=False)
     if not (declarations := list(DECLARATIONS)):
         return []
-    found = {id(value) for module in _task_modules() for value in list(vars(module).values())}
+    prefixes = tuple(f"{app.name}.tasks." for app in apps.get_app_configs())
+    modules = {name for name in sys.modules.copy() if f"{name}.".startswith(prefixes)}
+    for one in declarations:
+        modules.update(
+            task.function.__module__
+            for task in one.queue.runnables.values()
+            if isinstance(task, Task)
+        )
+    found = {
+        id(value)
+        for name in modules
+        for value in list(getattr(sys.modules.get(name), "__dict__", {}).values())
+    }
     queues = [
         one.queue
         for one in declarations
@@ -67,13 +80,18 @@ def _in_task_modules() -> list[Queue]:
 
 
 @cache
-def _mentions_vtrr_queue(app: AppConfig) -> bool:
-    files = [Path(app.path, "tasks.py"), *Path(app.path).glob("tasks/**/*.py")]
-    return any(b"VTRRQueue" in file.read_bytes() for file in files if file.is_file())
-
-
-def _task_modules() -> Iterator[ModuleType]:
-    prefixes = tuple(f"{app.name}.tasks." for app in apps.get_app_configs())
-    for name, module in sys.modules.copy().items():
-        if module is not None and f"{name}.".startswith(prefixes):
-            yield module
+def _may_have_vtrr_queue() -> bool:
+    """Return whether the project's apps or the package of its settings mention the class."""
+    folders = [
+        app.path
+        for app in apps.get_app_configs()
+        if app.name != "vtrr_django" and (has_tasks(app) or "site-packages" not in app.path)
+    ]
+    package = str(getattr(settings, "SETTINGS_MODULE", "")).partition(".")[0]
+    folders += getattr(sys.modules.get(package), "__path__", ())
+    for folder in map(Path, folders):
+        for file in (*folder.glob("*.py"), *folder.glob("*/*.py")):
+            with suppress(OSError):  # It is unreadable, or a broken link.
+                if b"VTRRQueue" in file.read_bytes():
+                    return True
+    return False

@@ -39,12 +39,13 @@ def load_tasks(*, strict: bool = True) -> None:
 
 def import_tasks(app: AppConfig) -> None:
     """Import an app's tasks.py, if it has one."""
-    if _has_tasks(app):
+    if has_tasks(app):
         import_module(f"{app.name}.tasks")
 
 
 @cache
-def _has_tasks(app: AppConfig) -> bool:
+def has_tasks(app: AppConfig) -> bool:
+    """Return whether an app has a tasks module, without importing it."""
     return module_has_submodule(app.module, "tasks")
 
 

@@ -19,12 +19,17 @@ from vtrr_django.queues.registry import all_queues
 
 
 class Repeatable(Action):
-    """Stores an option's value, or a list if it has several. Subclasses expect the plain value."""
+    """Stores an option's value, or a list if it has several.
+
+    A project's subclass of a command expects the plain value, and may have set a default.
+    """
 
     def __call__(
         self, parser: ArgumentParser, namespace: Namespace, value: Any, option_string: Any = None
     ) -> None:
-        values = values_of([*values_of(getattr(namespace, self.dest)), value])
+        given = vars(parser).setdefault(f"_given_{self.dest}", [])
+        given.append((namespace, value))  # A parser can be used more than once.
+        values = values_of([one for target, one in given if target is namespace])
         setattr(namespace, self.dest, values if len(values) > 1 else value)
 
 

@@ -21,6 +21,7 @@ from vtrr_django.management.commands._options import (
     select_queues,
 )
 from vtrr_django.queues.queue import Queue
+from vtrr_django.tasks.discovery import load_tasks
 
 POLL_INTERVAL = 1.0
 
@@ -55,6 +56,7 @@ class Command(QueueCommand):
         tenant = only_value(options["partition"], "--tenant", "tenant")
         key = checks.check_partition_key(tenant, "--tenant", required=True)
         wait = checks.check_seconds(options["wait"], "--wait", 0, checks.MAX_DELAY)
+        load_tasks(strict=False)  # They may declare more queues.
         queues = select_queues(options["queue"])
         runner = MultiQueueRunner(queues)
         self.warn_if_unknown_everywhere(runner, key, options)

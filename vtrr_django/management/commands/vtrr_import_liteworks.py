@@ -14,7 +14,12 @@ from vtrr_django.contrib.liteworks.rows import ImportOptions
 from vtrr_django.contrib.liteworks.source import open_file
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.management.commands._base import QueueCommand
-from vtrr_django.management.commands._options import add_queue_argument, select_queue
+from vtrr_django.management.commands._options import (
+    Repeatable,
+    add_queue_argument,
+    only_value,
+    select_queue,
+)
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.discovery import load_tasks
@@ -117,6 +122,7 @@ class Command(QueueCommand):
         tenants = parser.add_argument_group("tenants").add_mutually_exclusive_group()
         tenants.add_argument(
             "--tenant",
+            action=Repeatable,
             dest="partition",
             default="",
             metavar="KEY",
@@ -131,7 +137,13 @@ class Command(QueueCommand):
                 "be a string or an integer. Cannot be combined with --tenant."
             ),
         )
-        tenants.add_argument("--partition", default="", metavar="KEY", help="An alias of --tenant.")
+        tenants.add_argument(
+            "--partition",
+            action=Repeatable,
+            default="",
+            metavar="KEY",
+            help="An alias of --tenant.",
+        )
         tenants.add_argument(
             "--partition-field", metavar="FIELD", help="An alias of --tenant-field."
         )
@@ -172,6 +184,7 @@ class Command(QueueCommand):
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
+        options["partition"] = only_value(options["partition"], "--tenant", "tenant")
         queue, import_options = select_queue(options["queue"]), _import_options(options)
         load_tasks()
         with open_file(options["file"]) as source:

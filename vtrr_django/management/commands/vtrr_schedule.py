@@ -40,7 +40,8 @@ class Command(QueueCommand):
             raise CommandError(
                 'This command requires django_celery_beat in INSTALLED_APPS. Install it with "pip '
                 'install django-celery-beat" (the vtrr-django[beat] extra), or run "manage.py '
-                'vtrr_reclaim --prune" from cron instead.'
+                'vtrr_reclaim --prune" from cron instead. On Django 6.1, use cron, because '
+                "django-celery-beat 2.9 would downgrade Django."
             )
         schedule = import_string("vtrr_django.contrib.beat.messages.schedule")
         for text in schedule(dry_run=options["dry_run"], remove=options["remove"]):
