@@ -8,7 +8,7 @@ from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
-from vtrr_django.conf import get_settings, unknown_queue
+from vtrr_django.conf import get_config, get_settings, unknown_queue
 from vtrr_django.conf.numbers import (
     parse_seconds,
 )
@@ -127,6 +127,8 @@ def select_queues(names: str | Sequence[str] | None) -> list[Queue]:
 
 
 def _named_queue(name: str) -> Queue:
+    if get_settings().standalone:
+        get_config(name)  # This creates the queue, or raises an error with the reason.
     if name in get_settings().queues and not is_placeholder(get_queue(name)):
         return get_queue(name)  # The parent process of vtrr_worker must not import the tasks.
     queues = declared_queues()
