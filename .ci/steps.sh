@@ -2,7 +2,7 @@
 
 STEPS=(install lint docs selection wheel compat oldest beat newest)
 FULL_STEPS=(
-    upgrade browser liteworks fresh all-stores standalone windows django-slack
+    upgrade browser liteworks fresh all-stores standalone windows django-slack documents
     django-5.2 django-6.0 python-3.12 python-3.13 celery-5.4 redis-py
     psycopg2 server-side-binding pymysql
     mysql postgresql valkey
@@ -103,7 +103,7 @@ step_beat() {
 
 step_newest() {
     use_environment newest
-    run_tests -m 'not (slow or beat or browser or windows or liteworks and extended)'
+    run_tests -m 'not (slow or beat or browser or documents or windows or liteworks and extended)'
 }
 
 # -- More tests --------------------------------------------------------------------------
@@ -170,6 +170,13 @@ step_django-slack() {
     pip_install --target "$scratch/slack" --no-deps django-slack
     rm -rf "$scratch/slack/tests"
     PYTHONPATH=$scratch/slack marked_tests django_slack
+}
+
+step_documents() {
+    want_programs chromium
+    use_wheel "${PYTHONS[newest]}" '' --group test --group documents \
+        --constraint "$(constraints_of newest)"
+    marked_tests 'documents and not slow'
 }
 
 # -- Other versions and drivers. The step "oldest" has run the tests that are not extended. ---
@@ -243,7 +250,7 @@ server_tests() {
     use_conda_package "$1"
     prepare_tests
     "$python" -m tests.with_server "$step" \
-        "$python" "${PYTEST[@]}" -m 'not (slow or beat or browser)' -k "${@:2}"
+        "$python" "${PYTEST[@]}" -m 'not (slow or beat or browser or documents)' -k "${@:2}"
 }
 
 step_mysql() {

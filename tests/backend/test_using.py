@@ -6,6 +6,7 @@ from datetime import timedelta
 import pytest
 from asgiref.sync import async_to_sync
 
+from tests import services
 from tests.backend import tasks
 from tests.backend.helpers import get_result, work
 from tests.backend.tasks import framework
@@ -22,6 +23,14 @@ def test_the_options_are_stored_and_restored(queue):
     assert (result.return_value, later.status) == ("42", "READY")
     assert get_result(result.id).task == task
     assert (task.weight, task.msg_id, task.atomic, task.priority) == (3, "m", True, 5)
+
+
+@pytest.mark.documents
+@pytest.mark.extended
+def test_run_after_cannot_be_nat():
+    pandas = services.need_package("pandas")
+    with pytest.raises(Exception, match=r"run_after: Must be .*, not NaT"):
+        using(tasks.foreign, run_after=pandas.NaT)
 
 
 def test_the_immediate_backend_runs_the_task_as_its_tenant():

@@ -124,7 +124,7 @@ def test_a_requeued_job_keeps_its_context(queue, seen):
 @pytest.mark.parametrize(
     ("value", "message"),
     [
-        (User(pk=1), r"context\.request_id: Cannot store a User .* primary key"),
+        (User(pk=1), r"context\.request_id: Cannot store a [\w.]+\.User .* primary key"),
         ("x" * 70_000, "context: Must not exceed 65,536 bytes"),
     ],
     ids=["model", "huge"],

@@ -184,6 +184,12 @@ def test_a_large_value_is_shortened_in_messages(value):
     assert len(describe(value)) < 60
 
 
+def test_a_type_is_described_with_its_module_unless_it_is_part_of_python():
+    assert describe(type("bool", (), {"__module__": "numpy"})()) == "a numpy.bool"
+    assert describe({1}) == "a set"
+    assert describe(Decimal(1)) == "a Decimal"
+
+
 def test_describing_a_value_does_not_ask_it_for_its_repr():
     class Secret:
         def __repr__(self):

@@ -114,7 +114,7 @@ def append(value):
         (lambda self: self.state("x", 0), 'Use a dict, as in {"count": 0}'),
         (lambda self: [self.state("x", []) for _ in "ab"], "already been used"),
         (lambda self: self.iterate("x", "ab", chunk=0), "chunk: Must be an integer"),
-        (append(Group()), "state 'x': Cannot store a Group"),
+        (append(Group()), "state 'x': Cannot store a django.contrib.auth.models.Group"),
         (append({object(): 1}), "Cannot store an object"),
         (append("itself"), "nested more than 30 levels"),
         (append("x" * 1000), "exceeds MAX_RESULT_BYTES"),

@@ -117,7 +117,8 @@ class FairMixin(Options):
             raise invalid(str(error)) from None
         if not isinstance(self.atomic, bool):
             raise invalid(f"atomic: Must be True or False, not {values.describe(self.atomic)}.")
-        if not isinstance(run_after := cast("Any", self).run_after, datetime | None):
+        run_after = cast("Any", self).run_after
+        if not isinstance(run_after, datetime | None) or values.is_nat(run_after):
             given = values.describe(run_after)
             raise invalid(f"run_after: Must be a datetime or a timedelta, not {given}.")
         cast("Any", super()).__post_init__()

@@ -18,6 +18,7 @@ from vtrr_django.core.lost_replies import confirm
 from vtrr_django.db.transactions import open_transactions
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import Outcome, OutcomeKind
+from vtrr_django.domain.values import type_name
 from vtrr_django.exceptions import ConfigurationError, Discard
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
@@ -85,7 +86,7 @@ def call_as_tenant(key: str, call: Callable[[], T]) -> T:
 def _checked(manager: object) -> AbstractContextManager[Any]:
     if not isinstance(manager, AbstractContextManager):
         raise ConfigurationError(
-            f"TENANT_SCOPE must return a context manager, not {type(manager).__name__}. If it is "
+            f"TENANT_SCOPE must return a context manager, not {type_name(manager)}. If it is "
             "a generator, decorate it with @contextlib.contextmanager."
         )
     return manager

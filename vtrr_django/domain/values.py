@@ -67,14 +67,30 @@ def describe(value: object) -> str:
         # Huge integers are unreadable, and repr() can raise for them.
         bits = value.bit_length()
         return str(int(value)) if bits <= 128 else f"an integer of {bits:,} bits"
-    return with_article(type(value).__name__)
+    return "NaT" if is_nat(value) else with_article(type_name(value))
 
 
 def describe_kind(value: object) -> str:
     """Describe only a value's type. Use this for job arguments, which must not appear in logs."""
     kinds = {type(None): "null", bool: "a boolean", str: "a string", list: "a list"}
     kinds |= {int: "an integer", float: "a number", dict: "an object"}
-    return kinds.get(type(value)) or with_article(type(value).__name__)
+    return kinds.get(type(value)) or with_article(type_name(value))
+
+
+def type_name(value: object) -> str:
+    """Return the name of a value's type, with its module unless that is part of Python.
+
+    Libraries reuse Python's names, as in ``numpy.bool``.
+    """
+    kind = type(value)
+    if str(kind.__module__).partition(".")[0] in sys.stdlib_module_names:
+        return kind.__name__
+    return f"{kind.__module__}.{kind.__name__}"
+
+
+def is_nat(value: object) -> bool:
+    """Return whether a value is pandas' missing date, a datetime that would read as 0001-01-01."""
+    return isinstance(value, datetime) and value != value  # noqa: PLR0124 - only NaT is unequal
 
 
 def with_article(name: str) -> str:
@@ -278,7 +294,7 @@ def check_due_at(value: object, path: str) -> datetime:
                 f"not {describe(value)}.",
             )
         return datetime.fromtimestamp(value, UTC)
-    if not isinstance(value, datetime):
+    if not isinstance(value, datetime) or is_nat(value):
         hint = " Use delay for a duration." if isinstance(value, timedelta) else ""
         raise ValidationError(
             path, f"Must be an aware datetime or a Unix time, not {describe(value)}.{hint}"

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from vtrr_django.domain.payloads.sizes import SAFE_INT_BITS
 from vtrr_django.domain.payloads.typed_values import to_text, with_types
-from vtrr_django.domain.values import describe_kind
+from vtrr_django.domain.values import describe_kind, is_nat
 
 _PLAIN: Final = (str, float, bool, type(None))
 _CONTAINERS: Final = (list, tuple, set, frozenset, dict, Counter, OrderedDict)
@@ -63,7 +63,7 @@ class StepCodec:
             return json.loads(json.dumps(value))
         if isinstance(value, bytes):
             return {"$bytes": value.hex()}
-        if (text := to_text(value)) is None:
+        if (text := to_text(value)) is None or is_nat(value):
             factory = " with this factory" if type(value) is defaultdict else ""
             raise Unsupported(describe_kind(value) + factory)
         return {f"${text.type}": str(text)}

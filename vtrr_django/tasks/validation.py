@@ -98,6 +98,8 @@ def _checked_options(item: Mapping[str, Any], prefix: str) -> dict[str, Any]:
 
 
 def _aware(value: datetime) -> datetime:
+    if checks.is_nat(value):  # The option's own check refuses it.
+        return value
     # A client of the HTTP API may have no settings.
     is_local = timezone.is_naive(value) and settings.configured and not settings.USE_TZ
     return timezone.make_aware(value) if is_local else value

@@ -9,7 +9,14 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from vtrr_django.domain.values import child_path, describe, describe_kind, simplify, with_article
+from vtrr_django.domain.values import (
+    child_path,
+    describe,
+    describe_kind,
+    is_nat,
+    simplify,
+    with_article,
+)
 from vtrr_django.exceptions import ValidationError
 
 OnUnknown = Callable[[str], object]
@@ -141,7 +148,11 @@ SCALARS: dict[Any, Codec] = {
     ),
     time: _converted("a time", "string", instance(time), time.isoformat, time.fromisoformat),
     datetime: _converted(
-        "a datetime", "string", instance(datetime), datetime.isoformat, datetime.fromisoformat
+        "a datetime",
+        "string",
+        lambda v: isinstance(v, datetime) and not is_nat(v),
+        datetime.isoformat,
+        datetime.fromisoformat,
     ),
     timedelta: _converted(
         "a timedelta (seconds in JSON; at most 98,000 days if it has microseconds)",

@@ -81,6 +81,6 @@ def fill_template(
             raise ValidationError(
                 path,
                 f"{describe(template)} needs a string, an integer or a UUID as {name!r}, not "
-                f"{type(named[name]).__name__}.",
+                f"{values.type_name(named[name])}.",
             )
     return values.check_lock_name(template.format_map(texts), path)

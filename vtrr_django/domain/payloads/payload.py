@@ -13,7 +13,7 @@ from typing import Any, NoReturn
 
 from vtrr_django.domain.payloads.sizes import MAX_DEPTH, SAFE_INT_BITS, Contents, Meter
 from vtrr_django.domain.payloads.typed_values import to_text, types_of, with_types
-from vtrr_django.domain.values import child_path, describe, simplify
+from vtrr_django.domain.values import child_path, describe, is_nat, simplify
 from vtrr_django.exceptions import ValidationError
 
 MAX_INT_DIGITS = 4300
@@ -284,7 +284,7 @@ def _visit(value: Any, path: str, depth: int) -> Any:
     """The slow path, which converts unusual values and reports the location of invalid ones."""
     value = simplify(value)
     if not isinstance(value, (list, dict)):
-        if (text := to_text(value)) is not None:
+        if (text := to_text(value)) is not None and not is_nat(value):
             return text
         _check_scalar(value, path)
         return value
@@ -380,7 +380,9 @@ def _check_equal(value: object, plain: object, path: str) -> None:
 def _raise_unsupported(value: object, path: str) -> NoReturn:
     hint = next((hint for kinds, hint in _HINTS if isinstance(value, kinds)), None)
     if hint is None:
-        if dataclasses.is_dataclass(value):
+        if is_nat(value):
+            hint = "Pass None for a missing date."
+        elif dataclasses.is_dataclass(value):
             hint = "Convert it with dataclasses.asdict(), or publish it to a handler."
         elif hasattr(value, "_meta") and hasattr(value, "pk"):
             hint = "Pass its primary key, as in obj.pk, and fetch the object in the task."

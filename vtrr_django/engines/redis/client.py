@@ -21,6 +21,7 @@ from redis.cluster import REDIS_ALLOWED_KEYS
 from redis.exceptions import RedisClusterException
 from redis.retry import Retry
 
+from vtrr_django.domain.values import type_name
 from vtrr_django.exceptions import ConfigurationError
 
 Client: TypeAlias = redis.Redis | redis.RedisCluster
@@ -176,7 +177,7 @@ def _from_cache(alias: str, path: str) -> Client:
     except (ImportError, ImproperlyConfigured, NotImplementedError, TypeError) as error:
         _raise_bad_backend(alias, path, str(error) or "its client does not use a single server")
     if not isinstance(client, Client):
-        _raise_bad_backend(alias, path, f"its client is a {type(client).__name__}")
+        _raise_bad_backend(alias, path, f"its client is a {type_name(client)}")
     return client
 
 

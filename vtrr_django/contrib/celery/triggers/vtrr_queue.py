@@ -11,7 +11,7 @@ from vtrr_django import conf
 from vtrr_django.contrib.celery.triggers.reclaim import beat_schedule
 from vtrr_django.contrib.celery.triggers.registration import CeleryDispatcher
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.domain.values import check_queue_name
+from vtrr_django.domain.values import check_queue_name, type_name
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.queues.declared import DECLARATIONS
 from vtrr_django.queues.queue import Queue
@@ -94,7 +94,7 @@ class VTRRQueue:
         if not hasattr(redis_client, "execute_command"):
             raise ConfigurationError(
                 "redis_client: Must be a redis-py client, such as redis.Redis.from_url(...), not "
-                f"{type(redis_client).__name__}."
+                f"{type_name(redis_client)}."
             )
         settings: dict[str, Any] = {
             "ENGINE": "redis",
