@@ -9,7 +9,7 @@ import pytest
 from tests.docs.pages import PAGES, ROOT, blocks
 from tests.management.manage import run
 from vtrr_django import get_queue
-from vtrr_django.checks import loops
+from vtrr_django.checks import loops, utils
 from vtrr_django.checks.loops.body import Body
 from vtrr_django.checks.loops.rules import find_problems
 from vtrr_django.checks.loops.source import parse_file
@@ -146,7 +146,7 @@ def marked(source):
 def check(tmp_path, monkeypatch):
     """A function that runs a module, and returns the line and the id of each warning."""
     queue = Queue("loops", get_queue().config)
-    monkeypatch.setattr(loops, "known_queues", lambda: [queue])
+    monkeypatch.setattr(utils, "known_queues", lambda: [queue])
     monkeypatch.setattr(loops, "suppress", lambda kind: nullcontext())
 
     def check(source, on_disk=None):
