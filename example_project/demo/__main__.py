@@ -86,7 +86,7 @@ def _run(options: argparse.Namespace, data_dir: Path, processes: Processes) -> N
     big_files, small_files = sample_files("big", options.big), sample_files("small", options.small)
 
     runner = "a Celery worker" if environment.engine() == "redis" else "vtrr_worker"
-    _say(f"Starting a web server and {runner} with concurrency {options.workers}")
+    _say(f"Starting a web server and {runner} with {options.workers} processes")
     address = site.start(processes, data_dir, options.workers)
     big, small, operator = (Browser(address, user) for user in (BIG_TENANT, SMALL_TENANT, OPERATOR))
     # Warm up, so that the measured waits don't include the worker's start.

@@ -58,13 +58,14 @@ def _prepare_redis(processes: Processes, data_dir: Path, url: str | None) -> str
 
 def start(processes: Processes, data_dir: Path, workers: int, port: int = 0) -> str:
     """Start the workers and the web server, and return its URL. It prefers ``port``."""
-    concurrency = f"--concurrency={workers}"
     if environment.engine() == "redis":
+        concurrency = f"--concurrency={workers}"
         options = ("--queues=vtrr_uploads", concurrency, "--without-gossip", "--without-mingle")
         processes.start("celery worker", *CELERY, "worker", *options)
         processes.start("celery beat", *CELERY, "beat", f"--schedule={data_dir / 'beat-schedule'}")
     else:
-        processes.start("worker", *PYTHON, "django", "vtrr_worker", "--queue=uploads", concurrency)
+        command = (*PYTHON, "django", "vtrr_worker", "--queue=uploads", f"--processes={workers}")
+        processes.start("worker", *command)
     try:
         listener = socket.create_server(("127.0.0.1", port))
     except OSError:

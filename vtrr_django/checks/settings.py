@@ -106,7 +106,7 @@ def _check_unused(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
             "MAX_CONCURRENCY",
             "this queue has neither a RESERVE nor a CELERY_QUEUE",
             "Remove it, or set RESERVE. To choose how many jobs run at once, use vtrr_worker "
-            "--concurrency.",
+            "--processes or --concurrency.",
         )
 
 

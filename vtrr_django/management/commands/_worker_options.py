@@ -23,7 +23,10 @@ def add_worker_arguments(parser: CommandParser) -> None:
         type=int,
         default=1,
         metavar="N",
-        help="The number of jobs that a process runs at once, in threads. Default: 1.",
+        help=(
+            "The number of jobs that a process runs at once, in threads. Use it for thread-safe "
+            "jobs that mostly wait. Default: 1."
+        ),
     )
     parser.add_argument(
         "--processes",
@@ -31,8 +34,8 @@ def add_worker_arguments(parser: CommandParser) -> None:
         default=1,
         metavar="N",
         help=(
-            "The number of worker processes, for CPU-bound jobs. A process that exits is "
-            "replaced. Default: 1."
+            "The number of worker processes, like Celery's --concurrency. A process that exits "
+            "is replaced. Default: 1."
         ),
     )
     parser.add_argument(
