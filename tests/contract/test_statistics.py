@@ -200,10 +200,21 @@ def test_no_frequent_statement_reads_a_backlog(store, flooded, statistics):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("analyzed_rows", [2, FLOOD])
-def test_no_statement_of_a_lock_reads_its_backlog(store, make_queue, request, analyzed_rows):
+@pytest.mark.parametrize(
+    ("deleted_rows", "analyzed_rows"), [(0, 2), (300, 2), (2 * FLOOD, 2), (0, FLOOD)]
+)
+def test_no_statement_of_a_lock_reads_its_backlog(
+    store, make_queue, request, deleted_rows, analyzed_rows
+):
+    """An earlier backlog leaves empty pages, which change the costs of PostgreSQL's plans."""
+    forget_statistics(store)
     request.addfinalizer(lambda: forget_statistics(store))
     queue = make_queue()
+    if deleted_rows:
+        locks.put(queue, range(deleted_rows), lock_limit=2)
+        with connections[store.alias].cursor() as cursor:
+            for table in (LOCK, JOB, PARTITION):
+                cursor.execute(f"DELETE FROM {table}")
     locks.put(queue, range(analyzed_rows), lock_limit=2)
     analyze(store)
     *_, last = locks.put(queue, range(analyzed_rows, 2 * FLOOD), lock_limit=2)

@@ -87,19 +87,20 @@ def of_locks(
     cursor: Cursor, digests: Iterable[str], size: int = _FIRST_READ
 ) -> dict[str, list[Request]]:
     """Return each lock's holders, followed by at least those requests that could be granted."""
-    dialect, locks = cursor.dialect, defaultdict(list)
-    select = (
-        f"SELECT {_COLUMNS} FROM {LOCK}{dialect.using('vtrr_lock_order')} WHERE digest = {{}} "
-        f"ORDER BY stage, due_at, seq LIMIT {size:d}"
-    )
+    dialect, locks = cursor.dialect, defaultdict[str, list[Request]](list)
+    select = f"SELECT {_COLUMNS} FROM {LOCK}{dialect.using('vtrr_lock_order')} WHERE digest ="
+    order = f"due_at, seq LIMIT {size:d}"
     for chunk in chunked(sorted(set(digests)), MAX_UNION):
         if dialect.lateral:
-            rows = cursor.rows(*for_each(chunk, select.format("wanted"), []))
+            # To order by stage, PostgreSQL could use vtrr_lock_priority and sort a whole stage.
+            parts = (f"({select} wanted AND stage = {one:d} ORDER BY {order})" for one in Stage)
+            rows = cursor.rows(*for_each(chunk, " UNION ALL ".join(parts), []))
         else:
-            part = dialect.union_part.format(select.format("%s"))
+            part = dialect.union_part.format(f"{select} %s ORDER BY stage, {order}")
             rows = cursor.rows(" UNION ALL ".join([part] * len(chunk)), chunk)
         for request in sorted(map(Request._make, rows)):
-            locks[request.digest].append(request)
+            if len(locks[request.digest]) < size:
+                locks[request.digest].append(request)
     for digest, found in list(locks.items()):
         if len(found) == size <= found[0].lock_limit:
             del locks[digest]
@@ -143,7 +144,7 @@ def digests_after(cursor: Cursor, queue: str, stage: Stage, after: str) -> list[
 def queues_after(cursor: Cursor, names: Sequence[str]) -> set[str]:
     """For each name, find the next queue in the index that has a request."""
     table = LOCK + cursor.dialect.using("vtrr_lock_job")
-    select = f"SELECT queue FROM {table} WHERE queue > %s ORDER BY queue, id"
+    select = f"SELECT queue FROM {table} WHERE queue > %s ORDER BY queue"
     return {name for _, _, name in first_values(cursor, names, [select]) if name is not None}
 
 
@@ -176,7 +177,7 @@ def move(
     for chunk in _chunks(cursor, requests):
         # "+ 0" keeps the planner from the indexes on stage, so that it uses the primary key.
         count += cursor.run(
-            f"UPDATE {LOCK}{cursor.dialect.hint('PRIMARY')} SET {assignments} "
+            f"UPDATE {LOCK}{cursor.dialect.using('PRIMARY')} SET {assignments} "
             f"WHERE seq IN ({list_seqs(one.seq for one in chunk)}) AND stage + 0 = {before:d}",
             params,
         )
@@ -213,6 +214,8 @@ def keep_waiting(cursor: Cursor, request: Request) -> bool:
 def delete(cursor: Cursor, requests: Iterable[Request], stage: Stage | None = None) -> int:
     """Delete requests and return how many. Skip those with a newer lease or another ``stage``."""
     condition = "" if stage is None else f" AND stage + 0 = {stage:d}"
+    if cursor.dialect.order_selects_index:
+        condition += cursor.dialect.using("PRIMARY")
     count = 0
     for chunk in _chunks(cursor, requests):
         tokens = {one.token for one in chunk}  # A lease's token is never that of another job.

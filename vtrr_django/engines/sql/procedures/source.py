@@ -78,7 +78,9 @@ def _constants() -> dict[str, object]:
     }
     found = {name: getattr(one, name) for one, names in modules.items() for name in names.split()}
     # A cached plan is used whatever the statistics were when it was made. See db/planner.py.
-    settings = dict.fromkeys([*planner.SETTINGS, "enable_bitmapscan"], "off")
+    # An incremental sort would allow an index that only has the first columns of an ORDER BY.
+    disabled = [*planner.SETTINGS, "enable_bitmapscan", "enable_incremental_sort"]
+    settings = dict.fromkeys(disabled, "off")
     settings |= {"plan_cache_mode": "force_generic_plan", "lock_timeout": f"{timeouts.QUICK.lock}s"}
     return found | {
         "PREFETCH_BYTES": PREFETCH_BYTES,
