@@ -164,6 +164,16 @@ def test_a_warm_shutdown_finishes_running_tasks_and_releases_the_others(
         assert statistics.worker_seconds > 0
 
 
+def test_a_shutdown_waits_for_statistics_that_are_being_saved(open_site):
+    with open_site("sqlite", "redis") as site:
+        add.delay(1, 2)
+        worker = site.start_worker("solo", "-I", "tests.contrib.celery.project.slow_statistics")
+        worker.wait_for("Saving statistics.")
+        worker.terminate()
+        worker.end()
+        assert site.queue.figures.totals().counts["leases"] == 1
+
+
 def test_a_worker_only_runs_the_queues_that_it_consumes(open_site):
     with open_site("redis", "redis") as site:
         site.start_worker("threads", queues=("mail",))

@@ -22,3 +22,15 @@ def test_warm_shutdown_finishes_the_running_job_and_leaves_a_trigger(open_site):
         assert [(one.jobs, one.holding) for one in queue.figures.workers()] == [(1, 0)]
         assert queue.stats()["ready"] == 1
         assert site.triggers("plain") >= 1
+
+
+@pytest.mark.parametrize("pool", ["prefork", "solo"])
+def test_a_shutdown_waits_for_statistics_that_are_being_saved(open_site, pool):
+    with open_site("sqlite", "redis", {"plain": {}}) as site:
+        site.enqueue("plain", "counted")
+        slow = "tests.contrib.celery.project.slow_statistics"
+        worker = site.worker("-P", pool, "-c", "1", "--include", slow)
+        worker.wait_for("Saving statistics.")
+        worker.terminate()
+        worker.end()
+        assert site.queue("plain").figures.totals().counts["leases"] == 1

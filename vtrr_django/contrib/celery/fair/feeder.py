@@ -44,6 +44,9 @@ PREFETCH_SECONDS: Final = 0.1
 SHORT_SECONDS: Final = 0.25
 """Nothing is leased ahead of tasks that take longer."""
 
+MAINTENANCE_SECONDS: Final = 5.0
+"""How long a process that is exiting waits for the maintenance steps that are running."""
+
 
 class Feeder(BackgroundThread):
     """Leases about as many jobs as the pool can run, so that a new tenant waits for few."""
@@ -182,7 +185,10 @@ class Feeder(BackgroundThread):
                     feed.tracker.release_all()
                 except Exception as error:  # noqa: BLE001 - the leases expire instead
                     feed.tracker.outage.failed(error)
+            # A maintenance thread may have taken statistics that it has not saved yet.
+            deadline = time.monotonic() + MAINTENANCE_SECONDS
             for threads in self._threads:
+                threads.maintenance.join(max(0.0, deadline - time.monotonic()))
                 threads.maintenance.run_now("archive", "measure")
 
     def _consumed(self, consumer: Any) -> dict[str, Feed]:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import logging
 import os
 import signal
+import threading
 import time
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import Any, cast
+from typing import Any, Final, cast
 
 from celery import signals
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -44,6 +46,9 @@ from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.queues.queue import Queue
 
+MAINTENANCE_SECONDS: Final = 5.0
+"""How long a process that is exiting waits for the maintenance steps that are running."""
+
 
 class CeleryMaintenanceThread(MaintenanceThread):
     """Maintains the queue, in case beat is not running, and resends triggers that failed."""
@@ -53,6 +58,7 @@ class CeleryMaintenanceThread(MaintenanceThread):
         self._queue = queue
         self._unsent = 0
         self._resend_at = 0.0
+        self._steps_lock = threading.Lock()
         # Pool processes can be short-lived, so these steps first wait for a full interval.
         for step in self.steps(("reclaim", "archive", "stop", "unlock", "finish", "measure")):
             step.due = time.monotonic() + step.interval
@@ -68,16 +74,26 @@ class CeleryMaintenanceThread(MaintenanceThread):
         for step in self.steps(["finish"]):
             replace(step, action=finish).try_run()
 
-    def threads_of_store(self) -> list[MaintenanceThread]:
+    def threads_of_store(self) -> list[CeleryMaintenanceThread]:
         threads = (consumer.maintenance for consumer in _consumers.copy().values())
         return [one for one in threads if one.guard is self.guard and one.is_alive()]
+
+    @contextmanager
+    def paused(self, deadline: float) -> Iterator[None]:
+        """Keep the store's threads from running steps. Wait for running ones until ``deadline``."""
+        with ExitStack() as stack:
+            for lock in [thread._steps_lock for thread in self.threads_of_store()]:
+                if lock.acquire(timeout=max(0.0, deadline - time.monotonic())):
+                    stack.callback(lock.release)
+            yield
 
     def tick(self) -> float:
         if self._unsent and self._resend_at <= time.monotonic():
             self._resend_at = time.monotonic() + RETRY_SECONDS
             while self._unsent and cast("TriggerSender", self._queue.dispatcher).send_next():
                 self._unsent -= 1
-        due = super().tick()
+        with self._steps_lock:
+            due = super().tick()
         return min(due, self._resend_at) if self._unsent else due
 
 
@@ -125,11 +141,16 @@ class Consumer:
         for turns in self._turns:
             turns.close()
 
-    def flush(self) -> None:
-        """Save pending outcomes and statistics."""
+    def flush(self, deadline: float = 0.0) -> None:
+        """Save pending outcomes and statistics.
+
+        A maintenance thread may have taken statistics that it has not saved yet. This waits for it
+        until the monotonic time ``deadline``.
+        """
         self.tracker.flush()
         self.call_back()
-        self.maintenance.run_now("measure")
+        with self.maintenance.paused(deadline):
+            self.maintenance.run_now("measure")
 
     def call_back(self, *, eager: bool = False) -> None:
         """Finish the batches whose last members have run in this process."""
@@ -215,8 +236,11 @@ def _start_consumed(app: Any) -> None:
 
 
 def _on_shutdown(**kwargs: object) -> None:
-    for consumer in list(_consumers.values()):
-        consumer.flush()
+    deadline = time.monotonic() + MAINTENANCE_SECONDS
+    consumers = list(_consumers.values())
+    for consumer in consumers:
+        consumer.flush(deadline)
+    for consumer in consumers:
         consumer.maintenance.withdraw_slots()
         # A process that is being replaced waits longer, because its successor may live no longer.
         replaced = is_prefork() and not is_shutting_down()
