@@ -33,3 +33,10 @@ def test_a_job_whose_lease_took_longer_than_its_limit_still_has_the_limit(open_s
         short, long = (site.enqueue("soft", "late", ["sleep", seconds]) for seconds in (0.1, 30))
         assert site.end_of("soft", short) == "completed"
         assert site.end_of("soft", long) == "SoftTimeLimitExceeded"
+
+
+def test_searching_the_source_for_loops_does_not_use_up_a_jobs_limit(open_site):
+    with open_site("sqlite", "redis", {"soft": {}}) as site:
+        site.worker("-c", "1", "--include", "tests.contrib.celery.project.searches")
+        assert site.end_of("soft", site.enqueue("soft", "first")) == "completed"
+        assert site.journal.first_words("search") == ["main"]

@@ -26,7 +26,8 @@ DRAIN = {"DRAIN_SECONDS": 600, "MAX_CONCURRENCY": 1}
 QUEUES = {
     **{name: {} for name in ("plain", "auto", "autonever", "always", "woven", "soft", "lost")},
     **{name: {} for name in ("async", "asyncauto", "asyncsoft")},
-    **dict.fromkeys(("short", "always-short", "late", "hard", "asynchard"), SHORT_LEASE),
+    **dict.fromkeys(("short", "always-short", "late", "hard"), SHORT_LEASE),
+    **dict.fromkeys(("killed", "asynckilled"), SHORT_LEASE),
     **dict.fromkeys(("policy", "never"), RETRY_ONCE),
     **dict.fromkeys(("drain", "soft-drain", "asyncsoft-drain"), DRAIN),
     "fair": {"MAX_CONCURRENCY": CONCURRENCY, "RECLAIM_INTERVAL": 3600},
@@ -405,8 +406,8 @@ class PreforkPool:
     def test_jobs_whose_process_dies_run_again(self, site):
         check(
             site,
-            ("hard", [["stubborn"], END], RECLAIMED, OK),
-            ("asynchard", [["stubborn"], END], RECLAIMED, OK),
+            ("killed", [["stubborn"], END], RECLAIMED, OK),
+            ("asynckilled", [["stubborn"], END], RECLAIMED, OK),
             ("always-short", [EXIT, END], RECLAIMED, OK),
             ("short", [["retry and exit"], END], RECLAIMED, OK),
             ("short", [KILL, END], RECLAIMED, OK),
