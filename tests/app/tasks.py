@@ -18,7 +18,7 @@ from django.db import connections
 
 from tests.races.gil import hold_the_gil
 from tests.services import has_proc
-from vtrr_django import Discard, get_queue
+from vtrr_django import Discard, JobStopped, get_queue
 
 LONGEST = 60.0
 
@@ -140,6 +140,17 @@ def deliver(self, endpoint, status=503, retry_after=None):
         if retry_after:
             self.retry(countdown=retry_after)
         raise Discard(f"{status} for /orders/15030")
+
+
+@default.task
+def send_mails(self, path):
+    """Loop until the job is stopped, and record both the start and the exception."""
+    try:
+        _record(path, os.getpid())
+        _wait_for([f"{path}.never"])
+    except JobStopped:
+        _record(path, "stopped")
+        raise
 
 
 @default.task

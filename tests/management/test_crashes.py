@@ -110,6 +110,7 @@ def test_a_crash_fails_only_the_guilty_job(site, how, processes):
     assert (failed.id, failed.error_class) == (guilty, LEASE_TIMEOUT)
     assert REASONS[how] in failed.reason
     assert how != "segfault" or "in _misbehave" in failed.traceback
+    assert ("replace --concurrency with --processes" in worker.err) == (how == "segfault")
 
 
 @pytest.mark.parametrize("how", ["kill", pytest.param("exit", marks=slow)])

@@ -86,6 +86,32 @@ def test_only_the_jobs_own_query_is_cancelled(site):
     until(lambda: not running(), "the second query to end")
 
 
+def test_python_code_is_interrupted_while_other_jobs_continue(site):
+    site.configure(RECLAIM_INTERVAL=0.25)
+    [beside] = site.good(after=[site.go])
+    job_id = tasks.send_mails.enqueue(str(site.bad_log), partition_key="bad")
+    with site.worker("--concurrency=2") as worker:
+        until(lambda: site.runs() and site.runs(site.bad_log), lambda: worker.err)
+        queue.stop(job_id, force=True)
+        until(lambda: ["stopped"] in site.runs(site.bad_log), lambda: worker.err, 30)
+        site.go.touch()
+        until(lambda: queue.find(job_id).stopped, lambda: worker.err)
+    assert (queue.find(beside).status, len(site.runs())) == ("completed", 1)
+
+
+@pytest.mark.parametrize("how", ["block", pytest.param("freeze", marks=pytest.mark.slow)])
+def test_forced_stops_do_not_make_the_tenants_other_jobs_run_alone(site, how):
+    site.configure(RECLAIM_INTERVAL=0.25)
+    with site.worker() as worker:
+        for _ in range(2):
+            job_id, _ = hang(site, worker, how)
+            queue.stop(job_id, force=True)
+            until(lambda job_id=job_id: queue.find(job_id).stopped, lambda: worker.err)
+            site.bad_log.unlink()
+        hang(site, worker, "block")
+    assert "will run alone" not in worker.err
+
+
 def test_the_only_process_keeps_its_lease_in_c_code_until_it_is_forced(site):
     site.configure(LEASE_SECONDS=60)
     with site.command() as worker:

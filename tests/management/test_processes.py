@@ -11,7 +11,7 @@ from django.core.management import CommandError
 from tests.app import tasks
 from tests.management.manage import call, call_worker, is_running, run_burst, start_worker
 from tests.management.output import numbers
-from tests.management.project import counts, occupy
+from tests.management.project import counts, install, occupy
 from tests.races.waiting import until
 from vtrr_django.models import CompletedJob, Job
 from vtrr_django.worker import WorkerError, parent, places
@@ -47,6 +47,28 @@ def test_a_second_signal_or_the_parents_death_releases_the_jobs(tmp_path, last):
         assert worker.end().status == (-last if last == signal.SIGKILL else 128 + last)
         until(lambda: not any(map(is_running, pids)), "the children to exit")
     assert counts("ready", "claimed") == [2, 0]
+
+
+def test_a_fork_exits_if_its_parent_is_killed_before_sending_the_assignment(tmp_path):
+    app = """
+        import os, pathlib, signal
+
+        def record():
+            pathlib.Path(os.environ["FOLDER"], "child").write_text(str(os.getpid()))
+
+        os.register_at_fork(
+            after_in_child=record, after_in_parent=lambda: os.kill(os.getpid(), signal.SIGKILL)
+        )
+    """
+    with call_worker("--processes=2", env=install(tmp_path, tasks=app)) as worker:
+        assert worker.end().status == -signal.SIGKILL
+    path = tmp_path / "child"
+    child = int(until(lambda: path.exists() and path.read_text(), "the child's id"))
+    try:
+        until(lambda: not is_running(child), "the child to exit", 30)
+    finally:
+        if is_running(child):
+            os.kill(child, signal.SIGKILL)
 
 
 def test_a_job_can_terminate_a_process_that_it_forked(tmp_path):

@@ -26,11 +26,12 @@ from vtrr_django.connections.pools import (
     queue_for_pools,
     return_pooled_connections,
 )
-from vtrr_django.connections.running_queries import end_queries, track_query
+from vtrr_django.connections.running_queries import cancel_query, end_queries, track_query
 from vtrr_django.db import deadlines, failover, sessions
 from vtrr_django.db.transactions import take_callbacks
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import NoHooks
+from vtrr_django.execution.interruptions import raise_if_due
 from vtrr_django.execution.threads import StoreThread
 
 MAX_KEEPING_THREADS: Final = 8
@@ -139,6 +140,10 @@ class DjangoHooks(NoHooks):
             else:
                 _refresh(connection)
 
+    def cancel_query(self, thread: int) -> None:
+        """Start to cancel the query of a job's thread, which delays its soft time limit."""
+        cancel_query(thread)
+
     def end_queries(self, thread: int) -> None:
         """Cancel the query of a job's thread for a forced stop, and refuse its later ones."""
         end_queries(thread)
@@ -173,7 +178,7 @@ def _watch_connection(connection: BaseDatabaseWrapper) -> None:
     if _thread.prepared and connection.vendor != "sqlite" and _expire_if_read_only not in wrappers:
         # execute_wrapper() removes the last one on exit.
         wrappers[:0] = _expire_if_read_only, track_query
-        deadlines.watch_health_checks(connection)
+        deadlines.watch_health_checks(connection, after_call=raise_if_due)
     if _thread.prepared:
         sessions.remember(connection.connection)
 

@@ -1,4 +1,4 @@
-"""End the queries of a job that was forced to stop.
+"""End the queries of a job that was forced to stop, or that delay its soft time limit.
 
 A server finishes a query whose client has died. It would keep its rows locked meanwhile, and could
 commit after the job's lock has been passed on.
@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from vtrr_django.db import activity, sessions
 from vtrr_django.exceptions import JobStopped
+from vtrr_django.execution.interruptions import raise_if_due
 from vtrr_django.execution.logs import logger
 
 CANCEL_SECONDS: Final = 5.0
@@ -19,13 +20,16 @@ CANCEL_SECONDS: Final = 5.0
 _running: dict[int, Any] = {}
 """The connection on which each thread is running a query."""
 
+_cancelled: dict[int, threading.Event] = {}
+"""For each thread whose query is being cancelled, an event that is set afterward."""
+
 _stopped: set[int] = set()
 
 
 def track_query(
     execute: Callable[..., Any], sql: str, params: Any, many: bool, context: dict[str, Any]
 ) -> Any:
-    """An execute wrapper that lets :func:`end_queries` find and refuse a thread's queries."""
+    """An execute wrapper that records a thread's query, and raises a time limit after it."""
     thread = threading.get_ident()
     try:
         _running[thread] = context["connection"]
@@ -34,19 +38,28 @@ def track_query(
         return execute(sql, params, many, context)
     finally:
         _running.pop(thread, None)
+        if (cancelled := _cancelled.pop(thread, None)) is not None:
+            cancelled.wait(CANCEL_SECONDS)  # A late request would cancel the next query.
+        raise_if_due()
+
+
+def cancel_query(thread: int) -> threading.Event:
+    """Start to cancel a thread's query, if any. Return an event that is set afterward."""
+    _cancelled[thread] = cancelled = threading.Event()
+    if (connection := _running.get(thread)) is None:
+        cancelled.set()
+    else:  # The job may hang because its server doesn't answer.
+        threading.Thread(target=_cancel, args=[connection, cancelled], daemon=True).start()
+    return cancelled
 
 
 def end_queries(thread: int) -> None:
     """Cancel a thread's query and refuse its later ones. The thread must run no other job."""
     _stopped.add(thread)
-    if (connection := _running.get(thread)) is not None:
-        # The job may hang because its server doesn't answer.
-        canceller = threading.Thread(target=_cancel, args=[connection], daemon=True)
-        canceller.start()
-        canceller.join(CANCEL_SECONDS)
+    cancel_query(thread).wait(CANCEL_SECONDS)
 
 
-def _cancel(connection: Any) -> None:
+def _cancel(connection: Any, cancelled: threading.Event) -> None:
     driver = connection.connection
     try:
         if connection.vendor == "postgresql":  # This also works through a pooler.
@@ -60,5 +73,7 @@ def _cancel(connection: Any) -> None:
                     logger.warning(message, connection.alias)
                 elif session in found:
                     server.cancel(session)
-    except Exception:  # noqa: BLE001 - the process must end anyway
+    except Exception:  # noqa: BLE001 - the job is interrupted anyway
         logger.warning("Could not cancel a query on database %r.", connection.alias, exc_info=True)
+    finally:
+        cancelled.set()

@@ -83,6 +83,7 @@ class ConnectionWatch(DatabaseErrorWrapper):
         own: Whether the current calls are ours, and not the project's.
         allowance: Extra seconds for the current or next call.
         candidate: A pool's connection that is being checked, before Django gets it.
+        after_call: Runs after each successful call, including those that fetch more rows.
     """
 
     def __init__(self, wrapper: Any) -> None:
@@ -90,6 +91,7 @@ class ConnectionWatch(DatabaseErrorWrapper):
         self.django = wrapper
         self.own, self.allowance = False, 0
         self.candidate: Any = None
+        self.after_call: Callable[[], None] | None = None
         self._depth = self._calls = 0
         self._is_repeatable, self._called_at = False, 0.0
         self._wait = _Silence()
@@ -127,6 +129,8 @@ class ConnectionWatch(DatabaseErrorWrapper):
                 raise NoReply(self._reason) from error
         if kind is not None:
             super().__exit__(kind, error, traceback)
+        elif self.after_call is not None:
+            self.after_call()
 
     def is_usable(self) -> bool:
         check = type(self.django).is_usable
@@ -235,10 +239,11 @@ def watch(connection: Any) -> ConnectionWatch:
     return found
 
 
-def watch_health_checks(connection: Any) -> None:
+def watch_health_checks(connection: Any, after_call: Callable[[], None] | None = None) -> None:
     """Give the health checks of a connection a deadline, so that no job gets a silent one."""
     if connection.vendor in VENDORS:
-        watch(connection)
+        found = watch(connection)
+        found.after_call = after_call or found.after_call
 
 
 @contextmanager

@@ -26,7 +26,7 @@ from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import JobStopped
-from vtrr_django.execution.interruptions import can_raise, is_entering_block
+from vtrr_django.execution.interruptions import Interruption, is_entering_block
 
 JUMPS = 10
 """Iterations of an empty loop that lets Python deliver a pending exception. One would do."""
@@ -134,7 +134,7 @@ class _CoroutineState:
 
 _threads: dict[int, _CoroutineState] = {}
 _interrupting = fork_safe_lock()
-"""Only watchdog threads take this lock, and they are never interrupted."""
+"""Only the worker's own threads take this lock, and they are never interrupted."""
 
 
 def run(function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any) -> object:
@@ -177,24 +177,25 @@ def depth() -> int:
     return 0 if thread is None else len(thread.stack)
 
 
-def interrupt(ident: int, exception: type[BaseException], outer: int = 0) -> bool:
+def interrupt(interruption: Interruption, outer: int = 0) -> bool:
     """Raise an exception in another thread, or in the coroutine that it is waiting for.
 
-    ``ident`` is the thread, and ``outer`` the number of coroutines that it was waiting for when
-    the job started. Return False if raising isn't safe now.
+    ``outer`` is the number of coroutines that the thread was waiting for when the job started.
+    Return False if raising isn't safe now.
     """
-    thread = _threads.setdefault(ident, _CoroutineState())
+    thread = _threads.setdefault(interruption.thread, _CoroutineState())
     with _interrupting:
         thread.being_interrupted = True
         try:
-            return _interrupt_coroutine(thread, exception, outer) or _raise_in(ident, exception)
+            is_cancelled = _interrupt_coroutine(thread, interruption.exception, outer)
+            return is_cancelled or _raise_in(interruption)
         finally:
             thread.being_interrupted = False
 
 
-def _raise_in(ident: int, exception: type[BaseException]) -> bool:
-    checked = None
-    argument = ctypes.py_object(exception)
+def _raise_in(interruption: Interruption) -> bool:
+    ident, checked = interruption.thread, None
+    argument = ctypes.py_object(interruption.exception)
     if pause_gc := sys.version_info < (3, 12) and gc.isenabled():
         gc.disable()  # A collection inside _current_frames() can deadlock (CPython gh-106883).
     try:
@@ -204,7 +205,7 @@ def _raise_in(ident: int, exception: type[BaseException]) -> bool:
             position = frame, frame.f_lasti
             if position == checked:
                 return bool(_set_async_exc(ident, argument))
-            if not can_raise(frame) or is_entering_block(*position):
+            if not interruption.can_raise(frame) or is_entering_block(*position):
                 break
             checked = position
         return False

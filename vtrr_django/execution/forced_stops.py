@@ -6,9 +6,14 @@ Only jobs that go on running after a stop request cost a query.
 from __future__ import annotations
 
 import math
+import threading
 import time
 from typing import Final
 
+from vtrr_django.exceptions import JobStopped
+from vtrr_django.execution import delivery
+from vtrr_django.execution.hooks import NoHooks
+from vtrr_django.execution.interruptions import Interruption
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
 
@@ -56,6 +61,20 @@ class ForcedStops:
         else:
             tracker.ending.add(lease)
             lease.forced = lease.overdue = True
-            if end_queries := getattr(tracker.hooks, "end_queries", None):
-                end_queries(lease.thread)
+            if thread := lease.thread:  # The thread will now notice "forced", and run no other job.
+                _raise_stop(lease, thread)
+                if end_queries := getattr(tracker.hooks, "end_queries", None):
+                    end_queries(thread)
             end(lease)
+
+
+def _raise_stop(lease: Lease, thread: int) -> None:
+    """Raise ``JobStopped`` in the job's code, which would otherwise run until its process ends."""
+    stop = delivery.Delivery(Interruption(thread, JobStopped), NoHooks())
+
+    def deliver() -> None:
+        while lease.thread:
+            stop.attempt()
+            time.sleep(delivery.RECHECK_SECONDS)
+
+    threading.Thread(target=deliver, name="vtrr-forced-stop", daemon=True).start()

@@ -1,4 +1,8 @@
-"""Avoid raising a soft time limit in logging or finalizers, which could swallow it or deadlock.
+"""Decide where a soft time limit or a forced stop may be raised in a job.
+
+Logging and finalizers could swallow the exception or deadlock. A database driver would leave its
+connection in the middle of a reply, and Django in the middle of starting or ending a transaction.
+A job that mostly logs or queries is rarely anywhere else, so those calls raise it themselves.
 
 If the job catches the exception, it is not raised again, so the job can clean up. If Python
 discards it and calls ``sys.unraisablehook``, it is raised again.
@@ -8,14 +12,22 @@ from __future__ import annotations
 
 import dis
 import logging
+import math
 import sys
 import threading
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
 from functools import partial
 from types import FrameType
-from typing import Any
+from typing import Any, Final
 
 from vtrr_django.domain.forks import at_fork
+
+DATABASE_SECONDS: Final = 4.0
+"""The longest wait for a database call. After that, the exception may break the connection."""
+
+_DRIVERS: Final = {"psycopg", "psycopg2", "pymysql", "MySQLdb"}
+_TRANSACTIONS: Final = {"django.db.transaction", "django.db.backends.base.base"}
 
 _SAFE_IN_LOGGING = {"debug", "info", "warning", "error", "exception", "critical", "log", "_log"}
 _SAFE_IN_LOGGING |= {"warn", "fatal", "makeRecord"}  # None of these locks or catches anything.
@@ -27,10 +39,19 @@ at_fork(after_in_child=_active.clear)
 
 
 class Interruption:
-    """A soft time limit's exception for a thread. Raisers acquire ``delivered`` to do it once."""
+    """An exception to raise in a job's thread. Raisers acquire ``delivered`` to do it once.
 
-    def __init__(self, thread: int, exception: type[BaseException]) -> None:
+    ``within`` is the time that is left until the job's hard limit. ``is_being_sent`` is set while
+    another thread may hold ``delivered``, but could still release it.
+    """
+
+    def __init__(
+        self, thread: int, exception: type[BaseException], within: float = math.inf
+    ) -> None:
         self.thread, self.exception, self.delivered = thread, exception, threading.Lock()
+        self.is_being_sent = False
+        now, seconds = time.monotonic(), min(DATABASE_SECONDS, within / 2)
+        self._cancel_at, self._waits_until = now + seconds / 4, now + seconds
         _active.add(self)
         if getattr(factory := logging.getLogRecordFactory(), "func", None) is not _create_record:
             logging.setLogRecordFactory(partial(_create_record, factory))
@@ -38,20 +59,45 @@ class Interruption:
             sys.unraisablehook = partial(_on_unraisable, sys.unraisablehook)
 
     def end(self) -> None:
-        """Stop trying to raise the soft time limit's exception, because the job has ended."""
+        """Stop trying to raise the exception, because the job has ended."""
         _active.discard(self)
 
+    def can_raise(self, frame: FrameType | None) -> bool:
+        """Return whether the thread can be interrupted at ``frame``."""
+        waits = time.monotonic() < self._waits_until and _is_in_database_call(frame)
+        return not (waits or _is_in_logging_or_finalizer(frame))
 
-def can_raise(frame: FrameType | None) -> bool:
-    """Return whether a thread at ``frame`` can be interrupted: not in logging or a finalizer."""
-    while frame is not None:
-        module, function = frame.f_globals.get("__name__"), frame.f_code.co_name
-        if function in ("__del__", "_on_unraisable") or (
-            module in ("logging", "logging.handlers") and function not in _SAFE_IN_LOGGING
-        ):
+    def claim_cancellation(self) -> bool:
+        """Return True, once, when the query that delays the exception should be cancelled."""
+        if self.delivered.locked() or time.monotonic() < self._cancel_at:
             return False
+        self._cancel_at = math.inf
+        return True
+
+
+def _calls(frame: FrameType | None) -> Iterator[tuple[str, str]]:
+    """Yield the module and function of a frame and of its callers."""
+    while frame is not None:
+        yield str(frame.f_globals.get("__name__")), frame.f_code.co_name
         frame = frame.f_back
-    return True
+
+
+def _is_in_logging_or_finalizer(frame: FrameType | None) -> bool:
+    return any(
+        function in ("__del__", "_on_unraisable")
+        or (module in ("logging", "logging.handlers") and function not in _SAFE_IN_LOGGING)
+        for module, function in _calls(frame)
+    )
+
+
+def _is_in_database_call(frame: FrameType | None) -> bool:
+    for module, function in _calls(frame):
+        if function == "run_and_clear_commit_hooks":  # on_commit() callbacks are the job's code.
+            return False
+        is_query = (module, function) == ("vtrr_django.connections.running_queries", "track_query")
+        if is_query or module in _TRANSACTIONS or module.partition(".")[0] in _DRIVERS:
+            return True
+    return False
 
 
 def is_entering_block(frame: FrameType, offset: int) -> bool:
@@ -67,11 +113,17 @@ def _own() -> list[Interruption]:
     return [one for one in _active.copy() if one.thread == threading.get_ident()]
 
 
-def _create_record(factory: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    """Create a log record, or first raise a due soft time limit, which logging would postpone."""
+def raise_if_due() -> None:
+    """Raise this thread's waiting exception, if that is safe where the caller was called."""
     for one in _own() if _active else ():
-        if can_raise(sys._getframe()) and one.delivered.acquire(blocking=False):
+        while one.is_being_sent:
+            time.sleep(0)
+        if one.can_raise(sys._getframe(2)) and one.delivered.acquire(blocking=False):
             raise one.exception
+
+
+def _create_record(factory: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    raise_if_due()
     return factory(*args, **kwargs)
 
 

@@ -63,7 +63,7 @@ class Lease:
     Attributes:
         overdue: A hard time limit or a forced stop is ending the job, so its result is discarded.
         forced: The worker has accepted a forced stop.
-        thread: The identifier of the thread that has started the job.
+        thread: The identifier of the thread that is running the job, or 0.
         lost: The store refused to renew or finish the lease.
         committing: An atomic job is about to end its own lease.
         saved: The store already has the outcome.

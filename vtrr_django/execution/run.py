@@ -14,6 +14,7 @@ from typing import Any
 
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.context.current_tenant import set_job_tenant
+from vtrr_django.domain.context.idle_loop import hide_idle_loop
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.progress import LISTENERS
@@ -95,8 +96,12 @@ class Runner:
         try:
             return self._decide(lease, runnable, context, restored)
         finally:
+            lease.thread = 0
             if lease.forced:  # Another job of this thread would end with the process.
-                threading.Event().wait()
+                try:
+                    threading.Event().wait()
+                finally:  # The stop's exception may arrive this late.
+                    threading.Event().wait()
             RESUMABLE.pop(job.token, None)
             if restored is not None:
                 restored.leave()
@@ -197,6 +202,7 @@ class Runner:
                 raise
             return None  # Ignore completes the job, so its writes must be committed.
         finally:
+            hide_idle_loop()
             if lease.steps is not None and lease.steps.keeper.refusal is not None:
                 context.pending_retry = None
                 raise lease.steps.keeper.refusal

@@ -1,8 +1,8 @@
 """Enforce soft and hard time limits on jobs that run in threads.
 
-A soft limit raises ``SoftTimeLimitExceeded`` in the job's thread between two bytecodes. It cannot
-interrupt a C call such as ``time.sleep()`` or a socket read, and it waits for log handlers and
-finalizers. A coroutine is cancelled at its next ``await`` instead.
+A soft limit raises ``SoftTimeLimitExceeded`` in the job's thread between two bytecodes. Only on the
+main thread can it interrupt a call such as ``time.sleep()`` or a socket read. It waits for log
+handlers, finalizers and queries. A coroutine is cancelled at its next ``await`` instead.
 
 A hard limit cannot stop a thread. The process has to end before the job can run again safely.
 """
@@ -19,13 +19,11 @@ from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.execution import coroutines, shared_loop
 from vtrr_django.execution.celery_exceptions import catchable
 from vtrr_django.execution.context import Runnable, TaskContext
+from vtrr_django.execution.delivery import RECHECK_SECONDS, Delivery
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.interruptions import Interruption
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.threads import MAX_SLEEP
-
-RECHECK_SECONDS = 0.01
-"""How often to check whether a soft limit that has passed still has to be delivered."""
 
 
 class Guard:
@@ -42,9 +40,9 @@ class Guard:
 
     __slots__ = (
         "_closed",
+        "_delivery",
         "_depth",
         "_exception",
-        "_interruption",
         "_lock",
         "_open",
         "_send_signal",
@@ -74,7 +72,7 @@ class Guard:
         self._depth = coroutines.depth()
         self._lock = threading.RLock()
         self._open = self._closed = False
-        self._interruption: Interruption | None = None
+        self._delivery: Delivery | None = None
 
     @property
     def due(self) -> float:
@@ -109,10 +107,10 @@ class Guard:
     def _close(self) -> None:
         with self._lock:
             self._closed = True
-        if self._interruption is not None:
+        if self._delivery is not None:
             for _ in range(coroutines.JUMPS):
                 pass
-            self._interruption.end()
+            self._delivery.interruption.end()
 
     def extend_by_stalls(self) -> None:
         """Move both limits by the time for which other jobs have blocked the shared event loop."""
@@ -130,14 +128,12 @@ class Guard:
             if self._send_signal is not None:
                 self._send_signal()
                 return
-            if self._interruption is None:
+            if self._delivery is None:
                 # The job itself may have imported Celery's class.
-                self._exception = catchable(self._exception, "SoftTimeLimitExceeded")
-                self._interruption = Interruption(self._thread, self._exception)
-            if self._interruption.delivered.acquire(blocking=False) and not coroutines.interrupt(
-                self._thread, self._exception, self._depth
-            ):
-                self._interruption.delivered.release()
+                exception = catchable(self._exception, "SoftTimeLimitExceeded")
+                interruption = Interruption(self._thread, exception, within=self.hard_at - now)
+                self._delivery = Delivery(interruption, self.lease.tracker.hooks, self._depth)
+            self._delivery.attempt()
 
     def mark_overdue(self) -> bool:
         """Mark the job as past its hard time limit. Return False if it has already finished."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import sys
 from collections.abc import (
@@ -16,6 +15,7 @@ from typing import Any, Final
 from asgiref.sync import iscoroutinefunction, sync_to_async
 
 from vtrr_django.domain.chunks import MAX_ITEMS
+from vtrr_django.domain.context.idle_loop import hide_idle_loop, is_async_code
 from vtrr_django.domain.values import check_integer, check_task_name
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.steps.exits import caller_of
@@ -34,12 +34,9 @@ RESUMABLE: Final[dict[str, Callable[[], Steps]]] = {}
 def _steps_of(token: str) -> Steps:
     if (opener := RESUMABLE.get(token)) is None:
         return Steps(Keeper(), JobScope({}, sys.maxsize))
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        pass
-    else:
+    if is_async_code():
         raise ValidationError("step", "Async code must use astep(), aiterate() and astate().")
+    hide_idle_loop()
     return opener()
 
 
@@ -61,7 +58,11 @@ class Call:
         step = Step(steps, name, function, [*args, *kwargs.values()], caller_of(self._frame))
         try:
             if step.begin():
-                step.finish(function(*args, **kwargs))
+                try:
+                    value = function(*args, **kwargs)
+                finally:
+                    hide_idle_loop()
+                step.finish(value)
             return step.result()
         except BaseException as error:
             step.fail(error)

@@ -40,6 +40,7 @@ class Assignment:
         on_hold: The process leases no jobs until it receives "begin".
         may_drain: The parent accepts "draining", which reports that the process needs replacing.
         may_pause: The parent accepts "suspect", a request to isolate a job with expired leases.
+        may_excuse: The parent accepts "excused", which reports that a stuck job was forced to stop.
         exclusive: ``job`` waits until the worker's other jobs have ended.
     """
 
@@ -52,6 +53,7 @@ class Assignment:
     on_hold: bool = False
     may_drain: bool = False
     may_pause: bool = False
+    may_excuse: bool = False
     exclusive: bool = False
 
 

@@ -33,6 +33,7 @@ from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.celery_bases import log_skipped_bases
 from vtrr_django.worker.channel import Assignment, Channel, Death
 from vtrr_django.worker.ledger import Ledger
+from vtrr_django.worker.main_thread import MainThread
 from vtrr_django.worker.process import (
     SIGNALS,
     die_with_parent,
@@ -81,6 +82,7 @@ class ParentLink:
         self._handed_over = 0
         self.is_paused = False
         self._hold_ended = threading.Event()
+        self._main_thread: MainThread | None = None
         self.ledger = Ledger(threads, ledger)
         self.suspects: frozenset[str | int] = frozenset()
         self._unread: list[tuple[Any, ...]] = []
@@ -113,7 +115,14 @@ class ParentLink:
         self._handle([*self._unread, *self._receive(0.0)])
         threading.Thread(target=self._listen, name="vtrr-parent", daemon=True).start()
         _wait_for_recoveries()  # A reclaim would count a timeout for every job.
-        summary = worker.run()
+        if worker.concurrency == 1:
+            self._main_thread = MainThread()
+            self._main_thread.serve(self._supervise)
+        else:
+            self._supervise()
+
+    def _supervise(self) -> None:
+        summary, assignment = self._worker.run(), self.assignment
         _wait_for_recoveries()
         abandoned = bool(summary.stuck or summary.aborted)
         self._send("counts", self._counts())
@@ -130,9 +139,17 @@ class ParentLink:
         self._send("ready", min(tracker.config.lease_seconds for tracker in trackers))
         if self.assignment.on_hold or self.assignment.exclusive:
             self._hold_ended.wait()
-        return _RecordingRunner(self, watchdog)
+        return _RecordingRunner(self, watchdog, self._main_thread)
+
+    def run_executor(self, work: Callable[[], None]) -> None:
+        if self._main_thread is None:
+            work()
+        else:
+            self._main_thread.run_executor(work)
 
     def on_overdue(self, lease: Lease) -> None:
+        if lease.forced and self.assignment.may_excuse:
+            self._send("excused", lease.job.token)
         self._send("stuck", lease.job.token)
 
     def check_memory(self) -> None:
@@ -261,14 +278,18 @@ def _wait_for_recoveries() -> None:
 class _RecordingRunner(Runner):
     """Runs jobs, and records each start, deadline and end in memory shared with the parent."""
 
-    def __init__(self, link: ParentLink, watchdog: Watchdog) -> None:
+    def __init__(
+        self, link: ParentLink, watchdog: Watchdog, main_thread: MainThread | None
+    ) -> None:
         super().__init__(watchdog)
-        self._link, self._ledger = link, link.ledger
+        self._link, self._ledger, self._main_thread = link, link.ledger, main_thread
         self._slots: dict[int, tuple[int, int, Callable[..., None]]] = {}
 
     def run(self, lease: Lease) -> None:
         slot, thread, run = self._slots.get(threading.get_ident()) or self._new_slot()
         self._ledger.start(slot, thread, lease)
+        if self._main_thread is not None:
+            self._main_thread.before_job()
         try:
             run(self, lease)
         finally:
@@ -284,11 +305,13 @@ class _RecordingRunner(Runner):
             return self._slots.setdefault(threading.get_ident(), found)
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
-        if not runnable.time_limit:
-            return super().call_with_limits(lease, runnable, context)
-        slot = self._slots[threading.get_ident()][0]
-        self._ledger.times[slot] = time.monotonic() + runnable.time_limit
+        slot, limit = self._slots[threading.get_ident()][0], runnable.time_limit
+        if limit:
+            self._ledger.times[slot] = time.monotonic() + limit
         try:
             return super().call_with_limits(lease, runnable, context)
         finally:
-            self._ledger.times[slot] = 0.0
+            if limit:
+                self._ledger.times[slot] = 0.0
+            if self._main_thread is not None:
+                self._main_thread.after_job()

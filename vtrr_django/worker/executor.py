@@ -43,6 +43,7 @@ class WatchingParent(Protocol):
     is_paused: bool
 
     def start(self, trackers: Sequence[LeaseTracker], watchdog: Watchdog) -> Runner: ...
+    def run_executor(self, work: Callable[[], None]) -> None: ...
     def is_suspect(self, job: LeasedJob, config: QueueConfig) -> bool: ...
     def hand_over(self, lease: Lease) -> bool: ...
     def on_overdue(self, lease: Lease) -> None: ...
@@ -101,6 +102,12 @@ class Executor(threading.Thread):
         self.busy_since = math.inf
 
     def run(self) -> None:
+        if self._parent is None:
+            self._work()
+        else:
+            self._parent.run_executor(self._work)
+
+    def _work(self) -> None:
         failure: BaseException | None = None
         try:
             while (turn := self._fetcher.next_turn(self._state)) is not None:

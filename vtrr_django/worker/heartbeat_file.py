@@ -83,17 +83,30 @@ class HeartbeatFile:
             logger.info("The worker is responding again.", extra=extra)
 
     def _write(self) -> None:
-        temporary = f"{self.path}.new"
-        # Don't follow a symbolic link that another user may have created. Windows has no such flag.
-        flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | getattr(os, "O_NOFOLLOW", 0)
-        with open(os.open(temporary, flags, 0o644), "w", encoding="utf-8") as file:
-            file.write(f"{time.time():.0f} {self._worker_id}\n")
-        os.replace(temporary, self.path)
+        _write(self.path, self._worker_id, temporary=f"{self.path}.new")
         self._due = time.monotonic() + WRITE_INTERVAL
 
     def remove(self) -> None:
         with contextlib.suppress(OSError):
             self.path.unlink()
+
+
+def refresh(name: str) -> None:
+    """Update another process's file if that is overdue. The process itself logs any errors."""
+    path = Path(os.path.realpath(name))
+    with contextlib.suppress(OSError):
+        if time.time() > path.stat().st_mtime + WRITE_INTERVAL:
+            worker_id = path.read_text("utf-8").rstrip("\n").partition(" ")[2]
+            # The process may be frozen in the middle of its own update.
+            _write(path, worker_id, temporary=f"{path}.refreshed")
+
+
+def _write(path: Path, worker_id: str, *, temporary: str) -> None:
+    # Don't follow a symbolic link that another user may have created. Windows has no such flag.
+    flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | getattr(os, "O_NOFOLLOW", 0)
+    with open(os.open(temporary, flags, 0o644), "w", encoding="utf-8") as file:
+        file.write(f"{time.time():.0f} {worker_id}\n")
+    os.replace(temporary, path)
 
 
 def find_problem(threads: Iterable[MonitoredThread], now: float) -> str:

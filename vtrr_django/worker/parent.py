@@ -27,6 +27,7 @@ from vtrr_django.worker.exits import Exit, Verdict
 from vtrr_django.worker.frozen import FrozenProcesses
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.isolation import Isolation
+from vtrr_django.worker.ledger import Running
 from vtrr_django.worker.places import CRASHING, MAX_CRASHES, Place
 from vtrr_django.worker.signals import Signals
 from vtrr_django.worker.watched import Launch, WatchedProcess, describe_exit
@@ -115,9 +116,10 @@ class Parent:
                 process.signal(number)
 
     def _stop(self) -> None:
+        """Stop the processes. Those that are ready get a message, as a job could see a signal."""
         self._stopping = True
         for process in list(self._processes.values()):
-            if not process.assignment.stopped:
+            if not (process.ready or process.assignment.stopped):
                 process.signal(signal.SIGTERM)
 
     def _step(self) -> bool:
@@ -128,6 +130,7 @@ class Parent:
         self._reap()
         for place in self._places:
             self._fill(place)
+            place.keep_heartbeat(self._options.heartbeat_file)
         will_start = any(place.start_at < math.inf for place in self._places)
         self._end_hold()
         self._isolation.update(self._processes.values())
@@ -145,12 +148,14 @@ class Parent:
     def _wait(self) -> None:
         channels = [process.channel for process in self._processes.values()]
         poller = select.poll()
+        poller.register(self._signals.wakeups, select.POLLIN)
         for channel in channels:
             if not channel.closed:
                 writable = select.POLLOUT if channel.unsent else 0
                 poller.register(channel.socket, select.POLLIN | writable)
         exiting = any(channel.closed for channel in channels)
         poller.poll(1000 * CHECK_INTERVAL / (20 if exiting else 1))
+        self._signals.clear_wakeups()
 
     def _start(self, **details: Any) -> WatchedProcess | None:
         assignment = Assignment(
@@ -158,6 +163,7 @@ class Parent:
             is_only=len(self._places) == 1,
             may_drain=True,
             may_pause=True,
+            may_excuse=True,
         )
         try:
             process = WatchedProcess(assignment, self._options.concurrency, self._launch)
@@ -245,10 +251,17 @@ class Parent:
     def _on_recovered(self, process: WatchedProcess, prefix: str) -> None:
         process.deaths = [death for death in process.deaths if death.prefix != prefix]
 
+    def _on_excused(self, process: WatchedProcess, token: str) -> None:
+        process.excused.add(token)
+
+    def _blame(self, process: WatchedProcess, jobs: list[Running]) -> None:
+        """Record that one of ``jobs`` has ended its process, unless a forced stop explains that."""
+        if not any(job.token in process.excused for job in jobs):
+            self._suspects.crashed([(job.job_id, job.group) for job in jobs], time.monotonic())
+
     def _on_stuck(self, process: WatchedProcess, token: str) -> None:
         process.stuck.add(token)
-        stuck = [(job.job_id, job.group) for job in process.ledger.running() if job.token == token]
-        self._suspects.crashed(stuck, time.monotonic())
+        self._blame(process, [job for job in process.ledger.running() if job.token == token])
         if place := self._vacate(process):
             place.start_at = 0.0
             ending = [one for one in self._processes.values() if one.stuck and not one.alone]
@@ -259,6 +272,7 @@ class Parent:
         for other in self._processes.values():
             if other.assignment.prefix == prefix:
                 other.forced.update(tokens)
+                other.excused.update(tokens)
 
     def _on_draining(self, process: WatchedProcess) -> None:
         if not self._has_room_to_drain():
@@ -348,7 +362,7 @@ class Parent:
             return
         process.kill_group()
         death, suspects = process.post_mortem(status, stopped=self._signals.caused(status))
-        self._suspects.crashed([(job.job_id, job.group) for job in suspects], time.monotonic())
+        self._blame(process, suspects)
         if death.interrupted:
             self._revisit_at = self._revisit_at or 0.0
         if (process.ready or process.alone) and (process.stuck or not process.done):

@@ -8,6 +8,7 @@ import os
 import time
 from dataclasses import dataclass
 
+from vtrr_django.worker.heartbeat_file import refresh
 from vtrr_django.worker.watched import WatchedProcess
 
 MIN_RESTART_INTERVAL = 1.0
@@ -49,6 +50,12 @@ class Place:
         self.crashes = self.crashes + 1 if self.is_young else 1
         if self.crashes < MAX_CRASHES or not burst:
             self.start_at = self.started_at + MIN_RESTART_INTERVAL
+
+    def keep_heartbeat(self, heartbeat_file: str | None) -> None:
+        """Update the process's file while a job holds the GIL, which is no sign of a fault."""
+        process = self.process
+        if heartbeat_file and process and process.is_frozen and process.ledger.running():
+            refresh(f"{heartbeat_file}.{self.number}" if self.number else heartbeat_file)
 
     def problem(self, heartbeat_file: str | None) -> str:
         """Return why this place is unhealthy, which stops the heartbeat file, or else ""."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import math
+import os
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -29,7 +30,10 @@ at_fork(after_in_child=_restore_project_handlers)
 
 
 class Signals:
-    """Calls ``stop`` on SIGTERM or SIGINT, and ``forward`` on signals a project may handle."""
+    """Calls ``stop`` on SIGTERM or SIGINT, and ``forward`` on signals a project may handle.
+
+    Python repeats a wait that a signal has interrupted. To end one, also poll ``wakeups``.
+    """
 
     def __init__(
         self, stop: Callable[[], None], forward: Callable[[int], None], timeout: float | None
@@ -52,6 +56,9 @@ class Signals:
 
     @contextlib.contextmanager
     def handled(self) -> Iterator[None]:
+        self.wakeups, self._waker = os.pipe()
+        for file in (self.wakeups, self._waker):
+            os.set_blocking(file, False)
         restore = handle_signals(self._on_stop)
         for number in (signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2):
             # Skip those that are ignored, as under nohup, or handled in C, as by faulthandler.
@@ -63,9 +70,16 @@ class Signals:
         finally:
             _restore_project_handlers()
             restore()
+            os.close(self.wakeups)
+            os.close(self._waker)
+
+    def clear_wakeups(self) -> None:
+        with contextlib.suppress(BlockingIOError):
+            os.read(self.wakeups, 1024)
 
     def _on_stop(self, number: int) -> None:
         self.received.append(number)
+        os.write(self._waker, b".")
         if len(self.received) == 1:
             self._abort_at = time.monotonic() + self._timeout
             self._stop()

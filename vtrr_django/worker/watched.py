@@ -33,6 +33,16 @@ EXIT_SECONDS = 2.0
 SLOT_FRAME = "vtrr_slot_"
 """The prefix of a frame name in each job's stack. The thread's ledger slot follows it."""
 
+_CRASH_SIGNALS = {
+    number
+    for number in signal.Signals
+    if number.name in ("SIGSEGV", "SIGABRT", "SIGBUS", "SIGILL", "SIGTRAP", "SIGFPE")
+}
+_THREADS_HINT = (
+    " It ran jobs in several threads. If they use a library that is not thread-safe, as many for "
+    "PDFs and images aren't, replace --concurrency with --processes."
+)
+
 Launch = Callable[[int, int], NoReturn]
 """Runs in a forked process, with the file descriptors of its channel and its ledger."""
 
@@ -51,6 +61,7 @@ class WatchedProcess:
         lease_seconds: The shortest lease of its queues.
         stuck: The tokens of jobs that it has reported as past their hard time limit.
         forced: The tokens of jobs whose forced stop another process has noticed for it.
+        excused: The tokens of all its jobs that were forced to stop, which isn't a crash.
         deaths: The dead processes whose leases it was asked to end, until it confirms that.
         alone: The id and ``group_of()`` hash of the job that it runs alone.
     """
@@ -66,6 +77,7 @@ class WatchedProcess:
         self.counts: dict[str, int] = {}
         self.stuck: set[str] = set()
         self.forced: set[str] = set()
+        self.excused: set[str] = set()
         self.deaths: list[Death] = []
         self.alone: tuple[str, int] | None = None
         self.suspects: frozenset[str | int] = frozenset()
@@ -82,6 +94,7 @@ class WatchedProcess:
             if not self.pid:
                 try:
                     os.setsid()
+                    ours.close()  # Otherwise, its channel would stay open after the parent's death.
                     launch(theirs.detach(), self.ledger.file)
                 finally:
                     os._exit(1)
@@ -182,6 +195,8 @@ class WatchedProcess:
             message = f"Worker process {self.pid} did not respond after a job's {event}."
         elif slot := re.search(rf" in {SLOT_FRAME}(\d+)$", traceback, re.MULTILINE):
             suspects = [job for job in running if job.slot == int(slot[1])]
+        if self._is_shared and running and -status in _CRASH_SIGNALS:
+            message += _THREADS_HINT
         interrupted = {job.token: reason if len(running) == 1 else "" for job in running}
         interrupted |= dict.fromkeys(self.stuck, overdue.format("stopped"))
         message = f"{message}\n{traceback}".strip() if self.ready else ""

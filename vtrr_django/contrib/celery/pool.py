@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import faulthandler
+import math
 import mmap
 import os
 import signal
@@ -23,11 +24,13 @@ from celery import signals
 from kombu.utils.compat import detect_environment
 
 from vtrr_django import exceptions
+from vtrr_django.connections.running_queries import cancel_query
 from vtrr_django.contrib.celery.internals import current_app
 from vtrr_django.domain.forks import anonymous_file
 from vtrr_django.execution import coroutines
-from vtrr_django.execution.interruptions import Interruption, can_raise
-from vtrr_django.execution.time_limits import RECHECK_SECONDS
+from vtrr_django.execution.context import Runnable
+from vtrr_django.execution.delivery import RECHECK_SECONDS
+from vtrr_django.execution.interruptions import Interruption
 
 BACKSTOP_SECONDS: Final = 2.0
 """How long the watchdog has to enforce a hard time limit, before the process exits without it."""
@@ -120,15 +123,17 @@ def is_green() -> bool:
 class _Repeater(threading.Thread):
     """Repeats the signal while the exception is undelivered. Only a signal ends a blocking call."""
 
-    def __init__(self) -> None:
+    def __init__(self, within: float) -> None:
         super().__init__(name="vtrr-soft-limit", daemon=True)
-        self.interruption = Interruption(threading.get_ident(), SoftTimeLimitExceeded)
+        self.interruption = Interruption(threading.get_ident(), SoftTimeLimitExceeded, within)
         self._stopping = threading.Event()
 
     def run(self) -> None:
         while not self._stopping.wait(RECHECK_SECONDS):
             if not self.interruption.delivered.locked():
                 signal.pthread_kill(self.interruption.thread, signal.SIGUSR1)
+            if self.interruption.claim_cancellation():
+                cancel_query(self.interruption.thread)
 
     def stop(self) -> None:
         """Wait for the thread to exit, so that no signal reaches the next task."""
@@ -144,7 +149,7 @@ class SoftLimit:
     """Handles Celery's soft time limit signal, and ignores it between the jobs of a trigger.
 
     An exception while an outcome is being saved would leave the job in an unknown state. Unlike
-    Celery's handler, this one also interrupts coroutines, and it avoids logging and finalizers.
+    Celery's handler, this one also interrupts coroutines, and it waits for a safe place.
 
     Attributes:
         missed: Whether a signal has been ignored during this trigger.
@@ -154,6 +159,7 @@ class SoftLimit:
         self.missed = False
         self._in_trigger = False
         self._open = False
+        self._within = math.inf
         self._repeater: _Repeater | None = None
 
     def install(self) -> None:
@@ -175,8 +181,9 @@ class SoftLimit:
         self.close()  # The exception may have interrupted the job's own call.
         self._in_trigger, self._open, self._repeater = previous
 
-    def open(self) -> None:
+    def open(self, runnable: Runnable) -> None:
         """Allow the signal while a job runs."""
+        self._within = (runnable.time_limit or math.inf) - (runnable.soft_time_limit or 0.0)
         self._open = True
 
     def close(self) -> None:
@@ -203,11 +210,11 @@ class SoftLimit:
         self._open = False  # A repeated signal must not interrupt this handler.
         try:
             if self._repeater is None:
-                repeater = _Repeater()
+                repeater = _Repeater(self._within)
                 repeater.start()
                 self._repeater = repeater
-            delivered = self._repeater.interruption.delivered
-            return can_raise(frame) and delivered.acquire(blocking=False)
+            interruption = self._repeater.interruption
+            return interruption.can_raise(frame) and interruption.delivered.acquire(blocking=False)
         finally:
             self._open = True
 

@@ -105,7 +105,7 @@ class _SignalledRunnable(CeleryRunnable):
     """Accepts the soft limit's signal only while the watchdog's own code is not running."""
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
-        soft_limit.open()
+        soft_limit.open(self)
         try:
             return super().run(context, job)
         finally:
@@ -177,7 +177,7 @@ class CeleryRunner(Runner):
         if self._watchdog is None or not (runnable.soft_time_limit or runnable.time_limit):
             return runnable.run(context, lease.job)
         if is_prefork() and not lease.tracker.config.options.get("DRAIN_SECONDS"):
-            soft_limit.open()
+            soft_limit.open(runnable)
             try:
                 if not soft_limit.missed:
                     return runnable.run(context, lease.job)

@@ -1,0 +1,124 @@
+"""Jobs that use Playwright's sync API, which leaves an event loop registered in their thread."""
+
+import shutil
+
+import pytest
+
+from tests.management.manage import run_burst
+from tests.management.project import enqueue, install
+from vtrr_django.models import CompletedJob, RuntimeAverage
+
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.documents,
+    pytest.mark.usefixtures("transactional_db"),
+]
+
+TASKS = """
+    import functools, os, pathlib
+    from django.db import transaction
+    from playwright.sync_api import sync_playwright
+    from vtrr_django import SoftTimeLimitExceeded
+    from vtrr_django.models import Job, RuntimeAverage
+
+    queue, folder = get_queue(), pathlib.Path(os.environ["FOLDER"])
+
+    def log(*values):
+        with (folder / "log").open("a") as file:
+            print(*values, file=file)
+
+    def new_page(playwright):
+        return playwright.chromium.launch(executable_path=os.environ["CHROMIUM"]).new_page()
+
+    @functools.cache
+    def kept_page():
+        return new_page(sync_playwright().start())
+
+    @queue.task
+    def render(self):
+        log("render", Job.objects.exists(), kept_page().pdf()[:4].decode())
+
+    @queue.task(atomic=True)
+    def listen(self):
+        with kept_page().expect_console_message() as message:
+            kept_page().evaluate("console.log('heard')")
+        log(message.value.text)
+
+    @queue.task
+    def query(self):
+        log("query", Job.objects.exists())
+
+    @queue.task
+    async def query_async(self):
+        log("async", await Job.objects.aexists())
+
+    @queue.task
+    def render_in_transaction(self):
+        with transaction.atomic():
+            kept_page().pdf()
+            log("transaction", transaction.get_connection().in_atomic_block)
+
+    @queue.task(max_retries=1)
+    def steps(self):
+        def add(page, number):
+            log("add", number)
+            return page.evaluate(f"{number} + 1")
+
+        with sync_playwright() as playwright:
+            page = new_page(playwright)
+            for row in self.iterate("rows", RuntimeAverage.objects.filter(queue="rows")):
+                row.seconds = self.step("add", add, page, row.seconds)
+                self.step("save", row.save)
+                if row.seconds == 21 and not self.request.retries:
+                    self.retry(countdown=0)
+                page.pdf()
+
+    @queue.task(soft_time_limit=1)
+    def hang(self):
+        try:
+            kept_page().evaluate("new Promise(() => {})")
+        except SoftTimeLimitExceeded:
+            log("limit")
+"""
+
+
+@pytest.fixture
+def run_jobs(tmp_path):
+    chromium = shutil.which("chromium") or pytest.skip("Chromium is not installed.")
+
+    def run(*names, options=(), **env):
+        for name in names:
+            enqueue(name)
+        env |= install(tmp_path, tasks=TASKS) | {"CHROMIUM": chromium}
+        ended = run_burst(tmp_path, *options, env=env)
+        assert (ended.status, CompletedJob.objects.count()) == (0, len(names)), ended.err
+        return (tmp_path / "log").read_text().splitlines()
+
+    return run
+
+
+@pytest.mark.parametrize("options", [(), ("--single-process",)])
+def test_a_kept_browser_does_not_affect_other_jobs(run_jobs, options):
+    lines = run_jobs("render", "query", "listen", "query_async", "render", options=options)
+    assert lines == ["render True %PDF", "query True", "heard", "async True", "render True %PDF"]
+
+
+def test_a_project_that_allows_unsafe_queries_keeps_its_transactions(run_jobs):
+    lines = run_jobs("render", "render_in_transaction", DJANGO_ALLOW_ASYNC_UNSAFE="1")
+    assert lines == ["render True %PDF", "transaction True"]
+
+
+def test_steps_and_loops_work_beside_a_browser(run_jobs):
+    for seconds in (10, 20, 30):
+        RuntimeAverage.objects.create(queue="rows", partition_key=str(seconds), seconds=seconds)
+    assert run_jobs("steps") == ["add 10.0", "add 20.0", "add 30.0"]
+    rows = RuntimeAverage.objects.filter(queue="rows")
+    assert sorted(row.seconds for row in rows) == [11, 21, 31]
+
+
+def test_a_kept_browser_survives_a_soft_limit(run_jobs):
+    assert run_jobs("render", "hang", "query", "render")[1:] == [
+        "limit",
+        "query True",
+        "render True %PDF",
+    ]

@@ -1,0 +1,104 @@
+"""Run the jobs of a process with one slot on its main thread.
+
+Only that thread can handle signals, so only there can a soft time limit end a blocking call, or a
+library use ``signal.alarm()``. The worker's supervisor moves to another thread.
+"""
+
+from __future__ import annotations
+
+import decimal
+import os
+import signal
+import threading
+from _signal import getsignal  # type: ignore[import-not-found]  # The public one is far slower.
+from collections.abc import Callable
+from contextvars import Context
+from queue import SimpleQueue
+from typing import Any, Final
+
+from vtrr_django.execution.logs import logger
+from vtrr_django.execution.wakeups import WAKE_SIGNAL, on_wake_signal
+from vtrr_django.worker.process import SIGNALS, exit_hard
+
+_PYTHONS_DECIMALS: Final = decimal.Context(
+    prec=28,
+    rounding=decimal.ROUND_HALF_EVEN,
+    Emin=-999999,
+    Emax=999999,
+    capitals=1,
+    clamp=0,
+    flags=[],
+    traps=[decimal.InvalidOperation, decimal.DivisionByZero, decimal.Overflow],
+)
+
+
+class MainThread:
+    """Lends the main thread to an executor, and keeps each job's changes from reaching the next.
+
+    Create it on that thread, after the worker has installed its signal handlers.
+    """
+
+    def __init__(self) -> None:
+        signal.signal(WAKE_SIGNAL, on_wake_signal)
+        self._handlers = [(number, getsignal(number)) for number in (*SIGNALS, WAKE_SIGNAL)]
+        self._project_has_alarm = any(signal.getitimer(signal.ITIMER_REAL))
+        self._decimals = _projects_decimal_context()
+        self._calls: SimpleQueue[Callable[[], None] | BaseException | None] = SimpleQueue()
+        self._is_idle = threading.Event()
+        self._is_idle.set()
+
+    def serve(self, supervise: Callable[[], None]) -> None:
+        """Call ``supervise`` in a new thread, and run its executor here until it has returned."""
+        # A daemon, so that a signal handler's sys.exit() isn't ignored.
+        name = "vtrr-supervisor"
+        threading.Thread(target=self._supervise, args=[supervise], name=name, daemon=True).start()
+        while (call := self._calls.get()) is not None:
+            if isinstance(call, BaseException):
+                raise call
+            self._run(call)
+
+    def _supervise(self, supervise: Callable[[], None]) -> None:
+        try:
+            supervise()
+        except BaseException as error:  # noqa: BLE001 - the main thread raises it
+            if not self._is_idle.is_set():  # Its job must not continue without a lease.
+                logger.exception("Worker process %s raised an exception.", os.getpid())
+                exit_hard(1)
+            self._calls.put(error)
+        else:
+            self._calls.put(None)
+
+    def run_executor(self, work: Callable[[], None]) -> None:
+        """Have the main thread call ``work``, and wait for that."""
+        self._is_idle.clear()
+        self._calls.put(work)
+        self._is_idle.wait()
+
+    def _run(self, work: Callable[[], None]) -> None:
+        # New threads copy this flag. As in other workers, a job's must not delay the exit.
+        thread: Any = threading.current_thread()
+        was_daemon, thread._daemonic = thread.daemon, True
+        try:
+            Context().run(work)  # Jobs could change the values of the project's context variables.
+        finally:
+            thread._daemonic = was_daemon
+            self._is_idle.set()
+
+    def before_job(self) -> None:
+        if self._decimals is not None:
+            decimal.setcontext(self._decimals.copy())
+
+    def after_job(self) -> None:
+        """Cancel the job's alarm, and restore our handlers. Those of other signals remain."""
+        if not self._project_has_alarm:
+            signal.alarm(0)
+        for number, handler in self._handlers:
+            if getsignal(number) is not handler:
+                signal.signal(number, handler)
+
+
+def _projects_decimal_context() -> decimal.Context | None:
+    """Return this thread's context if it was changed. Otherwise, ``DefaultContext`` applies."""
+    context = decimal.getcontext().copy()
+    context.clear_flags()
+    return None if repr(context) == repr(_PYTHONS_DECIMALS) else context
