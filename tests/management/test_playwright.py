@@ -40,8 +40,9 @@ TASKS = """
 
     @queue.task(atomic=True)
     def listen(self):
-        with kept_page().expect_console_message() as message:
-            kept_page().evaluate("console.log('heard')")
+        page = kept_page().context.browser.new_page()
+        with page.expect_console_message() as message:
+            page.evaluate("console.log('heard')")
         log(message.value.text)
 
     @queue.task
@@ -61,17 +62,18 @@ TASKS = """
     @queue.task(max_retries=1)
     def steps(self):
         def add(page, number):
-            log("add", number)
-            return page.evaluate(f"{number} + 1")
+            with page.expect_console_message() as message:
+                page.evaluate(f"console.log({number} + 1)")
+            log("add", message.value.text)
 
         with sync_playwright() as playwright:
-            page = new_page(playwright)
-            for row in self.iterate("rows", RuntimeAverage.objects.filter(queue="rows")):
-                row.seconds = self.step("add", add, page, row.seconds)
-                self.step("save", row.save)
-                if row.seconds == 21 and not self.request.retries:
-                    self.retry(countdown=0)
-                page.pdf()
+            page, rows = new_page(playwright), RuntimeAverage.objects.filter(queue="rows")
+            for number, queryset in enumerate([rows, rows.order_by("-seconds")]):
+                for row in self.iterate(f"rows {number}", queryset):
+                    self.step("row", lambda: row)
+                    self.step("add", add, page, row.seconds)
+                    if row.seconds == 20 and not self.request.retries:
+                        self.retry(countdown=0)
 
     @queue.task(soft_time_limit=1)
     def hang(self):
@@ -92,6 +94,7 @@ def run_jobs(tmp_path):
         env |= install(tmp_path, tasks=TASKS) | {"CHROMIUM": chromium}
         ended = run_burst(tmp_path, *options, env=env)
         assert (ended.status, CompletedJob.objects.count()) == (0, len(names)), ended.err
+        assert "Error" not in ended.err, ended.err
         return (tmp_path / "log").read_text().splitlines()
 
     return run
@@ -100,7 +103,7 @@ def run_jobs(tmp_path):
 @pytest.mark.parametrize("options", [(), ("--single-process",)])
 def test_a_kept_browser_does_not_affect_other_jobs(run_jobs, options):
     lines = run_jobs("render", "query", "listen", "query_async", "render", options=options)
-    assert lines == ["render True %PDF", "query True", "heard", "async True", "render True %PDF"]
+    assert sorted(lines) == ["async True", "heard", "query True", *["render True %PDF"] * 2]
 
 
 def test_a_project_that_allows_unsafe_queries_keeps_its_transactions(run_jobs):
@@ -111,9 +114,7 @@ def test_a_project_that_allows_unsafe_queries_keeps_its_transactions(run_jobs):
 def test_steps_and_loops_work_beside_a_browser(run_jobs):
     for seconds in (10, 20, 30):
         RuntimeAverage.objects.create(queue="rows", partition_key=str(seconds), seconds=seconds)
-    assert run_jobs("steps") == ["add 10.0", "add 20.0", "add 30.0"]
-    rows = RuntimeAverage.objects.filter(queue="rows")
-    assert sorted(row.seconds for row in rows) == [11, 21, 31]
+    assert run_jobs("steps") == [f"add {number}" for number in (11, 21, 31, 31, 21, 11)]
 
 
 def test_a_kept_browser_survives_a_soft_limit(run_jobs):

@@ -11,6 +11,7 @@ from typing import Any, Final, NoReturn, TypeVar
 from vtrr_django.db.transactions import after_commit, open_transactions
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import CURRENT_JOB
+from vtrr_django.domain.context.idle_loop import without_idle_loop
 from vtrr_django.domain.job.progress import Values
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.exceptions import JobStopped, JobYielded, StoreUnavailable, ValidationError
@@ -93,7 +94,7 @@ class Slice(Keeper):
         """Call a function outside the job's transactions and ``TENANT_SCOPE``."""
         if self._monitor.enabled:
             return self._monitor.call(function)
-        with self._slices.store.outside_scope():
+        with without_idle_loop(), self._slices.store.outside_scope():
             return function()
 
     def _call_patiently(self, function: Callable[[], T]) -> T:

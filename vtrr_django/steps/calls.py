@@ -15,7 +15,7 @@ from typing import Any, Final
 from asgiref.sync import iscoroutinefunction, sync_to_async
 
 from vtrr_django.domain.chunks import MAX_ITEMS
-from vtrr_django.domain.context.idle_loop import hide_idle_loop, is_async_code
+from vtrr_django.domain.context.idle_loop import is_async_code
 from vtrr_django.domain.values import check_integer, check_task_name
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.steps.exits import caller_of
@@ -36,7 +36,6 @@ def _steps_of(token: str) -> Steps:
         return Steps(Keeper(), JobScope({}, sys.maxsize))
     if is_async_code():
         raise ValidationError("step", "Async code must use astep(), aiterate() and astate().")
-    hide_idle_loop()
     return opener()
 
 
@@ -58,11 +57,7 @@ class Call:
         step = Step(steps, name, function, [*args, *kwargs.values()], caller_of(self._frame))
         try:
             if step.begin():
-                try:
-                    value = function(*args, **kwargs)
-                finally:
-                    hide_idle_loop()
-                step.finish(value)
+                step.finish(function(*args, **kwargs))
             return step.result()
         except BaseException as error:
             step.fail(error)

@@ -17,6 +17,7 @@ from django.apps import apps
 from django.db.models import Model, prefetch_related_objects
 from django.db.models.fields.files import FieldFile
 
+from vtrr_django.domain.context.idle_loop import without_idle_loop
 from vtrr_django.domain.payloads.sizes import MAX_DEPTH
 from vtrr_django.steps.codec import CODEC, Unsupported
 from vtrr_django.steps.records import refuse
@@ -69,6 +70,7 @@ def dump_instances(name: str, result: object) -> tuple[object, str]:
     return keys, CODEC.dump([list(astuple(one)) for one in places]) if places else ""
 
 
+@without_idle_loop()
 def load_instances(result: Any, text: str) -> Any:
     """Put the model instances that ``text`` describes back into a step's saved result."""
     places = [_InstanceLocation(*one) for one in CODEC.load(text)]

@@ -13,7 +13,6 @@ from typing import Any, Self
 
 from asgiref.sync import sync_to_async
 
-from vtrr_django.domain.context.idle_loop import hide_idle_loop
 from vtrr_django.steps.exits import CodePosition, caller_of
 from vtrr_django.steps.loops import Loop, LoopConsumer
 from vtrr_django.steps.records import refuse
@@ -64,7 +63,6 @@ class Items(_Iterator):
         return self._iterator()
 
     def __next__(self) -> Any:
-        hide_idle_loop()
         loop, self._consumer.fetched_at = self._lazy.get(), caller_of(sys._getframe())
         try:
             found = _resume(loop.advance(self._consumer).send, None)

@@ -21,6 +21,7 @@ from django.db.models.query import (
 from django.db.models.utils import create_namedtuple_class
 
 from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.context.idle_loop import without_idle_loop
 
 logger = logging.getLogger("vtrr_django.worker")
 
@@ -112,6 +113,7 @@ class Rows:
                 texts += [getattr(one, name, "") for name in ("sql", "template", "extra")]
         return any(_OVER.search(str(text)) for text in texts)
 
+    @without_idle_loop()
     def read_all(self) -> list[Any]:
         """Read the rows with one query."""
         queryset = self._queryset
@@ -128,10 +130,12 @@ class Rows:
         bounds = zip(lookups, (after, until), strict=True)
         return self._ordered(direction).filter(*(one for one in bounds if one[1] is not None))
 
+    @without_idle_loop()
     def last_key(self, direction: str) -> Any:
         """Return the key of the last row, or None."""
         return self._ordered(direction).values_list("pk", flat=True).last()
 
+    @without_idle_loop()
     def count(self) -> int | None:
         """Return the number of rows, or None if the database gives up, as it may on a timeout."""
         alias = self._queryset.db
@@ -177,6 +181,7 @@ class Rows:
         pages = (queryset.filter(pk__in=page) for page in chunked(keys, _MAX_KEYS))
         return [pair for page in pages for pair in self._with_keys(page)]
 
+    @without_idle_loop()
     def _with_keys(self, queryset: Any, size: int | None = None) -> list[tuple[Any, Any]]:
         if (key_of := self.key_of) is not None:
             return [(key_of(row), row) for row in queryset[:size]]

@@ -11,6 +11,8 @@ import asyncio
 import os
 import sys
 import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 
@@ -24,17 +26,35 @@ def is_async_code() -> bool:
     )
 
 
-def hide_idle_loop() -> None:
-    """Unregister this thread's suspended loop, if any. It registers itself again when it resumes.
+def _loop_to_hide() -> Any:
+    """Return this thread's suspended loop, if it keeps Django from running queries.
 
-    With ``DJANGO_ALLOW_ASYNC_UNSAFE``, queries work anyway. The loop must then stay, because Django
-    uses other connections without it, and would switch to them in the middle of a transaction.
+    With ``DJANGO_ALLOW_ASYNC_UNSAFE``, the loop must stay. Django uses other connections without
+    it, and would switch between them in the middle of a job's transaction.
     """
-    loop: Any = asyncio._get_running_loop()
+    loop = asyncio._get_running_loop()
     if loop is None or is_async_code() or os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"):
+        return None
+    return loop
+
+
+@contextmanager
+def without_idle_loop() -> Iterator[None]:
+    """Unregister a suspended loop during our own queries, which must not resume it."""
+    if (loop := _loop_to_hide()) is None:
+        yield
         return
-    loop.call_soon(asyncio._set_running_loop, loop)
-    if hasattr(loop, "_ready"):  # The callbacks that are already waiting need the loop too.
-        loop._ready.rotate(1)
-    asyncio.set_event_loop(loop)  # Playwright may create a future before it resumes the loop.
     asyncio._set_running_loop(None)
+    try:
+        yield
+    finally:
+        asyncio._set_running_loop(loop)
+
+
+def hide_idle_loop() -> None:
+    """Unregister the loop that a job has left, until a later job resumes it."""
+    if (loop := _loop_to_hide()) is not None:
+        loop.call_soon(asyncio._set_running_loop, loop)
+        if hasattr(loop, "_ready"):  # The callbacks that are already waiting need the loop too.
+            loop._ready.rotate(1)
+        asyncio._set_running_loop(None)

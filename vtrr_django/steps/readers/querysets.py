@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 from uuid import uuid4
 
 from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.context.idle_loop import without_idle_loop
 from vtrr_django.steps.changes import Changes, ItemRows, with_changes
 from vtrr_django.steps.codec import CODEC, Unsupported
 from vtrr_django.steps.identity import identity
@@ -219,6 +220,7 @@ class _RowsByKeys(_KeyedRows):
         self._keys: list[Any] = []
         self._is_last = self._index >= (self.position.total or 0)
 
+    @without_idle_loop()
     def _list_keys(self) -> None:
         self._file = SpooledTemporaryFile(_MAX_SPOOLED_BYTES)  # noqa: SIM115
         weakref.finalize(self, self._file.close)
