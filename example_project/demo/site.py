@@ -64,8 +64,8 @@ def start(processes: Processes, data_dir: Path, workers: int, port: int = 0) -> 
         processes.start("celery worker", *CELERY, "worker", *options)
         processes.start("celery beat", *CELERY, "beat", f"--schedule={data_dir / 'beat-schedule'}")
     else:
-        command = (*PYTHON, "django", "vtrr_worker", "--queue=uploads", f"--processes={workers}")
-        processes.start("worker", *command)
+        worker = ("vtrr_worker", "--queue=uploads", f"--processes={workers}")
+        processes.start("worker", *PYTHON, "django", *worker)
     try:
         listener = socket.create_server(("127.0.0.1", port))
     except OSError:
