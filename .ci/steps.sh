@@ -173,7 +173,7 @@ step_django-slack() {
 }
 
 step_documents() {
-    want_programs chromium
+    want_programs chromium gs
     use_wheel "${PYTHONS[newest]}" '' --group test --group documents \
         --constraint "$(constraints_of newest)"
     marked_tests 'documents and not slow'
