@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from benchmarks import crashes, turns
+from benchmarks import computing, crashes, turns
 from benchmarks.harness import REPORT_EVERY, Bench, Deployment, Library, per_second
 from benchmarks.results import BenchmarkFailed, Result, compare, megabytes, milliseconds, p99, rate
 
@@ -221,13 +221,15 @@ NEIGHBORS: dict[str, Callable[[Run], Iterator[Result]]] = {
 
 
 def measure(bench: Bench) -> Iterator[Result]:
-    """Measure the effects of tenants that flood the queue, crash, hang or run long jobs."""
+    """Measure the effects of tenants that flood, compute, crash, hang or run long jobs."""
     for name, neighbor in NEIGHBORS.items():
         if bench.only in name:
             with bench.deploy(TWO_QUEUES if neighbor is _other_queue else LIBRARY) as deployment:
                 yield from neighbor(Run(bench, deployment))
     if bench.only in "resumable":
         yield from turns.measure(bench)
+    if bench.only in "compute":
+        yield from computing.measure(bench)
     for fault in crashes.FAULTS:
         if bench.only in fault:
             yield from crashes.measure(bench, fault)

@@ -17,7 +17,7 @@ app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True
 
 no_op, timed, sleep = app.task(jobs.no_op), app.task(jobs.timed), app.task(jobs.sleep)
 stamp, short, bad = app.task(jobs.stamp), app.task(jobs.short), app.task(jobs.bad)
-played = app.task(jobs.played)
+played, render, query = app.task(jobs.played), app.task(jobs.render), app.task(jobs.query)
 
 _FAILURES = Path(settings.LOGS, "failures")
 
@@ -67,6 +67,14 @@ def send_short(tenant: str, number: int) -> None:
 
 def send_bad(fault: str) -> None:
     bad.apply_async([fault], time_limit=1 if fault == "hang" else None)
+
+
+def send_render(page_seconds: float) -> None:
+    render.delay(page_seconds)
+
+
+def send_queries(count: int) -> None:
+    query.delay(count, time.time())
 
 
 def live_jobs() -> int:

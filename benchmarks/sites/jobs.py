@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 
 from django.conf import settings
+from django.db import connection
 
 REPORT_EVERY = 100
 
@@ -81,6 +82,24 @@ def compute(steps: int) -> None:
     """Keep a core busy, then report the time."""
     sum(number * number for number in range(steps))
     report(time.time())
+
+
+def render(page_seconds: float) -> None:
+    """Hold the GIL for one page at a time, as a PDF library does, until the file "stop" exists."""
+    began = time.thread_time()
+    sum(range(1_000_000))  # A loop in C never releases the GIL.
+    steps = round(1_000_000 * page_seconds / (time.thread_time() - began))
+    report(time.time(), "renders")
+    while not Path(settings.LOGS, "stop").exists():
+        sum(range(steps))
+
+
+def query(count: int, sent_at: float) -> None:
+    """Run trivial queries, and report the time since the job was enqueued."""
+    with connection.cursor() as cursor:
+        for _ in range(count):
+            cursor.execute("SELECT 1")
+    report(time.time() - sent_at)
 
 
 def record(event: str, value: int = 0) -> None:

@@ -1,7 +1,11 @@
-"""vtrr-django's tasks for ``benchmarks.crashes``. The worker discovers this module by its name."""
+"""vtrr-django's tasks for ``benchmarks.crashes`` and ``benchmarks.computing``.
+
+The worker discovers this module by its name.
+"""
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 from benchmarks.sites import jobs
@@ -24,6 +28,24 @@ def bad(self: Any, fault: str) -> None:
 @queue.task(time_limit=1)
 def limited(self: Any, fault: str) -> None:
     jobs.bad(fault)
+
+
+@queue.task
+def render(self: Any, page_seconds: float) -> None:
+    jobs.render(page_seconds)
+
+
+@queue.task
+def query(self: Any, count: int, sent_at: float) -> None:
+    jobs.query(count, sent_at)
+
+
+def send_render(page_seconds: float) -> None:
+    render.enqueue(page_seconds, partition_key="large")
+
+
+def send_queries(count: int) -> None:
+    query.enqueue(count, time.time(), partition_key="small")
 
 
 def send_short(tenant: str, number: int) -> None:
