@@ -208,6 +208,12 @@ def test_a_soft_time_limit_interrupts_the_job(runner, key):
     assert job.error_class.endswith(".SoftTimeLimitExceeded")
 
 
+@supported("Jobs have the main thread")
+def test_a_job_runs_on_the_main_thread(runner, key):
+    runner.run(key)
+    assert seen(runner, key, "has_main_thread") == [True]
+
+
 @supported("Hard time limits")
 def test_a_job_runs_again_after_its_hard_time_limit(runner, key):
     job = runner.run(key, ["wait", "/missing"], kind="hard")

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import threading
 import time
 from contextlib import closing, contextmanager
 from contextvars import ContextVar
@@ -141,6 +142,7 @@ def act(self, label, *steps, **returned):
         "timeouts": job.timeouts,
         "scope": scope.get(),
         "request_id": request_id.get(),
+        "has_main_thread": threading.current_thread() is threading.main_thread(),
     }
     attempt = [words[0] for words in record("start", label, seen)].count(label) - 1
     if attempt < len(steps):

@@ -26,7 +26,7 @@ from celery.signals import (
     task_postrun,
     worker_shutting_down,
 )
-from django.db import IntegrityError, transaction
+from django.db import IntegrityError, connections, transaction
 from django.utils import timezone, translation
 
 from tests.contrib.celery.project.plan import current
@@ -121,6 +121,21 @@ def _patient(self: Any, label: str) -> None:
         _sleep(self, label, 30)
     except SoftTimeLimitExceeded as error:
         say("soft", label, isinstance(error, ours.SoftTimeLimitExceeded))
+
+
+def _query_until_the_limit(self: Any, label: str, seconds: float) -> None:
+    def session(sleep: float) -> int:
+        with connections["postgres"].cursor() as cursor:
+            cursor.execute("SELECT pg_backend_pid(), pg_sleep(%s)", [sleep])
+            return cursor.fetchone()[0]
+
+    sessions = set()
+    try:
+        sessions.add(session(0))
+        while True:
+            session(seconds)
+    except SoftTimeLimitExceeded:
+        say("sessions", label, len(sessions | {session(0)}))
 
 
 def _stubborn(self: Any, label: str) -> None:
@@ -419,6 +434,7 @@ _STEPS = {
     "sleep": _sleep,
     "wait": _wait_for,
     "patient": _patient,
+    "query until the limit": _query_until_the_limit,
     "stubborn": _stubborn,
     "stubborn retry": _stubborn_retry,
     "raise": _raise,

@@ -495,6 +495,12 @@ class TestPreforkOnRedis(AnyPool, ConcurrentPool, PreforkPool):
 class TestPreforkOnPostgresAndRabbitMQ(AnyPool, ConcurrentPool, PreforkPool, DatabaseStore):
     deployment = "postgres", "rabbitmq", "prefork"
 
+    @pytest.mark.parametrize("queue", ["soft", "soft-drain"])
+    def test_soft_limit_leaves_the_connection_usable(self, site, queue):
+        steps = [["query until the limit", seconds] for seconds in (0.001, 0.01, 600)]
+        labels = check(site, *[(queue, [step], ONCE, OK) for step in steps])
+        assert [site.heard("sessions", label)[0][1] for label in labels] == [1] * 3
+
 
 @pytest.mark.slow
 class TestSoloOnSQLite(AnyPool, SingleProcessPool, DatabaseStore):
