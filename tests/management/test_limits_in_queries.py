@@ -38,7 +38,7 @@ TASKS = """
 
     def transactions():
         with transaction.atomic(alias), transaction.atomic(alias):
-            pass
+            query("SELECT 1")
 
     def rows():
         with connections[alias].chunked_cursor() as cursor:
@@ -62,6 +62,21 @@ TASKS = """
             assert (session(), connections[alias].get_autocommit()) == (sessions.id, True)
             key = f"{kind} {self.request.id}"
             RuntimeAverage(queue="saved", partition_key=key, seconds=1).save(using=alias)
+
+    @get_queue().task(soft_time_limit=0.5, atomic=True)
+    def in_transaction(self):
+        try:
+            query("SELECT pg_sleep(2)")
+        except SoftTimeLimitExceeded:
+            RuntimeAverage(queue="saved", partition_key="atomic", seconds=1).save(using=alias)
+
+    @get_queue().task(soft_time_limit=0.5, time_limit=8, atomic=True)
+    def in_savepoint(self):
+        try:
+            with transaction.atomic(alias):
+                slow_query()
+        except SoftTimeLimitExceeded:
+            RuntimeAverage(queue="saved", partition_key="savepoint", seconds=1).save(using=alias)
 """
 KINDS = ["queries", "transactions"] * 3 + ["rows", "slow_query", "callback"]
 
@@ -81,3 +96,15 @@ def test_the_job_saves_its_row_in_the_same_session(store, settings, tmp_path, ps
     ended = run_burst(tmp_path, f"--concurrency={slots}", vtrr=settings.VTRR, env=env)
     rows = RuntimeAverage.objects.using(store.alias).filter(queue="saved")
     assert sorted(row.partition_key.split()[0] for row in rows) == sorted(KINDS), ended.err
+
+
+@pytest.mark.stores("postgres")
+def test_a_query_in_a_transaction_gets_longer_to_finish(store, settings, tmp_path):
+    settings.VTRR = {"QUEUES": {"default": store.settings(RETRY=None)}}
+    get_queue().put_all(
+        [{"task": f"own_app.tasks.in_{one}"} for one in ("transaction", "savepoint")]
+    )
+    env = install(tmp_path, tasks=TASKS)
+    ended = run_burst(tmp_path, "--concurrency=2", vtrr=settings.VTRR, env=env)
+    rows = RuntimeAverage.objects.using(store.alias).filter(queue="saved")
+    assert sorted(row.partition_key for row in rows) == ["atomic", "savepoint"], ended.err

@@ -70,6 +70,89 @@ def test_a_soft_limit_ends_a_blocking_call(tmp_path, options):
     assert not is_running(int((tmp_path / "pid").read_text()))
 
 
+def test_an_interrupted_call_leaves_nothing_for_later_jobs(tmp_path):
+    source = """
+    import functools
+
+    @functools.cache
+    def helper():
+        script = "sh -c 'sleep 600 & echo $! >> pids'; while read line; do $line; done"
+        options = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
+        return subprocess.Popen(["sh", "-c", script], cwd=folder, **options)
+
+    def ask(command):
+        print(command, file=helper().stdin)
+        return helper().stdout.readline().strip()
+
+    @queue.task(soft_time_limit=1)
+    def hang(self):
+        try:
+            ask("sleep 600")
+        except SoftTimeLimitExceeded:
+            log("limit")
+
+    @queue.task
+    def echo(self):
+        log(ask("echo own"))
+    """
+    assert run_jobs(tmp_path, source, ["hang", "echo"]) == ["limit", "own"]
+    orphan, later = map(int, (tmp_path / "pids").read_text().split())
+    os.kill(later, signal.SIGKILL)
+    until(lambda: not is_running(orphan), "the orphaned program to end", 30)
+
+
+def test_a_process_is_kept_if_its_job_was_not_blocked(tmp_path):
+    source = """
+    @queue.task(soft_time_limit=0.1)
+    def poll(self):
+        try:
+            while True:
+                time.sleep(0.01)
+        except SoftTimeLimitExceeded:
+            time.sleep(1)  # The worker's signal arrives now.
+            log(os.getpid())
+    """
+    assert len(set(run_jobs(tmp_path, source, ["poll"] * 2))) == 1
+
+
+def test_jobs_keep_the_context_that_a_library_gives_new_threads(tmp_path):
+    source = """
+    import contextvars
+    variable, run = contextvars.ContextVar("tags"), threading.Thread._bootstrap_inner
+
+    def run_with_tags(thread):  # As Sentry does.
+        work = thread.run
+        thread.run = lambda: (variable.set("region"), work())
+        run(thread)
+
+    threading.Thread._bootstrap_inner = run_with_tags
+
+    @queue.task
+    def report(self):
+        log(variable.get())
+    """
+    assert run_jobs(tmp_path, source, ["report"]) == ["region"]
+
+
+def test_the_projects_signal_handlers_do_not_run_inside_a_job(tmp_path):
+    source = """
+    lock, handled = threading.Lock(), threading.Event()
+
+    def reload(*_):
+        with lock:  # A database connection has one too.
+            handled.set()
+
+    signal.signal(signal.SIGHUP, reload)
+
+    @queue.task
+    def hold(self):
+        with lock:
+            signal.raise_signal(signal.SIGHUP)
+        log(handled.wait(60))
+    """
+    assert run_jobs(tmp_path, source, ["hold"]) == ["True"]
+
+
 def test_jobs_can_use_signals_without_affecting_later_ones(tmp_path):
     source = """
     def ring(*_):

@@ -140,9 +140,9 @@ class DjangoHooks(NoHooks):
             else:
                 _refresh(connection)
 
-    def cancel_query(self, thread: int) -> None:
+    def cancel_query(self, thread: int, *, spares_transaction: bool) -> None:
         """Start to cancel the query of a job's thread, which delays its soft time limit."""
-        cancel_query(thread)
+        cancel_query(thread, spares_transaction=spares_transaction)
 
     def end_queries(self, thread: int) -> None:
         """Cancel the query of a job's thread for a forced stop, and refuse its later ones."""

@@ -43,10 +43,11 @@ def track_query(
         raise_if_due()
 
 
-def cancel_query(thread: int) -> threading.Event:
+def cancel_query(thread: int, *, spares_transaction: bool = False) -> threading.Event:
     """Start to cancel a thread's query, if any. Return an event that is set afterward."""
     _cancelled[thread] = cancelled = threading.Event()
-    if (connection := _running.get(thread)) is None:
+    connection = _running.get(thread)
+    if connection is None or (spares_transaction and _would_abort_transaction(connection)):
         cancelled.set()
     else:  # The job may hang because its server doesn't answer.
         threading.Thread(target=_cancel, args=[connection, cancelled], daemon=True).start()
@@ -57,6 +58,10 @@ def end_queries(thread: int) -> None:
     """Cancel a thread's query and refuse its later ones. The thread must run no other job."""
     _stopped.add(thread)
     cancel_query(thread).wait(CANCEL_SECONDS)
+
+
+def _would_abort_transaction(connection: Any) -> bool:
+    return connection.vendor == "postgresql" and not connection.autocommit
 
 
 def _cancel(connection: Any, cancelled: threading.Event) -> None:

@@ -32,9 +32,8 @@ class Delivery:
             self._send()
         finally:
             interruption.is_being_sent = False
-        cancel_query = getattr(self._hooks, "cancel_query", None)
-        if cancel_query is not None and interruption.claim_cancellation():
-            cancel_query(interruption.thread)
+        if cancel_query := getattr(self._hooks, "cancel_query", None):
+            interruption.cancel_if_due(cancel_query)
 
     def _send(self) -> None:
         interruption = self.interruption
@@ -42,6 +41,6 @@ class Delivery:
             if self._wakeups is not None:
                 self._wakeups.send_if_due()
         elif coroutines.interrupt(interruption, self._outer):
-            self._wakeups = Wakeups(interruption.thread)
+            self._wakeups = Wakeups(interruption.thread, interruption.call_seconds)
         else:
             interruption.delivered.release()

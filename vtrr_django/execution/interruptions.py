@@ -23,11 +23,22 @@ from typing import Any, Final
 
 from vtrr_django.domain.forks import at_fork
 
-DATABASE_SECONDS: Final = 4.0
+CALL_SECONDS: Final = 0.5
+"""How long a blocking call or a query may go on before it is interrupted."""
+
+TRANSACTION_SECONDS: Final = 10.0
+"""The same for a query whose cancellation would abort the job's transaction."""
+
+DRIVER_SECONDS: Final = 15.0
 """The longest wait for a database call. After that, the exception may break the connection."""
 
 _DRIVERS: Final = {"psycopg", "psycopg2", "pymysql", "MySQLdb"}
 _TRANSACTIONS: Final = {"django.db.transaction", "django.db.backends.base.base"}
+_QUERY: Final = ("vtrr_django.connections.running_queries", "track_query")
+_SAFE_IN_TRANSACTIONS: Final = {
+    ("django.db.backends.base.base", "run_and_clear_commit_hooks"),  # They are the job's own code.
+    ("vtrr_django.connections.pools", "get"),  # It has no connection yet.
+}
 
 _SAFE_IN_LOGGING = {"debug", "info", "warning", "error", "exception", "critical", "log", "_log"}
 _SAFE_IN_LOGGING |= {"warn", "fatal", "makeRecord"}  # None of these locks or catches anything.
@@ -41,8 +52,8 @@ at_fork(after_in_child=_active.clear)
 class Interruption:
     """An exception to raise in a job's thread. Raisers acquire ``delivered`` to do it once.
 
-    ``within`` is the time that is left until the job's hard limit. ``is_being_sent`` is set while
-    another thread may hold ``delivered``, but could still release it.
+    ``within`` is the time that is left until the job's hard limit, which shortens the waits.
+    ``is_being_sent`` is set while another thread may hold ``delivered`` only for a moment.
     """
 
     def __init__(
@@ -50,8 +61,9 @@ class Interruption:
     ) -> None:
         self.thread, self.exception, self.delivered = thread, exception, threading.Lock()
         self.is_being_sent = False
-        now, seconds = time.monotonic(), min(DATABASE_SECONDS, within / 2)
-        self._cancel_at, self._waits_until = now + seconds / 4, now + seconds
+        now, self.call_seconds = time.monotonic(), min(CALL_SECONDS, within / 8)
+        self._cancel_at = [now + self.call_seconds, now + min(TRANSACTION_SECONDS, within / 2)]
+        self._waits_until = now + min(DRIVER_SECONDS, within * 3 / 4)
         _active.add(self)
         if getattr(factory := logging.getLogRecordFactory(), "func", None) is not _create_record:
             logging.setLogRecordFactory(partial(_create_record, factory))
@@ -67,12 +79,12 @@ class Interruption:
         waits = time.monotonic() < self._waits_until and _is_in_database_call(frame)
         return not (waits or _is_in_logging_or_finalizer(frame))
 
-    def claim_cancellation(self) -> bool:
-        """Return True, once, when the query that delays the exception should be cancelled."""
-        if self.delivered.locked() or time.monotonic() < self._cancel_at:
-            return False
-        self._cancel_at = math.inf
-        return True
+    def cancel_if_due(self, cancel_query: Callable[..., object]) -> None:
+        """Cancel the query that delays the exception. The first attempt spares a transaction."""
+        due = self._cancel_at
+        if due and time.monotonic() >= due[0] and not self.delivered.locked():
+            del due[0]
+            cancel_query(self.thread, spares_transaction=bool(due))
 
 
 def _calls(frame: FrameType | None) -> Iterator[tuple[str, str]]:
@@ -92,10 +104,10 @@ def _is_in_logging_or_finalizer(frame: FrameType | None) -> bool:
 
 def _is_in_database_call(frame: FrameType | None) -> bool:
     for module, function in _calls(frame):
-        if function == "run_and_clear_commit_hooks":  # on_commit() callbacks are the job's code.
+        if (module, function) in _SAFE_IN_TRANSACTIONS:
             return False
-        is_query = (module, function) == ("vtrr_django.connections.running_queries", "track_query")
-        if is_query or module in _TRANSACTIONS or module.partition(".")[0] in _DRIVERS:
+        is_driver = module.partition(".")[0] in _DRIVERS
+        if is_driver or module in _TRANSACTIONS or (module, function) == _QUERY:
             return True
     return False
 

@@ -30,6 +30,7 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.threads import StoreThread
 from vtrr_django.execution.time_limits import Watchdog
+from vtrr_django.execution.wakeups import has_interrupted_call
 from vtrr_django.worker.celery_bases import log_skipped_bases
 from vtrr_django.worker.channel import Assignment, Channel, Death
 from vtrr_django.worker.ledger import Ledger
@@ -78,7 +79,7 @@ class ParentLink:
         self._replies: queue.SimpleQueue[float | None] = queue.SimpleQueue()
         self._trackers: Sequence[LeaseTracker] = ()
         self._max_memory: int | None = None
-        self._too_large = self._draining = False
+        self._too_large = self._is_tainted = self._draining = False
         self._handed_over = 0
         self.is_paused = False
         self._hold_ended = threading.Event()
@@ -126,11 +127,13 @@ class ParentLink:
         _wait_for_recoveries()
         abandoned = bool(summary.stuck or summary.aborted)
         self._send("counts", self._counts())
-        self._send("done", abandoned, self._too_large)
-        if abandoned:
+        needs_replacing = self._too_large or self._is_tainted
+        self._send("done", abandoned, needs_replacing)
+        if abandoned or self._is_tainted:
             kill_descendants(os.getpid())
+        if abandoned:
             exit_hard(0)
-        if assignment.number or assignment.job or self._too_large:
+        if assignment.number or assignment.job or needs_replacing:
             exit_within(EXIT_SECONDS)
 
     def start(self, trackers: Sequence[LeaseTracker], watchdog: Watchdog) -> Runner:
@@ -152,7 +155,14 @@ class ParentLink:
             self._send("excused", lease.job.token)
         self._send("stuck", lease.job.token)
 
-    def check_memory(self) -> None:
+    def after_job(self, lease: Lease) -> None:
+        """Have this process replaced, if the job has left it unfit for others."""
+        if self._main_thread is not None and has_interrupted_call():
+            # The call's program or thread may still run, and its reply could reach another job.
+            self._is_tainted = True
+            message = "The soft time limit of job %s interrupted a call. Its process is replaced."
+            logger.warning(message, label(lease.job), extra=lease.log_extra)
+            self._worker.drain()
         if self._max_memory and not self._too_large and (used := memory_used()) > self._max_memory:
             self._too_large = True
             message = "Worker process %s uses %d MB, which exceeds --max-memory."
@@ -294,7 +304,7 @@ class _RecordingRunner(Runner):
             run(self, lease)
         finally:
             self._ledger.end(slot, lease)
-        self._link.check_memory()
+        self._link.after_job(lease)
 
     def _new_slot(self) -> tuple[int, int, Callable[..., None]]:
         """Give this thread a copy of ``Runner.run`` whose name identifies it in a crash's stack."""

@@ -12,13 +12,15 @@ import signal
 import threading
 from _signal import getsignal  # type: ignore[import-not-found]  # The public one is far slower.
 from collections.abc import Callable
-from contextvars import Context
+from contextvars import copy_context
+from functools import partial
 from queue import SimpleQueue
 from typing import Any, Final
 
 from vtrr_django.execution.logs import logger
 from vtrr_django.execution.wakeups import WAKE_SIGNAL, on_wake_signal
 from vtrr_django.worker.process import SIGNALS, exit_hard
+from vtrr_django.worker.signals import move_project_handlers
 
 _PYTHONS_DECIMALS: Final = decimal.Context(
     prec=28,
@@ -41,6 +43,7 @@ class MainThread:
     def __init__(self) -> None:
         signal.signal(WAKE_SIGNAL, on_wake_signal)
         self._handlers = [(number, getsignal(number)) for number in (*SIGNALS, WAKE_SIGNAL)]
+        move_project_handlers()
         self._project_has_alarm = any(signal.getitimer(signal.ITIMER_REAL))
         self._decimals = _projects_decimal_context()
         self._calls: SimpleQueue[Callable[[], None] | BaseException | None] = SimpleQueue()
@@ -69,9 +72,12 @@ class MainThread:
             self._calls.put(None)
 
     def run_executor(self, work: Callable[[], None]) -> None:
-        """Have the main thread call ``work``, and wait for that."""
+        """Have the main thread call ``work`` with this thread's context, and wait for that.
+
+        Tracing libraries have prepared that context. Jobs could change the values in the project's.
+        """
         self._is_idle.clear()
-        self._calls.put(work)
+        self._calls.put(partial(copy_context().run, work))
         self._is_idle.wait()
 
     def _run(self, work: Callable[[], None]) -> None:
@@ -79,7 +85,7 @@ class MainThread:
         thread: Any = threading.current_thread()
         was_daemon, thread._daemonic = thread.daemon, True
         try:
-            Context().run(work)  # Jobs could change the values of the project's context variables.
+            work()
         finally:
             thread._daemonic = was_daemon
             self._is_idle.set()

@@ -108,7 +108,8 @@ def kill_descendants(pid: int) -> None:
     children: dict[int, list[int]] = {}
     for path in Path("/proc").glob("[0-9]*") if _has_own_proc() else ():
         if status := _status(path):
-            children.setdefault(int(status[1]), []).append(int(path.name))
+            is_in_group = int(status[2]) == pid != int(path.name)  # Its parent may have ended.
+            children.setdefault(pid if is_in_group else int(status[1]), []).append(int(path.name))
     found = children.pop(pid, [])
     for descendant in found:
         found += children.pop(descendant, [])

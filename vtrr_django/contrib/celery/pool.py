@@ -132,8 +132,7 @@ class _Repeater(threading.Thread):
         while not self._stopping.wait(RECHECK_SECONDS):
             if not self.interruption.delivered.locked():
                 signal.pthread_kill(self.interruption.thread, signal.SIGUSR1)
-            if self.interruption.claim_cancellation():
-                cancel_query(self.interruption.thread)
+            self.interruption.cancel_if_due(cancel_query)
 
     def stop(self) -> None:
         """Wait for the thread to exit, so that no signal reaches the next task."""
