@@ -52,7 +52,6 @@ class MainThread:
 
     def serve(self, supervise: Callable[[], None]) -> None:
         """Call ``supervise`` in a new thread, and run its executor here until it has returned."""
-        # A daemon, so that a signal handler's sys.exit() isn't ignored.
         name = "vtrr-supervisor"
         threading.Thread(target=self._supervise, args=[supervise], name=name, daemon=True).start()
         while (call := self._calls.get()) is not None:
