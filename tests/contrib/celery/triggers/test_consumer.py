@@ -162,7 +162,7 @@ def test_soft_limit_is_the_outer_jobs_again_after_an_eager_one():
     limit.install()
     try:
         limit.enter()
-        limit.open()
+        limit.open(mock.Mock(time_limit=None, soft_time_limit=60))
         outer = limit.enter()
         signal.raise_signal(signal.SIGUSR1)
         limit.leave(outer)
