@@ -53,17 +53,24 @@ class Interruption:
     """An exception to raise in a job's thread. Raisers acquire ``delivered`` to do it once.
 
     ``within`` is the time that is left until the job's hard limit, which shortens the waits.
+    Nothing is raised or cancelled during the first ``delay`` seconds of it.
     ``is_being_sent`` is set while another thread may hold ``delivered`` only for a moment.
     """
 
     def __init__(
-        self, thread: int, exception: type[BaseException], within: float = math.inf
+        self,
+        thread: int,
+        exception: type[BaseException],
+        within: float = math.inf,
+        delay: float = 0.0,
     ) -> None:
         self.thread, self.exception, self.delivered = thread, exception, threading.Lock()
         self.is_being_sent = False
-        now, self.call_seconds = time.monotonic(), min(CALL_SECONDS, within / 8)
-        self._cancel_at = [now + self.call_seconds, now + min(TRANSACTION_SECONDS, within / 2)]
-        self._waits_until = now + min(DRIVER_SECONDS, within * 3 / 4)
+        self._due_at = due = time.monotonic() + delay
+        within -= delay
+        self.call_seconds = min(CALL_SECONDS, within / 8)
+        self._cancel_at = [due + self.call_seconds, due + min(TRANSACTION_SECONDS, within / 2)]
+        self._waits_until = due + min(DRIVER_SECONDS, within * 3 / 4)
         _active.add(self)
         if getattr(factory := logging.getLogRecordFactory(), "func", None) is not _create_record:
             logging.setLogRecordFactory(partial(_create_record, factory))
@@ -76,7 +83,9 @@ class Interruption:
 
     def can_raise(self, frame: FrameType | None) -> bool:
         """Return whether the thread can be interrupted at ``frame``."""
-        waits = time.monotonic() < self._waits_until and _is_in_database_call(frame)
+        if (now := time.monotonic()) < self._due_at:
+            return False
+        waits = now < self._waits_until and _is_in_database_call(frame)
         return not (waits or _is_in_logging_or_finalizer(frame))
 
     def cancel_if_due(self, cancel_query: Callable[..., object]) -> None:

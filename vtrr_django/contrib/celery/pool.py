@@ -35,6 +35,9 @@ from vtrr_django.execution.interruptions import Interruption
 BACKSTOP_SECONDS: Final = 2.0
 """How long the watchdog has to enforce a hard time limit, before the process exits without it."""
 
+SLOW_LEASE_SECONDS: Final = 0.1
+"""A lease that takes at least this long postpones its job's soft time limit."""
+
 
 class SoftTimeLimitExceeded(
     exceptions.SoftTimeLimitExceeded,
@@ -123,12 +126,16 @@ def is_green() -> bool:
 class _Repeater(threading.Thread):
     """Repeats the signal while the exception is undelivered. Only a signal ends a blocking call."""
 
-    def __init__(self, within: float) -> None:
+    def __init__(self, within: float, delay: float) -> None:
         super().__init__(name="vtrr-soft-limit", daemon=True)
-        self.interruption = Interruption(threading.get_ident(), SoftTimeLimitExceeded, within)
+        self.interruption = Interruption(
+            threading.get_ident(), SoftTimeLimitExceeded, within, delay
+        )
+        self._delay = delay
         self._stopping = threading.Event()
 
     def run(self) -> None:
+        self._stopping.wait(self._delay)
         while not self._stopping.wait(RECHECK_SECONDS):
             if not self.interruption.delivered.locked():
                 signal.pthread_kill(self.interruption.thread, signal.SIGUSR1)
@@ -159,6 +166,7 @@ class SoftLimit:
         self._in_trigger = False
         self._open = False
         self._within = math.inf
+        self._entered_at = self._delay = 0.0
         self._repeater: _Repeater | None = None
 
     def install(self) -> None:
@@ -173,6 +181,7 @@ class SoftLimit:
         previous = self._in_trigger, self._open, self._repeater
         self._in_trigger, self._open, self._repeater = True, False, None
         self.missed = False
+        self._entered_at = time.monotonic()
         return previous
 
     def leave(self, previous: _State) -> None:
@@ -180,9 +189,15 @@ class SoftLimit:
         self.close()  # The exception may have interrupted the job's own call.
         self._in_trigger, self._open, self._repeater = previous
 
-    def open(self, runnable: Runnable) -> None:
-        """Allow the signal while a job runs."""
+    def open(self, runnable: Runnable, *, is_celerys: bool = False) -> None:
+        """Allow the signal while a job runs.
+
+        Celery's own limits began before the lease, so the job gets that time back. The hard limit
+        cannot move, so at least half of the time between the limits remains for cleaning up.
+        """
         self._within = (runnable.time_limit or math.inf) - (runnable.soft_time_limit or 0.0)
+        lost = time.monotonic() - self._entered_at if is_celerys else 0.0
+        self._delay = min(lost, self._within / 2) if lost >= SLOW_LEASE_SECONDS else 0.0
         self._open = True
 
     def close(self) -> None:
@@ -209,7 +224,7 @@ class SoftLimit:
         self._open = False  # A repeated signal must not interrupt this handler.
         try:
             if self._repeater is None:
-                repeater = _Repeater(self._within)
+                repeater = _Repeater(self._within, self._delay)
                 repeater.start()
                 self._repeater = repeater
             interruption = self._repeater.interruption

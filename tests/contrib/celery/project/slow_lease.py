@@ -1,4 +1,4 @@
-"""Make each lease take longer than the soft time limit of one second."""
+"""Make each lease take one and a half seconds."""
 
 import time
 

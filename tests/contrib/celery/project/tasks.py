@@ -549,7 +549,9 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "soft": {"soft_time_limit": 1, "time_limit": 60},
     "hard": {"soft_time_limit": 1, "time_limit": 2},
     "asyncsoft": {"soft_time_limit": 1, "time_limit": 60},
-    # A prefork pool's limits include the lease, which is slow in a process that has just started.
+    "longsoft": {"soft_time_limit": 2, "time_limit": 60},
+    "asynclongsoft": {"soft_time_limit": 2, "time_limit": 60},
+    # A prefork pool's hard limit includes the lease, which is slow in a new process.
     "killed": {"soft_time_limit": 7, "time_limit": 8},
     "asynckilled": {"soft_time_limit": 7, "time_limit": 8},
     "asyncauto": {"autoretry_for": (Wanted,), "retry_kwargs": {"max_retries": 2, "countdown": 0}},

@@ -18,8 +18,10 @@ from tests.contrib.celery.triggers.consumers import stop_consumers
 from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.worker.fakes import MemorySource
 from vtrr_django import Queue, get_queue
+from vtrr_django.contrib.celery import pool
 from vtrr_django.contrib.celery.pool import SoftLimit, SoftTimeLimitExceeded
 from vtrr_django.contrib.celery.triggers import consumer, reclaim, trigger
+from vtrr_django.execution import interruptions
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -168,6 +170,36 @@ def test_soft_limit_is_the_outer_jobs_again_after_an_eager_one():
         limit.leave(outer)
         with pytest.raises(SoftTimeLimitExceeded):
             signal.raise_signal(signal.SIGUSR1)
+    finally:
+        limit.close()
+        signal.signal(signal.SIGUSR1, handler)
+
+
+@pytest.mark.parametrize(
+    ("lease", "hard", "due"), [(0.01, 70, 60), (3, 70, 63), (20, 70, 65), (20, None, 80)]
+)
+def test_a_slow_lease_postpones_the_soft_limit_but_leaves_time_to_clean_up(lease, hard, due):
+    limit, handler, clock = SoftLimit(), signal.getsignal(signal.SIGUSR1), mock.Mock()
+
+    def is_raised_at(seconds):
+        try:
+            clock.monotonic.return_value = seconds
+            signal.raise_signal(signal.SIGUSR1)
+        except SoftTimeLimitExceeded:
+            return True
+        return False
+
+    limit.install()
+    try:
+        with (
+            mock.patch.object(pool, "time", clock),
+            mock.patch.object(interruptions, "time", clock),
+        ):
+            clock.monotonic.return_value = 0
+            limit.enter()
+            clock.monotonic.return_value = lease
+            limit.open(mock.Mock(time_limit=hard, soft_time_limit=60), is_celerys=True)
+            assert next(filter(is_raised_at, range(60, 100))) == due
     finally:
         limit.close()
         signal.signal(signal.SIGUSR1, handler)

@@ -5,6 +5,7 @@ import pytest
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 HAZARDS = ("--include", "tests.contrib.celery.project.hazards")
+SLOW_LEASE = ("--include", "tests.contrib.celery.project.slow_lease")
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "solo"])
@@ -27,12 +28,15 @@ def test_a_postponed_signal_still_interrupts_a_blocking_call(open_site):
         assert site.end_of("soft", following) == "completed"
 
 
-def test_a_job_whose_lease_took_longer_than_its_limit_still_has_the_limit(open_site):
-    with open_site("sqlite", "redis", {"soft": {}}) as site:
-        site.worker("-c", "1", "--include", "tests.contrib.celery.project.slow_lease")
-        short, long = (site.enqueue("soft", "late", ["sleep", seconds]) for seconds in (0.1, 30))
-        assert site.end_of("soft", short) == "completed"
-        assert site.end_of("soft", long) == "SoftTimeLimitExceeded"
+@pytest.mark.parametrize(
+    ("queue", "needs"), [("soft", 0.1), ("longsoft", 0.7), ("asynclongsoft", 0.7)]
+)
+def test_a_slow_lease_neither_shortens_nor_removes_the_limit(open_site, queue, needs):
+    with open_site("sqlite", "redis", {queue: {}}) as site:
+        site.worker("-c", "1", *SLOW_LEASE)
+        short, long = (site.enqueue(queue, "late", ["sleep", seconds]) for seconds in (needs, 30))
+        assert site.end_of(queue, short) == "completed"
+        assert site.end_of(queue, long) == "SoftTimeLimitExceeded"
 
 
 def test_searching_the_source_for_loops_does_not_use_up_a_jobs_limit(open_site):

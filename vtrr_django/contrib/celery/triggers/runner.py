@@ -177,7 +177,7 @@ class CeleryRunner(Runner):
         if self._watchdog is None or not (runnable.soft_time_limit or runnable.time_limit):
             return runnable.run(context, lease.job)
         if is_prefork() and not lease.tracker.config.options.get("DRAIN_SECONDS"):
-            soft_limit.open(runnable)
+            soft_limit.open(runnable, is_celerys=True)
             try:
                 if not soft_limit.missed:
                     return runnable.run(context, lease.job)
