@@ -48,24 +48,27 @@ def redis_server() -> contextlib.closing[own_redis.OwnRedis]:
 
 
 @contextlib.contextmanager
-def create(store: str) -> Iterator[dict[str, Any]]:
-    """Create a temporary database and yield its settings. Redis gets SQLite for its history."""
+def create(store: str, server: dict[str, Any] | None = None) -> Iterator[dict[str, Any]]:
+    """Create a temporary database and yield its settings. Redis gets SQLite for its history.
+
+    ``server`` has the settings of a server to use instead of the configured one.
+    """
     if store in ("sqlite", "redis"):
         with tempfile.TemporaryDirectory(prefix="vtrr-bench-") as folder:
             yield _SQLITE | {"NAME": f"{folder}/db.sqlite3", "CONN_MAX_AGE": None}
         return
     name = f"vtrr_bench_{secrets.token_hex(4)}"
     charset = " CHARACTER SET utf8mb4" if store == "mariadb" else ""
-    _run_on_server(store, f"CREATE DATABASE {name}{charset}")
+    server = server or services.SERVICES[store].settings()
+    _run_on_server(store, server, f"CREATE DATABASE {name}{charset}")
     try:
-        yield services.SERVICES[store].settings() | {"NAME": name, "CONN_MAX_AGE": None}
+        yield server | {"NAME": name, "CONN_MAX_AGE": None}
     finally:
         force = " WITH (FORCE)" if store == "postgres" else ""
-        _run_on_server(store, f"DROP DATABASE {name}{force}")
+        _run_on_server(store, server, f"DROP DATABASE {name}{force}")
 
 
-def _run_on_server(store: str, sql: str) -> None:
-    at = services.SERVICES[store].settings()
+def _run_on_server(store: str, at: dict[str, Any], sql: str) -> None:
     if store == "postgres":
         import psycopg  # noqa: PLC0415 - the driver is optional
 

@@ -55,14 +55,21 @@ class Deployment:
     """One library on its own database. ``producer`` is a process that enqueues its jobs."""
 
     def __init__(
-        self, library: Library, store: str, redis_url: str | None, stack: contextlib.ExitStack
+        self,
+        library: Library,
+        store: str,
+        redis_url: str | None,
+        stack: contextlib.ExitStack,
+        server: dict[str, Any] | None = None,
     ) -> None:
         self.logs = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="vtrr-bench-")))
         aliases = {queue.get("DATABASE", "default") for queue in library.queues.values()}
         engine = {"ENGINE": "redis", "URL": redis_url} if store == "redis" else {}
         config = {
             "module": library.module,
-            "databases": {name: stack.enter_context(databases.create(store)) for name in aliases},
+            "databases": {
+                name: stack.enter_context(databases.create(store, server)) for name in aliases
+            },
             "queues": {name: engine | queue for name, queue in library.queues.items()},
             "settings": library.settings,
             "checkout": library.checkout,
@@ -151,7 +158,9 @@ class Bench:
         return max(least, step, round(full * self.scale / step) * step)
 
     @contextlib.contextmanager
-    def deploy_all(self, libraries: list[Library]) -> Iterator[dict[Library, Deployment]]:
+    def deploy_all(
+        self, libraries: list[Library], sql_server: dict[str, Any] | None = None
+    ) -> Iterator[dict[Library, Deployment]]:
         """Set up the libraries. Those that use Redis each get one database of a new server."""
         with contextlib.ExitStack() as stack:
             on_redis = [one for one in libraries if self.store == "redis" or one.has_broker]
@@ -160,7 +169,7 @@ class Bench:
             for number, library in enumerate(libraries):
                 url = server.url(number) if server and library in on_redis else None
                 with_cost = replace(library, settings={"COST": self.cost, **library.settings})
-                deployments[library] = Deployment(with_cost, self.store, url, stack)
+                deployments[library] = Deployment(with_cost, self.store, url, stack, sql_server)
             yield deployments
 
     @contextlib.contextmanager

@@ -6,13 +6,14 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from tests import services
 from tests.ports import claim_port, give_back
 from tests.races.suspend import suspend
 from tests.races.waiting import WAIT_TIMEOUT, until
+from tests.relay import Relay
 
 
 def find_program(name):
@@ -110,6 +111,31 @@ class PostgreSQL(DatabaseServer):
 
     def settings(self):
         return super().settings() | {"NAME": "postgres"}
+
+
+class Standby(PostgreSQL):
+    """A copy of the PostgreSQL server at a local port, which streams its log."""
+
+    ready_message = "started streaming WAL"
+
+    def __init__(self, primary_port):
+        super().__init__()
+        self._primary_port = primary_port
+
+    def install_command(self):
+        primary = f"host=127.0.0.1 port={self._primary_port} user=postgres"
+        return ["pg_basebackup", "-Ddata", "-R", "-cfast", "--no-sync", f"-d{primary}"]
+
+
+@contextmanager
+def with_synchronous_standby(**settings):
+    """Yield a PostgreSQL server, and the relay through which its standby confirms commits."""
+    with (
+        PostgreSQL(synchronous_standby_names="*", **settings) as primary,
+        Relay("127.0.0.1", primary.port) as relay,
+        Standby(relay.port),
+    ):
+        yield primary, relay
 
 
 class MariaDB(DatabaseServer):
