@@ -2,16 +2,19 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 from django.contrib.auth.models import Group
 from django.db import connections
 from django.db.backends.signals import connection_created
 
-from tests.races.waiting import until
+from tests.races.threads import Background
+from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.worker.fakes import MemorySource
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.db import failover
+from vtrr_django.engines import LeaseReply
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.signals import job_finished
@@ -43,6 +46,81 @@ def test_waiting_executors_make_one_call(monkeypatch, error):
     assert [call.exception() for call in calls] == [error] * 3
     if not error:
         assert sorted(len(call.result()) for call in calls) == [1, 1, 2]
+
+
+@contextmanager
+def during_a_call(queue, monkeypatch, runtime):
+    """End three jobs while a fourth is being saved. Yield the store, and the sizes of its calls."""
+    queue.put_each("task", [("acme", {})] * 4)
+    tracker, shared = LeaseTracker(queue.source, "w", DjangoHooks()), shared_store.SharedStore()
+    first, *others = tracker.finish_and_lease([], 1, 1, 1, 1)
+    sizes, may_reply = [], threading.Event()
+
+    def exchange(request):
+        sizes.append(len(request.outcomes))
+        assert len(sizes) > 1 or may_reply.wait(WAIT_TIMEOUT)
+        return LeaseReply([True] * len(request.outcomes))
+
+    def finish(lease):
+        lease.runtime = runtime
+        return Background(lambda: shared.finish_and_lease(tracker, [lease], 1))
+
+    monkeypatch.setattr(queue.source, "exchange", exchange)
+    calls = [finish(first)]
+    until(lambda: sizes, "the first call to begin")
+    calls += map(finish, others)
+    try:
+        yield shared, sizes
+    finally:
+        may_reply.set()
+    assert [call.result() for call in calls] == [[]] * 4
+
+
+@pytest.fixture
+def _long_waits(monkeypatch):
+    monkeypatch.setattr(shared_store, "MAX_WAIT_SECONDS", 2 * WAIT_TIMEOUT)
+
+
+@pytest.mark.usefixtures("_long_waits")
+@pytest.mark.stores("postgres", "mariadb", "redis")
+@pytest.mark.parametrize("cost", ["weight", "runtime"])
+def test_long_jobs_wait_for_a_call_and_share_the_next(make_queue, monkeypatch, cost):
+    with during_a_call(make_queue(COST=cost), monkeypatch, runtime=3600) as (shared, sizes):
+        until(lambda: len(shared._waiting) == 3, "the executors to wait")
+    assert sizes == [1, 3]
+
+
+@pytest.mark.usefixtures("_long_waits")
+@pytest.mark.stores("postgres", "mariadb", "redis")
+@pytest.mark.parametrize("cost", ["weight", "runtime"])
+def test_short_jobs_only_wait_where_calls_cannot_overlap(store, make_queue, monkeypatch, cost):
+    with during_a_call(make_queue(COST=cost), monkeypatch, runtime=0.05) as (shared, sizes):
+        if (store.name, cost) == ("mariadb", "runtime"):
+            until(
+                lambda: [one.patience for one in shared._waiting] == [2 * WAIT_TIMEOUT] * 3,
+                "a wait",
+            )
+        else:
+            until(lambda: sum(sizes) == 4, "the other outcomes to be saved")
+
+
+@pytest.mark.stores("mariadb")
+def test_a_call_that_hangs_only_delays_the_others(make_queue, monkeypatch):
+    with during_a_call(make_queue(COST="runtime"), monkeypatch, runtime=3600) as (_, sizes):
+        until(lambda: sum(sizes) == 4, "the other outcomes to be saved")
+
+
+@pytest.mark.usefixtures("_long_waits")
+@pytest.mark.stores("mariadb")
+def test_no_job_waits_for_the_receivers_of_another(make_queue, monkeypatch):
+    queue = make_queue(COST="runtime")
+
+    def notify(**arguments):
+        """It could call a slow service."""
+
+    job_finished.connect(notify, sender=queue)
+    with during_a_call(queue, monkeypatch, runtime=3600) as (_, sizes):
+        until(lambda: sum(sizes) == 4, "the other outcomes to be saved")
 
 
 @pytest.mark.extended

@@ -2,34 +2,51 @@
 
 An executor makes its own call if connections are free. Otherwise it waits, and the next executor
 to get connections makes one call for all that are waiting on its queue.
+
+Simultaneous calls for one queue often wait for the same rows, and one call for several slots costs
+the store little more than a call for one. So an executor also waits for its queue's current call.
+Across a slow network, that would leave its slot idle, so the wait has a limit.
 """
 
 from __future__ import annotations
 
 import threading
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from typing import cast
 
 from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
 from vtrr_django.connections.shared import ConnectionTurns, SharedConnections
+from vtrr_django.db.dialect import MYSQL
+from vtrr_django.db.store import Store
 from vtrr_django.domain.leasing.request import assign_slots
 from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.signals import job_finished
 
 CONNECTIONS = 3
 MAX_JOBS_PER_CALL = 1000
 
+WAIT_SHARE = 0.1
+"""The longest wait for another call, as a part of the time that the executor's last jobs took."""
+
+MAX_WAIT_SECONDS = 1.0
+"""The limit of that wait. The other call may be using a connection that has gone silent."""
+
 
 @dataclass(slots=True, eq=False)
 class _ExecutorCall:
-    """A thread's request to save and lease jobs. ``reply`` gets connections, or None once done."""
+    """A thread's request to save and lease jobs. ``reply`` gets connections, or None once done.
+
+    For ``patience`` seconds, it leaves free connections alone while its queue has a call.
+    """
 
     tracker: LeaseTracker | None = None
     finished: Sequence[Lease] = ()
     count: int = 0
+    patience: float = 0.0
     leases: list[Lease] = field(default_factory=list)
     error: BaseException | None = None
     reply: SimpleQueue[SharedConnections | None] = field(default_factory=SimpleQueue)
@@ -42,6 +59,7 @@ class SharedStore:
         self._lock = threading.Lock()
         self._free = [SharedConnections() for _ in range(CONNECTIONS)]
         self._waiting: list[_ExecutorCall] = []
+        self._calling: dict[SharedConnections, LeaseTracker | None] = {}
         self._closed = False
         self.for_monitors = ConnectionTurns()
 
@@ -50,7 +68,7 @@ class SharedStore:
     ) -> list[Lease]:
         """Save ``finished`` and lease up to ``count`` jobs. Concurrent calls may be combined."""
         prepare_thread()
-        request = _ExecutorCall(tracker, finished, count)
+        request = _ExecutorCall(tracker, finished, count, _patience(tracker, finished))
         if shared := self._acquire(request):
             requests = self._combine(request)
             try:
@@ -95,10 +113,31 @@ class SharedStore:
 
     def _acquire(self, request: _ExecutorCall) -> SharedConnections | None:
         with self._lock:
-            if self._free:
-                return self._free.pop()  # The most recently used, so the others may never connect.
+            if self._free and not self._should_wait(request):
+                return self._take(request)
             self._waiting.append(request)
+        with suppress(Empty):
+            return request.reply.get(timeout=request.patience)
+        with self._lock:
+            request.patience = 0.0
+            self._hand_out()
         return request.reply.get()
+
+    def _should_wait(self, request: _ExecutorCall) -> bool:
+        return request.patience > 0 and request.tracker in self._calling.values()
+
+    def _take(self, request: _ExecutorCall) -> SharedConnections:
+        shared = self._free.pop()  # The most recently used, so the others may never connect.
+        self._calling[shared] = request.tracker
+        return shared
+
+    def _hand_out(self) -> None:
+        for one in self._waiting.copy():
+            if not self._free:
+                break
+            if not self._should_wait(one):
+                self._waiting.remove(one)
+                one.reply.put(self._take(one))
 
     def _combine(self, first: _ExecutorCall) -> list[_ExecutorCall]:
         requests, size = [first], max(first.count, len(first.finished))
@@ -115,13 +154,23 @@ class SharedStore:
 
     def _release(self, shared: SharedConnections) -> None:
         with self._lock:
-            if self._waiting:
-                self._waiting.pop(0).reply.put(shared)
-                return
+            self._calling.pop(shared, None)
             # On a server that accepts no more connections, the open ones must come first.
             self._free.insert(0 if shared.could_not_connect else len(self._free), shared)
-            if self._closed:
+            self._hand_out()
+            if self._closed and shared in self._free:
                 shared.close()
+
+
+def _patience(tracker: LeaseTracker, finished: Sequence[Lease]) -> float:
+    """Return how long an executor may wait for its queue's current call to end."""
+    # A call includes its jobs' receivers, which may be slow.
+    if not finished or job_finished.has_listeners(tracker.source.maintained):
+        return 0.0
+    config = tracker.config
+    if config.engine == "orm" and config.locks_queue and Store(config.database).dialect is MYSQL:
+        return MAX_WAIT_SECONDS  # A call holds the lock for most of its time, so none can overlap.
+    return min(WAIT_SHARE * sum(lease.runtime or 0.0 for lease in finished), MAX_WAIT_SECONDS)
 
 
 def share_stores(stores: Iterable[Sequence[LeaseTracker]]) -> dict[LeaseTracker, SharedStore]:

@@ -135,6 +135,11 @@ class QueueConfig:
         return self.cost == "runtime" or self.reserve > 0
 
     @property
+    def locks_queue(self) -> bool:
+        """Whether its leases take turns, if it is in a database."""
+        return self.counts_slots or self.limit is not None
+
+    @property
     def partition_cap(self) -> int | None:
         """The cap that ``RESERVE`` puts on every partition's limit, if it is set."""
         return max(1, self.max_concurrency - self.reserve) if self.reserve else None
