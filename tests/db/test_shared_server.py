@@ -1,13 +1,12 @@
 """What our migrations and calls do to the other users of a PostgreSQL server."""
 
 from functools import partial
-from uuid import uuid4
 
-import psycopg
 import pytest
 
 from tests import services
 from tests.chaos.databases import PostgreSQL, find_program
+from tests.db.own_server import connect, create_database, query
 from tests.management.shop import Project
 from tests.pgbouncer import pgbouncer
 from tests.races.waiting import until
@@ -54,22 +53,9 @@ def server():
         yield server
 
 
-def connect(database):
-    login = {key.lower(): database[key] for key in ("HOST", "PORT", "USER")}
-    return psycopg.connect(**login, dbname=database["NAME"], autocommit=True)
-
-
-def query(database, sql):
-    with connect(database) as connection:
-        cursor = connection.execute(sql)
-        return [row[0] for row in cursor] if cursor.description else None
-
-
 @pytest.fixture
 def database(server):
-    name = f"test_{uuid4().hex}"
-    query(server.settings(), f"CREATE DATABASE {name}")
-    return server.settings() | {"NAME": name}
+    return create_database(server)
 
 
 @pytest.fixture

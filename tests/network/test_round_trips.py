@@ -1,15 +1,17 @@
-"""The round trips of the frequent calls to PostgreSQL, and the locks that they hold meanwhile."""
+"""The round trips of the frequent calls to a database, and the locks that they hold meanwhile."""
 
 from contextlib import nullcontext
 from unittest import mock
 
 import pytest
 from django.db import connections, transaction
+from django.test.utils import CaptureQueriesContext
 
 from tests.network.conftest import SECONDS
 from tests.relay import Link
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.models import JobResult
+from vtrr_django.models.tables import QUEUE
 
 pytestmark = pytest.mark.stores("postgres")
 
@@ -43,6 +45,23 @@ def test_a_job_in_a_backlog_takes_one(site, config, tenants, locks, monkeypatch)
         site.queue.worker().run_burst()
     assert JobResult.objects.using(site.store.alias).count() == 180
     assert 1 <= (counts[120] - counts[20]) / 100 <= 1.2
+
+
+@pytest.mark.stores("mariadb")
+@pytest.mark.parametrize("slots", [1, 2])
+def test_mariadb_holds_the_queues_lock_for_six_more_statements(site, slots):
+    site.configure(COST="runtime")
+    for tenant in "abcdefgh":
+        site.enqueue(tenant, count=3)
+    acks = [
+        Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token)
+        for job in site.queue.lease(slots)
+    ]
+    with CaptureQueriesContext(connections[site.store.alias]) as queries:
+        site.queue.source.finish_and_lease(acks, slots, worker_id="w")
+    statements = [one["sql"] for one in queries]
+    [locks] = (place for place, sql in enumerate(statements) if f"{QUEUE} q WHERE" in sql)
+    assert statements.index("COMMIT") - locks - 1 == 6
 
 
 @pytest.mark.parametrize("shares", [{}, {"acme": 2}], ids=["equal", "shares"])

@@ -102,7 +102,9 @@ class Candidates:
 
     def lock_more(self, keys: Collection[str]) -> list[Candidate]:
         """Lock and return those of these eligible partitions that are not locked yet."""
-        lookup = BY_KEY._replace(lock=self._cursor.dialect.lock_skip)
+        lookup = BY_KEY._replace(
+            columns=self.front.columns(BY_KEY.columns), lock=self._cursor.dialect.lock_skip
+        )
         rows = lookup.rows(self._cursor, self._queue, set(keys) - self.by_key.keys())
         more = [self._catch_up(one) for one in starmap(Candidate, rows) if one.eligible]
         self.by_key.update((one.partition_key, one) for one in more)

@@ -23,6 +23,7 @@ from vtrr_django.engines.sql.lookups import (
     update_by_id,
     update_each,
 )
+from vtrr_django.engines.sql.partition_rows import PARTITION_COLUMNS, with_counted_slots
 from vtrr_django.engines.sql.queue_lock import QueueLock
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import CLEAR_LEASE, JOB, LEASED, PARTITION, READY, SCHEDULED
@@ -88,7 +89,8 @@ class Finisher:
         """Add run times to virtual times, and stop counting unstarted jobs against rates."""
         if finished.ended and self.config.cost == "runtime":
             front = self.queue_lock.acquire_for_charge(cursor)
-            rows, _ = self.stuck.lock(cursor, [job.partition_key for job in finished.ended])
+            keys = [job.partition_key for job in finished.ended]
+            rows, _ = self.stuck.lock(cursor, keys, with_counted_slots(cursor, PARTITION_COLUMNS))
             free_slots(cursor, self.name, rows, finished.ended)
             charge(cursor, front, rows, finished.ended)
         elif will_lease and self.config.counts_slots:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor, Row, placeholders
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.overlap import (
     FIRST_PAUSE,
     MAX_PAUSE,
@@ -17,7 +18,11 @@ from vtrr_django.engines.sql.overlap import (
     horizon,
     waiting,
 )
-from vtrr_django.engines.sql.partition_rows import PARTITION_COLUMNS, PartitionRow
+from vtrr_django.engines.sql.partition_rows import (
+    PARTITION_COLUMNS,
+    PartitionRow,
+    with_counted_slots,
+)
 from vtrr_django.engines.sql.queue_time import next_tag, time_columns
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import PARTITION
@@ -49,7 +54,7 @@ class FrontLocks:
     """Locks partitions for one lease. Each row has ``time_columns()``, and then ``COLUMNS``.
 
     Attributes:
-        takes_turns: Whether the queue's leases take its lock. If not, see ``overlap.py``.
+        config: The queue's settings. If its leases don't take its lock, see ``overlap.py``.
         prefetch: The most jobs that the lease takes for one slot.
         contended: Whether other transactions kept it from locking any, so that it should retry.
     """
@@ -57,7 +62,7 @@ class FrontLocks:
     cursor: Cursor
     queue: str
     stuck: StuckPartitions
-    takes_turns: bool
+    config: QueueConfig
     prefetch: int
     contended: bool = field(default=False, init=False)
 
@@ -65,12 +70,16 @@ class FrontLocks:
         cursor = self.cursor
         # The caller's transaction may have an old snapshot, or locks that others are waiting for.
         self._overlaps = not (
-            self.takes_turns or cursor.dialect.serial or cursor.in_callers_transaction
+            self.config.locks_queue or cursor.dialect.serial or cursor.in_callers_transaction
         )
         self._within_horizon = self._overlaps
         self._has_all, self._has_skipped = True, False
         self._lowest_tag = -math.inf
         self._other_tag: float | None = None
+
+    def columns(self, names: str) -> str:
+        """Return a list of partition columns, with their counted slots if the lease needs them."""
+        return with_counted_slots(self.cursor, names) if self.config.cost == "runtime" else names
 
     def lock_free(self, n: int) -> list[Row]:
         """Lock the first ``n`` partitions that are free, for a lease that already has others."""
@@ -161,14 +170,14 @@ class FrontLocks:
 
     def _select(self, n: int, lock: str, *, within_horizon: bool = False) -> list[Row]:
         dialect = self.cursor.dialect
-        columns = f"{time_columns(dialect)}, {COLUMNS}"
+        columns = f"{time_columns(dialect)}, {self.columns(COLUMNS)}"
         if self._overlaps:  # These two usually save reachable_time() its query.
             tags = waiting(dialect, "virtual_time") + _IN_ORDER
             columns += f", ({tags}1) AS lowest, (SELECT COUNT(*) FROM ({tags}{n + 1:d}) counted)"
         where = self._may_go_next() if within_horizon else ""
         if dialect.hints:
             # InnoDB would also lock the index entry, and deadlock with the holder of the row.
-            skips = _LOCKED_BY_PRODUCERS if self.takes_turns else _LOCKED_BY_OTHERS
+            skips = _LOCKED_BY_PRODUCERS if self.config.locks_queue else _LOCKED_BY_OTHERS
             front = f"{waiting(dialect, 'id AS chosen, virtual_time AS tag')}{_IN_ORDER}{n + skips}"
             sql = (
                 f"SELECT {columns} FROM ({front}) front STRAIGHT_JOIN {PARTITION} "

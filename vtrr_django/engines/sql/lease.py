@@ -34,7 +34,6 @@ from vtrr_django.engines.sql.heads import first_jobs
 from vtrr_django.engines.sql.lookups import select_jobs, update_all
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
 from vtrr_django.engines.sql.picking import Pick, Picker
-from vtrr_django.engines.sql.queue_lock import locks_queue
 from vtrr_django.engines.sql.queue_time import next_tag
 from vtrr_django.engines.sql.slots import (
     Held,
@@ -108,8 +107,8 @@ class Leaser:
 
         Pass ``may_wait=False`` if the transaction has locked partitions, to avoid a deadlock.
         """
-        takes_turns, prefetch = locks_queue(self.config), max(request.prefetches, default=1)
-        locked = Candidates(FrontLocks(cursor, self.name, self.stuck, takes_turns, prefetch))
+        prefetch = max(request.prefetches, default=1)
+        locked = Candidates(FrontLocks(cursor, self.name, self.stuck, self.config, prefetch))
         extra = FRONT_SIZE - 1 if self.config.cost == "runtime" else 0
         front = locked.lock_front(request.count + extra, arrivals.outdated, may_wait=may_wait)
         result = LeaseResult(period=locked.period, contended=locked.front.contended)

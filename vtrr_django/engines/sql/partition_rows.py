@@ -17,6 +17,9 @@ from vtrr_django.domain.leasing.limits import TenantLimits
 from vtrr_django.engines.sql.lookups import Lookup, list_seqs
 from vtrr_django.models.tables import JOB, LEASED, PARTITION, QUEUE
 
+COUNTED_SLOTS = 32
+"""A partition with up to this many slots is recounted each time."""
+
 
 class PartitionUpdate(NamedTuple):
     """The new values of the partition columns that leasing changes, for the row ``id``.
@@ -48,6 +51,7 @@ class PartitionRow(TenantLimits):
     An operator's ``share`` overrides the ``declared_share`` from ``SHARES``. ``leased_tag`` is the
     virtual time of its last round. Virtual times only count while ``period`` equals the queue's
     reset counter. ``quick`` means that its last job was short, and ``eligible`` that it can run.
+    ``counted_slots`` is the correct value of ``held_slots``, if the query has counted them.
     """
 
     id: int = 0
@@ -59,6 +63,7 @@ class PartitionRow(TenantLimits):
     leased_tag: float = 0.0
     quick: bool | None = None
     held_slots: int = 0
+    counted_slots: int | None = None
     paused: bool = False
     eligible: bool = False
 
@@ -97,7 +102,16 @@ class PartitionRow(TenantLimits):
         )
 
 
-PARTITION_COLUMNS = ", ".join(column.name for column in fields(PartitionRow))
+_NOT_COUNTED = "NULL AS counted_slots"
+_COUNTED = (
+    f"CASE WHEN held_slots <= {COUNTED_SLOTS} THEN (SELECT COUNT(DISTINCT claimed_at) "
+    f"FROM {JOB} j FORCE INDEX (vtrr_job_line) WHERE j.queue = {PARTITION}.queue "
+    f"AND j.state = {LEASED} AND j.partition_key = {PARTITION}.partition_key) END"
+)
+
+PARTITION_COLUMNS = ", ".join(column.name for column in fields(PartitionRow)).replace(
+    "counted_slots", _NOT_COUNTED
+)
 
 BY_KEY = Lookup(PARTITION, "partition_key", PARTITION_COLUMNS)
 _LEASED_COUNTS = Lookup(
@@ -137,9 +151,16 @@ def current_virtual_time(cursor: Cursor, queue: str, period: int) -> float:
     return max(FIRST_TAG, rows[0][0] if rows else 0.0)
 
 
-def lock_partitions(cursor: Cursor, queue: str, keys: Sequence[str]) -> list[PartitionRow]:
+def with_counted_slots(cursor: Cursor, columns: str) -> str:
+    """Make a query count the partitions' slots. On MySQL, that saves a round trip under a lock."""
+    return columns.replace(_NOT_COUNTED, _COUNTED) if cursor.dialect.hints else columns
+
+
+def lock_partitions(
+    cursor: Cursor, queue: str, keys: Sequence[str], columns: str = PARTITION_COLUMNS
+) -> list[PartitionRow]:
     """Lock and return the partitions that exist."""
-    lookup = BY_KEY._replace(lock=cursor.dialect.lock_wait)
+    lookup = BY_KEY._replace(columns=columns, lock=cursor.dialect.lock_wait)
     return [PartitionRow(*row) for row in lookup.rows(cursor, queue, keys)]
 
 
@@ -148,7 +169,7 @@ def save_partitions(cursor: Cursor, rows: Sequence[Any]) -> None:
     if not rows:
         return
     names = rows[0]._fields[:-1]
-    if len(rows) <= 2 or cursor.dialect.serial:
+    if len(rows) <= (1 if cursor.dialect.hints else 2) or cursor.dialect.serial:
         cursor.run_each(_update(names), rows)
     elif cursor.dialect.json_rows:
         objects = [row._asdict() for row in rows]

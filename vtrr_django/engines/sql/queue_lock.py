@@ -13,14 +13,8 @@ from django.db import OperationalError
 from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.db.timeouts import is_lock_timeout
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
-from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.sql.arrivals import marked_keys
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE
-
-
-def locks_queue(config: QueueConfig) -> bool:
-    """Return whether a queue's leases take turns."""
-    return config.counts_slots or config.limit is not None
 
 
 class Front(NamedTuple):

@@ -22,12 +22,9 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.leasing.fairness import FRONT_SIZE
 from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.partition_rows import PartitionRow, save_partitions
+from vtrr_django.engines.sql.partition_rows import COUNTED_SLOTS, PartitionRow, save_partitions
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import JOB, LEASED, NOT_ACTIVATED, PARTITION
-
-COUNTED_SLOTS = 32
-"""A partition with up to this many slots is recounted each time."""
 
 MIN_SLOTS_PER_REPAIR = 20
 _REPAIR_CHUNK = 100
@@ -59,7 +56,12 @@ def recount(cursor: Cursor, queue: str, rows: Iterable[PartitionRow]) -> None:
     A large number is only checked by chance, so that on average no row costs more than
     ``COUNTED_SLOTS`` reads. In between, adding and subtracting slots keeps it close.
     """
-    chosen = [row for row in rows if _random.random() * row.held_slots <= COUNTED_SLOTS]
+    chosen = []
+    for row in rows:
+        if row.counted_slots is not None:
+            row.held_slots = row.counted_slots
+        elif row.held_slots <= COUNTED_SLOTS or _random.random() * row.held_slots <= COUNTED_SLOTS:
+            chosen.append(row)
     _count(cursor, queue, chosen)
 
 

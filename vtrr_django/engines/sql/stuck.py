@@ -19,7 +19,12 @@ from vtrr_django.db.failover import is_forbidden
 from vtrr_django.db.timeouts import is_lock_timeout
 from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.overlap import Stall
-from vtrr_django.engines.sql.partition_rows import BY_KEY, PartitionRow, lock_partitions
+from vtrr_django.engines.sql.partition_rows import (
+    BY_KEY,
+    PARTITION_COLUMNS,
+    PartitionRow,
+    lock_partitions,
+)
 from vtrr_django.models.tables import PARTITION
 
 logger = logging.getLogger("vtrr_django.queue")
@@ -73,11 +78,15 @@ class StuckPartitions:
                 self._inserts.update(dict.fromkeys(keys, retry_at))
             raise
 
-    def lock(self, cursor: Cursor, keys: Sequence[str]) -> tuple[list[PartitionRow], set[str]]:
+    def lock(
+        self, cursor: Cursor, keys: Sequence[str], columns: str = PARTITION_COLUMNS
+    ) -> tuple[list[PartitionRow], set[str]]:
         """Lock partitions. Return their rows, and the keys skipped because others hold the lock."""
         doubtful, stuck = self.doubtful().intersection(keys), set()
         with self.waiting_for(keys):
-            rows = lock_partitions(cursor, self._queue, [k for k in keys if k not in doubtful])
+            rows = lock_partitions(
+                cursor, self._queue, [k for k in keys if k not in doubtful], columns
+            )
         if doubtful:
             existing = {key for key, _ in _TIMES.rows(cursor, self._queue, doubtful)}
             free = BY_KEY._replace(lock=cursor.dialect.lock_skip)

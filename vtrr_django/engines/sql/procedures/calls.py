@@ -18,7 +18,6 @@ from vtrr_django.domain.settings.rates import SECOND, Rate
 from vtrr_django.engines.sql.arrivals import Arrivals
 from vtrr_django.engines.sql.overlap import Stall
 from vtrr_django.engines.sql.procedures.source import prefix
-from vtrr_django.engines.sql.queue_lock import locks_queue
 
 
 def queue_procedures(store: Store, name: str, config: QueueConfig) -> Procedures:
@@ -28,7 +27,7 @@ def queue_procedures(store: Store, name: str, config: QueueConfig) -> Procedures
         "queue": name,
         "measured": config.cost == "runtime",
         "counts_slots": config.counts_slots,
-        "locks_queue": locks_queue(config),
+        "locks_queue": config.locks_queue,
         "has_limits": any(one is not None for one in (limit, rate, config.partition_cap)),
         "has_plans": config.has_plans,
         "limit": limit if isinstance(limit, int) else None,

@@ -29,6 +29,17 @@ BEGIN
     RETURN NULL;
 END $$;
 
+-- A commit keeps its locks while it waits for the disk and the standbys. So the exchange commits
+-- without waiting, and then waits in a second commit, which covers all earlier ones. That one only
+-- waits if it has written something. A sequence needs no row lock, and logical decoding omits it.
+--
+-- Return whether to commit in those two steps. Even a rejected outcome needs them, because a call
+-- whose reply was lost may have saved it, and may still be waiting.
+CREATE FUNCTION vtrr_v_defers_wait(request jsonb) RETURNS boolean LANGUAGE sql AS $$
+    SELECT (request -> 'outcomes' <> '[]' OR pg_current_xact_id_if_assigned() IS NOT NULL)
+        AND has_sequence_privilege(to_regclass('vtrr_v_commits'), 'UPDATE')
+$$;
+
 CREATE PROCEDURE vtrr_v_finish_and_lease(config jsonb, request jsonb, INOUT reply text)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -90,6 +101,11 @@ BEGIN
         IF jobs IS NOT NULL AND vtrr_v_entries_skipped() - entries > :MANY_ENTRIES THEN
             positions := vtrr_v_new_positions(config, request ? 'arrivals');
         END IF;
+    END IF;
+    IF vtrr_v_defers_wait(request) THEN
+        SET LOCAL synchronous_commit TO off;
+        COMMIT AND CHAIN;
+        PERFORM setval('vtrr_v_commits', 1);
     END IF;
     COMMIT AND CHAIN;
 

@@ -26,7 +26,7 @@ from vtrr_django.domain.job.stores import DATABASE_STORE
 from vtrr_django.domain.leasing import fairness, rate_bucket, rounds
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings import rates
-from vtrr_django.engines.sql import arrivals, history, overlap, slots
+from vtrr_django.engines.sql import arrivals, history, overlap, partition_rows
 from vtrr_django.engines.sql.candidates import ReadyJob
 from vtrr_django.engines.sql.notify import CHANNEL
 from vtrr_django.engines.sql.procedures import positions
@@ -49,9 +49,16 @@ _READ_COMMITTED = """IF current_setting('transaction_isolation') <> 'read commit
         SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
     END IF;"""
 
-_ROUTINES = f"""
-    SELECT p.oid::regprocedure::text FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+# See exchange.sql. Its value means nothing, and a worker's role may only have the tables.
+_SEQUENCE = "CREATE SEQUENCE IF NOT EXISTS {0}; GRANT UPDATE ON SEQUENCE {0} TO PUBLIC;"
+
+_INSTALLED = f"""
+    SELECT 'ROUTINE ' || p.oid::regprocedure
+    FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
     WHERE proname ~ '{_ANY_VERSION}' AND nspname = ANY(current_schemas(false))
+    UNION ALL
+    SELECT 'SEQUENCE ' || oid::regclass FROM pg_class
+    WHERE relname ~ '{_ANY_VERSION}commits$' AND pg_table_is_visible(oid)
 """
 _STATE = f"""
     SELECT relnamespace::regnamespace::text,
@@ -65,7 +72,7 @@ def _constants() -> dict[str, object]:
         tables: "SCHEDULED READY LEASED NOT_ACTIVATED CLEAR_LEASE",
         fairness: "FIRST_TAG UNCONTESTED QUICK_SECONDS OVERHEAD OVERHEAD_BYTES MAX_LEAD_RUNS "
         "MAX_LEAD_SECONDS MAX_OWED_JOBS FRONT_SIZE",
-        slots: "COUNTED_SLOTS",
+        partition_rows: "COUNTED_SLOTS",
         locks: "NEAREST_LENDERS",
         locks.Stage: "HOLDING GRANTED WAITING",
         values: "MIN_PRIORITY",
@@ -126,11 +133,12 @@ def install(using: str) -> None:
             cursor.execute(_STATE, [f"{prefix()}finish_and_lease"])
             schema, is_installed = cursor.fetchone() or (None, False)
             if schema is None:
-                cursor.execute(_ROUTINES)
-                for (routine,) in cursor.fetchall():
-                    cursor.execute(f"DROP ROUTINE {routine}")
+                cursor.execute(_INSTALLED)
+                for (installed,) in cursor.fetchall():
+                    cursor.execute(f"DROP {installed}")
             elif not is_installed:
                 source = _CREATE.sub(lambda at: f"CREATE OR REPLACE {at[1]} {schema}.", _source())
+                source += _SEQUENCE.format(f"{schema}.vtrr_v_commits")
                 source = source.replace("vtrr_v_", prefix())
                 # An earlier migration's tables may lack columns.
                 planner.execute_several(

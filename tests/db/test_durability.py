@@ -1,0 +1,163 @@
+"""Leases and outcomes wait for PostgreSQL's disk and standby, but without the queue's lock."""
+
+import os
+import signal
+from contextlib import ExitStack
+from itertools import pairwise
+
+import pytest
+
+from tests import services
+from tests.chaos.databases import PostgreSQL, find_program, with_synchronous_standby
+from tests.db.own_server import create_database, query
+from tests.management.shop import Project
+from tests.pgbouncer import pgbouncer
+from tests.races.waiting import until
+from tests.relay import Relay
+from vtrr_django.engines.sql.procedures.source import prefix
+from vtrr_django.models.tables import COMPLETED, JOB, LEASED, QUEUE
+
+pytestmark = pytest.mark.extended
+
+TASKS = """
+import time
+from pathlib import Path
+
+from vtrr_django import get_queue
+from vtrr_django.signals import job_finished
+
+queue = get_queue()
+
+@queue.task
+def work(self, name):
+    Path(f"started {name}").touch()
+    while name == "first" and not Path("go").exists():
+        time.sleep(0.01)
+
+def confirm(**arguments):
+    Path("confirmed").touch()
+
+job_finished.connect(confirm)
+"""
+TABLES_ONLY = "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO worker"
+WAITING_CALLS = """
+SELECT pid FROM pg_stat_activity
+WHERE wait_event = 'SyncRep' AND query LIKE 'CALL%finish_and_lease%'
+"""
+
+
+@pytest.fixture(scope="module")
+def servers():
+    services.need_program(find_program("pg_basebackup") or "pg_basebackup")
+    with with_synchronous_standby(fsync="off", wal_level="logical", autovacuum="off") as servers:
+        query(servers[0].settings(), "CREATE ROLE worker LOGIN")
+        yield servers
+
+
+@pytest.fixture
+def database(servers):
+    return create_database(servers[0])
+
+
+def shop(folder, database, cost="runtime"):
+    return Project(folder, {"tasks": TASKS}, DATABASES={"default": database}, VTRR={"COST": cost})
+
+
+def run(project, code):
+    """Run code in a process that then ends at once, so that it commits nothing else."""
+    project.manage("shell", "-c", f"import os; from shop.tasks import *; {code}; os._exit(0)")
+
+
+def prepare(folder, database, *names):
+    project = shop(folder, database)
+    project.manage("migrate")
+    run(project, f"work.queue('acme', [{{'args': [name]}} for name in {names}])")
+    return project
+
+
+@pytest.mark.parametrize("route", ["direct", "pgbouncer", "lost reply"])
+def test_nothing_starts_or_is_confirmed_while_the_standby_is_stalled(
+    servers, database, tmp_path, route
+):
+    prepare(tmp_path, database, "first", "second")
+    query(database, TABLES_ONLY)
+
+    def effects():
+        return [name for name in ("started second", "confirmed") if (tmp_path / name).exists()]
+
+    def wait_for_calls(count):
+        until(lambda: effects() or len(query(database, WAITING_CALLS)) == count, "a call to wait")
+        assert effects() == []
+
+    with ExitStack() as stack:
+        port = database["PORT"]
+        if route == "pgbouncer":
+            port = stack.enter_context(pgbouncer(database | {"USER": "worker"}, tmp_path)).port
+        network = stack.enter_context(Relay("127.0.0.1", port))
+        project = shop(tmp_path, database | {"PORT": network.port, "USER": "worker"})
+        worker = stack.enter_context(project.start("vtrr_worker"))
+        until((tmp_path / "started first").exists, "the first job to start")
+        with servers[1].held():
+            (tmp_path / "go").touch()
+            wait_for_calls(1)
+            assert query(database, f"SELECT state FROM {JOB}") == [LEASED]
+            lock = f"SET synchronous_commit TO local; SELECT FROM {QUEUE} FOR UPDATE NOWAIT"
+            query(database, lock)
+            if route == "lost reply":
+                network.cut()
+                wait_for_calls(2)
+        until(lambda: len(effects()) == 2, lambda: f"the worker to continue: {worker.err}")
+    assert "procedures" not in worker.err
+
+
+@pytest.mark.parametrize("cost", ["weight", "runtime"])
+def test_leases_and_outcomes_survive_a_crash(tmp_path, cost):
+    services.need_program(find_program("initdb") or "initdb")
+    with PostgreSQL(autovacuum="off") as server:
+        database = server.settings()
+        prepare(tmp_path, database, *"abcdefgh")
+        project = shop(tmp_path, database, cost)
+
+        def crash_after(code):
+            # Without this process, an asynchronous commit stays in the server's memory.
+            [pid] = query(
+                database, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'"
+            )
+            os.kill(pid, signal.SIGSTOP)
+            run(project, code)
+            server.kill()
+            server.start()
+
+        crash_after("queue.lease(3)")
+        assert query(database, f"SELECT count(*) FROM {JOB} WHERE state = {LEASED}") == [3]
+        crash_after("queue.ack(queue.lease()[0])")
+        assert query(database, f"SELECT count(*) FROM {COMPLETED}") == [1]
+
+
+def test_logical_decoding_shows_only_changes_to_tables(database, tmp_path):
+    project = prepare(tmp_path, database, *"abcdefgh")
+    query(database, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
+    run(project, "[queue.ack(job) for _ in range(8) for job in queue.lease()]")
+    changes = query(database, "SELECT data FROM pg_logical_slot_get_changes('cdc', NULL, NULL)")
+    kinds = [change.split()[0] for change in changes]
+    assert set(kinds) == {"BEGIN", "table", "COMMIT"}
+    assert ("BEGIN", "COMMIT") not in pairwise(kinds)
+
+
+@pytest.mark.parametrize("change", ["REVOKE UPDATE ON SEQUENCE {} FROM PUBLIC", "DROP SEQUENCE {}"])
+def test_without_the_sequence_a_lease_waits_in_its_own_commit(servers, database, tmp_path, change):
+    prepare(tmp_path, database, "a")
+    query(database, f"{TABLES_ONLY}; {change.format(prefix() + 'commits')}")
+    project = shop(tmp_path, database | {"USER": "worker"})
+    with ExitStack() as stack:
+        with servers[1].held():
+            code = "from shop.tasks import queue; assert queue.lease()"
+            process = stack.enter_context(project.start("shell", "-c", code))
+            until(lambda: query(database, WAITING_CALLS), "the lease to wait")
+            assert LEASED not in query(database, f"SELECT state FROM {JOB}")
+        assert (process.end().status, process.err) == (0, "")
+
+
+def test_removing_the_app_drops_the_sequence(database, tmp_path):
+    prepare(tmp_path, database, "a").manage("migrate", "vtrr_django", "zero")
+    assert query(database, "SELECT relname FROM pg_class WHERE relname LIKE 'vtrr%'") == []
