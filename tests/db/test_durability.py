@@ -2,6 +2,7 @@
 
 import os
 import signal
+import subprocess
 from contextlib import ExitStack
 from itertools import pairwise
 
@@ -156,6 +157,17 @@ def test_without_the_sequence_a_lease_waits_in_its_own_commit(servers, database,
             until(lambda: query(database, WAITING_CALLS), "the lease to wait")
             assert LEASED not in query(database, f"SELECT state FROM {JOB}")
         assert (process.end().status, process.err) == (0, "")
+
+
+def test_a_backup_needs_no_new_privilege(database, tmp_path):
+    prepare(tmp_path, database, "a")
+    sequences = query(database, "SELECT relname FROM pg_class WHERE relname LIKE '%\\_seq'")
+    query(database, f"{TABLES_ONLY}; GRANT SELECT ON SEQUENCE {', '.join(sequences)} TO worker")
+    url = "postgresql://worker@{HOST}:{PORT}/{NAME}".format(**database)
+    dump = subprocess.run(
+        [find_program("pg_dump"), url], capture_output=True, text=True, check=False
+    )
+    assert (dump.returncode, dump.stderr) == (0, "")
 
 
 def test_removing_the_app_drops_the_sequence(database, tmp_path):

@@ -49,8 +49,9 @@ _READ_COMMITTED = """IF current_setting('transaction_isolation') <> 'read commit
         SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
     END IF;"""
 
-# See exchange.sql. Its value means nothing, and a worker's role may only have the tables.
-_SEQUENCE = "CREATE SEQUENCE IF NOT EXISTS {0}; GRANT UPDATE ON SEQUENCE {0} TO PUBLIC;"
+# See exchange.sql. Its value means nothing. Workers and pg_dump may use roles that only have
+# the objects that existed before.
+_SEQUENCE = "CREATE SEQUENCE IF NOT EXISTS {0}; GRANT SELECT, UPDATE ON SEQUENCE {0} TO PUBLIC;"
 
 _INSTALLED = f"""
     SELECT 'ROUTINE ' || p.oid::regprocedure
