@@ -60,6 +60,12 @@ def database(servers):
     return create_database(servers[0])
 
 
+@pytest.fixture
+def standby(servers):
+    """The relay that leads to the standby."""
+    return servers[1]
+
+
 def shop(folder, database, cost="runtime"):
     return Project(folder, {"tasks": TASKS}, DATABASES={"default": database}, VTRR={"COST": cost})
 
@@ -76,39 +82,50 @@ def prepare(folder, database, *names):
     return project
 
 
-@pytest.mark.parametrize("route", ["direct", "pgbouncer", "lost reply"])
+def effects(folder):
+    return [name for name in ("started second", "confirmed") if (folder / name).exists()]
+
+
+def check_that_calls_wait(count, database, folder):
+    until(lambda: effects(folder) or len(query(database, WAITING_CALLS)) == count, "calls to wait")
+    assert effects(folder) == []
+
+
+@pytest.mark.parametrize("route", ["direct", "pgbouncer"])
 def test_nothing_starts_or_is_confirmed_while_the_standby_is_stalled(
-    servers, database, tmp_path, route
+    standby, database, tmp_path, route
 ):
     prepare(tmp_path, database, "first", "second")
     query(database, TABLES_ONLY)
-
-    def effects():
-        return [name for name in ("started second", "confirmed") if (tmp_path / name).exists()]
-
-    def wait_for_calls(count):
-        until(lambda: effects() or len(query(database, WAITING_CALLS)) == count, "a call to wait")
-        assert effects() == []
-
+    login = database | {"USER": "worker"}
     with ExitStack() as stack:
-        port = database["PORT"]
         if route == "pgbouncer":
-            port = stack.enter_context(pgbouncer(database | {"USER": "worker"}, tmp_path)).port
-        network = stack.enter_context(Relay("127.0.0.1", port))
-        project = shop(tmp_path, database | {"PORT": network.port, "USER": "worker"})
-        worker = stack.enter_context(project.start("vtrr_worker"))
+            login["PORT"] = stack.enter_context(pgbouncer(login, tmp_path)).port
+        worker = stack.enter_context(shop(tmp_path, login).start("vtrr_worker"))
         until((tmp_path / "started first").exists, "the first job to start")
-        with servers[1].held():
+        with standby.held():
             (tmp_path / "go").touch()
-            wait_for_calls(1)
+            check_that_calls_wait(1, database, tmp_path)
             assert query(database, f"SELECT state FROM {JOB}") == [LEASED]
             lock = f"SET synchronous_commit TO local; SELECT FROM {QUEUE} FOR UPDATE NOWAIT"
             query(database, lock)
-            if route == "lost reply":
-                network.cut()
-                wait_for_calls(2)
-        until(lambda: len(effects()) == 2, lambda: f"the worker to continue: {worker.err}")
+        until(lambda: len(effects(tmp_path)) == 2, lambda: f"the worker to continue: {worker.err}")
     assert "procedures" not in worker.err
+
+
+def test_an_outcome_whose_reply_was_lost_is_not_confirmed_either(standby, database, tmp_path):
+    prepare(tmp_path, database, "first")
+    with (
+        Relay("127.0.0.1", database["PORT"]) as network,
+        shop(tmp_path, database | {"PORT": network.port}, "weight").start("vtrr_worker"),
+    ):
+        until((tmp_path / "started first").exists, "the job to start")
+        with standby.held():
+            (tmp_path / "go").touch()
+            check_that_calls_wait(1, database, tmp_path)
+            network.cut()
+            check_that_calls_wait(2, database, tmp_path)
+        until(lambda: effects(tmp_path), "the outcome to be confirmed")
 
 
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
@@ -146,12 +163,12 @@ def test_logical_decoding_shows_only_changes_to_tables(database, tmp_path):
 
 
 @pytest.mark.parametrize("change", ["REVOKE UPDATE ON SEQUENCE {} FROM PUBLIC", "DROP SEQUENCE {}"])
-def test_without_the_sequence_a_lease_waits_in_its_own_commit(servers, database, tmp_path, change):
+def test_without_the_sequence_a_lease_waits_in_its_own_commit(standby, database, tmp_path, change):
     prepare(tmp_path, database, "a")
     query(database, f"{TABLES_ONLY}; {change.format(prefix() + 'commits')}")
     project = shop(tmp_path, database | {"USER": "worker"})
     with ExitStack() as stack:
-        with servers[1].held():
+        with standby.held():
             code = "from shop.tasks import queue; assert queue.lease()"
             process = stack.enter_context(project.start("shell", "-c", code))
             until(lambda: query(database, WAITING_CALLS), "the lease to wait")
