@@ -9,11 +9,13 @@ from django.contrib.auth.models import Group
 from django.db import connections
 from django.db.backends.signals import connection_created
 
+from tests.contract.jobs import outcome
 from tests.races.threads import Background
 from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.worker.fakes import MemorySource
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.db import failover
+from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.engines import LeaseReply
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.leases import LeaseTracker
@@ -49,11 +51,13 @@ def test_waiting_executors_make_one_call(monkeypatch, error):
 
 
 @contextmanager
-def during_a_call(queue, monkeypatch, runtime):
+def during_a_call(queue, monkeypatch, runtime, kinds=(OutcomeKind.ACK,) * 4):
     """End three jobs while a fourth is being saved. Yield the store, and the sizes of its calls."""
     queue.put_each("task", [("acme", {})] * 4)
     tracker, shared = LeaseTracker(queue.source, "w", DjangoHooks()), shared_store.SharedStore()
     first, *others = tracker.finish_and_lease([], 1, 1, 1, 1)
+    for lease, kind in zip([first, *others], kinds, strict=True):
+        lease.outcome, lease.runtime = outcome(kind, lease.job), runtime
     sizes, may_reply = [], threading.Event()
 
     def exchange(request):
@@ -62,14 +66,15 @@ def during_a_call(queue, monkeypatch, runtime):
         return LeaseReply([True] * len(request.outcomes))
 
     def finish(lease):
-        lease.runtime = runtime
         return Background(lambda: shared.finish_and_lease(tracker, [lease], 1))
 
     monkeypatch.setattr(queue.source, "exchange", exchange)
     calls = [finish(first)]
     until(lambda: sizes, "the first call to begin")
-    calls += map(finish, others)
     try:
+        for lease in others:
+            calls.append(finish(lease))
+            until(lambda: sum(sizes) + len(shared._waiting) >= len(calls), "a call or a wait")
         yield shared, sizes
     finally:
         may_reply.set()
@@ -121,6 +126,23 @@ def test_no_job_waits_for_the_receivers_of_another(make_queue, monkeypatch):
     job_finished.connect(notify, sender=queue)
     with during_a_call(queue, monkeypatch, runtime=3600) as (_, sizes):
         until(lambda: sum(sizes) == 4, "the other outcomes to be saved")
+
+
+@pytest.mark.usefixtures("_long_waits")
+@pytest.mark.stores("mariadb")
+def test_no_job_waits_for_a_retry(make_queue, monkeypatch):
+    kinds = [OutcomeKind.RETRY, *[OutcomeKind.ACK] * 3]
+    with during_a_call(make_queue(COST="runtime"), monkeypatch, 3600, kinds) as (_, sizes):
+        until(lambda: sum(sizes) == 4, "the other outcomes to be saved")
+
+
+@pytest.mark.usefixtures("_long_waits")
+@pytest.mark.stores("mariadb")
+def test_a_retry_neither_waits_nor_takes_waiting_jobs_along(make_queue, monkeypatch):
+    kinds = [*[OutcomeKind.ACK] * 3, OutcomeKind.RETRY]
+    with during_a_call(make_queue(COST="runtime"), monkeypatch, 3600, kinds) as (_, sizes):
+        until(lambda: len(sizes) == 2, "the retry to be saved")
+    assert sizes == [1, 1, 2]
 
 
 @pytest.mark.extended

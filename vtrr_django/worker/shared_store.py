@@ -5,7 +5,8 @@ to get connections makes one call for all that are waiting on its queue.
 
 Simultaneous calls for one queue often wait for the same rows, and one call for several slots costs
 the store little more than a call for one. So an executor also waits for its queue's current call.
-Across a slow network, that would leave its slot idle, so the wait has a limit.
+Across a slow network, that would leave its slot idle, so the wait has a limit. A call includes the
+receivers of its jobs' signals, which may be slow, so only *quiet* calls, without any, take part.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
 from vtrr_django.connections.shared import ConnectionTurns, SharedConnections
 from vtrr_django.db.dialect import MYSQL
 from vtrr_django.db.store import Store
+from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.leasing.request import assign_slots
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.signals import job_finished
@@ -35,6 +37,8 @@ WAIT_SHARE = 0.1
 MAX_WAIT_SECONDS = 1.0
 """The limit of that wait. The other call may be using a connection that has gone silent."""
 
+_FINAL = (OutcomeKind.ACK, OutcomeKind.FAIL)
+
 
 @dataclass(slots=True, eq=False)
 class _ExecutorCall:
@@ -46,6 +50,7 @@ class _ExecutorCall:
     tracker: LeaseTracker | None = None
     finished: Sequence[Lease] = ()
     count: int = 0
+    is_quiet: bool = False
     patience: float = 0.0
     leases: list[Lease] = field(default_factory=list)
     error: BaseException | None = None
@@ -68,9 +73,11 @@ class SharedStore:
     ) -> list[Lease]:
         """Save ``finished`` and lease up to ``count`` jobs. Concurrent calls may be combined."""
         prepare_thread()
-        request = _ExecutorCall(tracker, finished, count, _patience(tracker, finished))
+        request = _ExecutorCall(tracker, finished, count, _is_quiet(tracker, finished))
+        if finished and request.is_quiet:
+            request.patience = _patience(tracker, finished)
         if shared := self._acquire(request):
-            requests = self._combine(request)
+            requests = self._combine(request, shared)
             try:
                 with shared.installed() as stale:
                     outcomes = [lease for one in requests for lease in one.finished]
@@ -139,17 +146,25 @@ class SharedStore:
                 self._waiting.remove(one)
                 one.reply.put(self._take(one))
 
-    def _combine(self, first: _ExecutorCall) -> list[_ExecutorCall]:
+    def _combine(self, first: _ExecutorCall, shared: SharedConnections) -> list[_ExecutorCall]:
         requests, size = [first], max(first.count, len(first.finished))
         with self._lock:
+            may_combine = first.is_quiet or not self._free
             waiting, self._waiting = self._waiting, []
             for one in waiting:
                 more = max(one.count, len(one.finished))
-                if one.tracker is first.tracker and size + more <= MAX_JOBS_PER_CALL:
+                if (
+                    may_combine
+                    and one.tracker is first.tracker
+                    and size + more <= MAX_JOBS_PER_CALL
+                ):
                     requests.append(one)
                     size += more
                 else:
                     self._waiting.append(one)
+            if not all(one.is_quiet for one in requests):
+                del self._calling[shared]
+                self._hand_out()
         return requests
 
     def _release(self, shared: SharedConnections) -> None:
@@ -162,11 +177,15 @@ class SharedStore:
                 shared.close()
 
 
+def _is_quiet(tracker: LeaseTracker, finished: Sequence[Lease]) -> bool:
+    """Return whether saving these outcomes runs no receiver. ``job_retried`` always has one."""
+    if job_finished.has_listeners(tracker.source.maintained):
+        return not finished
+    return all(lease.outcome and lease.outcome.kind in _FINAL for lease in finished)
+
+
 def _patience(tracker: LeaseTracker, finished: Sequence[Lease]) -> float:
     """Return how long an executor may wait for its queue's current call to end."""
-    # A call includes its jobs' receivers, which may be slow.
-    if not finished or job_finished.has_listeners(tracker.source.maintained):
-        return 0.0
     config = tracker.config
     if config.engine == "orm" and config.locks_queue and Store(config.database).dialect is MYSQL:
         return MAX_WAIT_SECONDS  # A call holds the lock for most of its time, so none can overlap.
