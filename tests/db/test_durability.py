@@ -41,10 +41,10 @@ def confirm(**arguments):
 job_finished.connect(confirm)
 """
 TABLES_ONLY = "GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO worker"
-WAITING_CALLS = """
-SELECT pid FROM pg_stat_activity
-WHERE wait_event = 'SyncRep' AND query LIKE 'CALL%finish_and_lease%'
-"""
+WITH_TIMEOUT = {"OPTIONS": {"options": "-c statement_timeout=3s"}}
+_STALLED = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE "
+WAITING_CALLS = _STALLED + "'CALL%finish_and_lease%'"
+LATE_CALLS = _STALLED + "'CALL%' AND query_start < clock_timestamp() - interval '4s'"
 
 
 @pytest.fixture(scope="module")
@@ -91,6 +91,11 @@ def check_that_calls_wait(count, database, folder):
     assert effects(folder) == []
 
 
+def check_that_the_timeout_passes(database, folder):
+    until(lambda: effects(folder) or query(database, LATE_CALLS), "the timeout to pass")
+    assert effects(folder) == []
+
+
 @pytest.mark.parametrize("route", ["direct", "pgbouncer"])
 def test_nothing_starts_or_is_confirmed_while_the_standby_is_stalled(
     standby, database, tmp_path, route
@@ -111,6 +116,27 @@ def test_nothing_starts_or_is_confirmed_while_the_standby_is_stalled(
             query(database, lock)
         until(lambda: len(effects(tmp_path)) == 2, lambda: f"the worker to continue: {worker.err}")
     assert "procedures" not in worker.err
+
+
+def test_a_statement_timeout_does_not_end_the_wait_of_a_lease(standby, database, tmp_path):
+    prepare(tmp_path, database, "first", "second")
+    with shop(tmp_path, database | WITH_TIMEOUT).start("vtrr_worker"):
+        until((tmp_path / "started first").exists, "the first job to start")
+        with standby.held():
+            (tmp_path / "go").touch()
+            check_that_the_timeout_passes(database, tmp_path)
+
+
+def test_a_statement_timeout_does_not_end_the_wait_of_an_enqueue(standby, database, tmp_path):
+    prepare(tmp_path, database, "a")
+    project = shop(tmp_path, database | WITH_TIMEOUT)
+    code = "from shop.tasks import *; work.queue('acme', [{'args': ['a']}] * 2); confirm()"
+    with ExitStack() as stack:
+        with standby.held():
+            process = stack.enter_context(project.start("shell", "-c", code))
+            check_that_the_timeout_passes(database, tmp_path)
+        assert process.end().status == 0
+    assert query(database, f"SELECT count(*) FROM {JOB}") == [3]
 
 
 def test_an_outcome_whose_reply_was_lost_is_not_confirmed_either(standby, database, tmp_path):
@@ -187,6 +213,10 @@ def test_a_backup_needs_no_new_privilege(database, tmp_path):
     assert (dump.returncode, dump.stderr) == (0, "")
 
 
-def test_removing_the_app_drops_the_sequence(database, tmp_path):
-    prepare(tmp_path, database, "a").manage("migrate", "vtrr_django", "zero")
+def test_migrate_restores_the_sequence_or_drops_it_with_the_app(database, tmp_path):
+    project = prepare(tmp_path, database, "a")
+    query(database, f"DROP SEQUENCE {prefix()}commits")
+    project.manage("migrate")
+    assert query(database, f"SELECT last_value FROM {prefix()}commits") == [1]
+    project.manage("migrate", "vtrr_django", "zero")
     assert query(database, "SELECT relname FROM pg_class WHERE relname LIKE 'vtrr%'") == []

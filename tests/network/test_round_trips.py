@@ -10,6 +10,7 @@ from django.test.utils import CaptureQueriesContext
 from tests.network.conftest import SECONDS
 from tests.relay import Link
 from vtrr_django.domain.job import Outcome, OutcomeKind
+from vtrr_django.engines import LeaseRequest
 from vtrr_django.models import JobResult
 from vtrr_django.models.tables import QUEUE
 
@@ -58,7 +59,7 @@ def test_mariadb_holds_the_queues_lock_for_six_more_statements(site, slots):
         for job in site.queue.lease(slots)
     ]
     with CaptureQueriesContext(connections[site.store.alias]) as queries:
-        site.queue.source.finish_and_lease(acks, slots, worker_id="w")
+        site.queue.engine.exchange(LeaseRequest(acks, slots, "w", SECONDS))
     statements = [one["sql"] for one in queries]
     [locks] = (place for place, sql in enumerate(statements) if f"{QUEUE} q WHERE" in sql)
     assert statements.index("COMMIT") - locks - 1 == 6

@@ -83,6 +83,13 @@ BEGIN
         RETURN;
     END IF;
     COMMIT AND CHAIN;
+
+    -- The timeout may have ended that commit's wait for a standby, which is only a warning.
+    IF 2 * (clock_timestamp() - statement_timestamp())
+        > NULLIF(current_setting('statement_timeout')::interval, '0') AND vtrr_v_can_wait()
+    THEN
+        PERFORM vtrr_v_wait_at_end();
+    END IF;
     reply := to_json(
         vtrr_v_changed_by_jobs(config ->> 'queue', request -> 'precedences', request -> 'shares')
     );

@@ -29,15 +29,16 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- A commit keeps its locks while it waits for the disk and the standbys. So the exchange commits
--- without waiting, and then waits in a second commit, which covers all earlier ones. That one only
--- waits if it has written something. A sequence needs no row lock, and logical decoding omits it.
---
--- Return whether to commit in those two steps. Even a rejected outcome needs them, because a call
--- whose reply was lost may have saved it, and may still be waiting.
-CREATE FUNCTION vtrr_v_defers_wait(request jsonb) RETURNS boolean LANGUAGE sql AS $$
-    SELECT (request -> 'outcomes' <> '[]' OR pg_current_xact_id_if_assigned() IS NOT NULL)
-        AND has_sequence_privilege(to_regclass('vtrr_v_commits'), 'UPDATE')
+-- Return whether the role can call vtrr_v_wait_at_end().
+CREATE FUNCTION vtrr_v_can_wait() RETURNS boolean LANGUAGE sql AS $$
+    SELECT has_sequence_privilege(to_regclass('vtrr_v_commits'), 'UPDATE')
+$$;
+
+-- Make the commit that ends the CALL wait for the disk and the standbys. That covers all earlier
+-- commits, and statement_timeout cannot cut it short. A commit only waits if its transaction has
+-- written something. A sequence needs no row lock for that, and logical decoding omits it.
+CREATE FUNCTION vtrr_v_wait_at_end() RETURNS bigint LANGUAGE sql AS $$
+    SELECT setval('vtrr_v_commits', 1)
 $$;
 
 CREATE PROCEDURE vtrr_v_finish_and_lease(config jsonb, request jsonb, INOUT reply text)
@@ -102,12 +103,18 @@ BEGIN
             positions := vtrr_v_new_positions(config, request ? 'arrivals');
         END IF;
     END IF;
-    IF vtrr_v_defers_wait(request) THEN
+
+    -- A commit would keep its locks while it waits. Even a rejected outcome needs the wait, because
+    -- a call whose reply was lost may have saved it, and may still be waiting.
+    IF (request -> 'outcomes' <> '[]' OR pg_current_xact_id_if_assigned() IS NOT NULL)
+        AND vtrr_v_can_wait()
+    THEN
         SET LOCAL synchronous_commit TO off;
         COMMIT AND CHAIN;
-        PERFORM setval('vtrr_v_commits', 1);
+        PERFORM vtrr_v_wait_at_end();
+    ELSE
+        COMMIT AND CHAIN;
     END IF;
-    COMMIT AND CHAIN;
 
     -- Concurrent transactions could not see these changes, so check what they did meanwhile.
     unsure := unsure || finished.changed;

@@ -64,6 +64,7 @@ _INSTALLED = f"""
 _STATE = f"""
     SELECT relnamespace::regnamespace::text,
         EXISTS (SELECT FROM pg_proc WHERE pronamespace = relnamespace AND proname = %s)
+        AND to_regclass(%s) IS NOT NULL
     FROM pg_class WHERE oid = to_regclass('{tables.JOB}')
 """
 
@@ -131,7 +132,7 @@ def install(using: str) -> None:
     try:
         with transaction.atomic(using), connection.cursor() as cursor:
             cursor.execute("SELECT pg_advisory_xact_lock(hashtext('vtrr_django procedures'))")
-            cursor.execute(_STATE, [f"{prefix()}finish_and_lease"])
+            cursor.execute(_STATE, [f"{prefix()}finish_and_lease", f"{prefix()}commits"])
             schema, is_installed = cursor.fetchone() or (None, False)
             if schema is None:
                 cursor.execute(_INSTALLED)
