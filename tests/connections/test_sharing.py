@@ -1,8 +1,10 @@
 """The connections that executors share, in this process."""
 
+import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 from django.contrib.auth.models import Group
@@ -56,6 +58,7 @@ def during_a_call(queue, monkeypatch, runtime, kinds=(OutcomeKind.ACK,) * 4):
     queue.put_each("task", [("acme", {})] * 4)
     tracker, shared = LeaseTracker(queue.source, "w", DjangoHooks()), shared_store.SharedStore()
     first, *others = tracker.finish_and_lease([], 1, 1, 1, 1)
+    shared._fastest_call = 0.001
     for lease, kind in zip([first, *others], kinds, strict=True):
         lease.outcome, lease.runtime = outcome(kind, lease.job), runtime
     sizes, may_reply = [], threading.Event()
@@ -107,6 +110,17 @@ def test_short_jobs_only_wait_where_calls_cannot_overlap(store, make_queue, monk
             )
         else:
             until(lambda: sum(sizes) == 4, "the other outcomes to be saved")
+
+
+@pytest.mark.parametrize(("call_seconds", "patience"), [(0.003, 0.005), (0.02, 0)])
+def test_jobs_do_not_wait_for_a_distant_store(monkeypatch, call_seconds, patience):
+    source, clock = MemorySource(), itertools.count(step=call_seconds)
+    source.put()
+    monkeypatch.setattr(shared_store, "time", SimpleNamespace(monotonic=lambda: next(clock)))
+    tracker, shared = LeaseTracker(source, "w", DjangoHooks()), shared_store.SharedStore()
+    [lease] = Background(lambda: shared.finish_and_lease(tracker, [], 1)).result()
+    lease.runtime = 0.05
+    assert shared._patience(tracker, [lease]) == pytest.approx(patience)
 
 
 @pytest.mark.stores("mariadb")

@@ -11,7 +11,9 @@ receivers of its jobs' signals, which may be slow, so only *quiet* calls, withou
 
 from __future__ import annotations
 
+import math
 import threading
+import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -65,6 +67,7 @@ class SharedStore:
         self._free = [SharedConnections() for _ in range(CONNECTIONS)]
         self._waiting: list[_ExecutorCall] = []
         self._calling: dict[SharedConnections, LeaseTracker | None] = {}
+        self._fastest_call = math.inf
         self._closed = False
         self.for_monitors = ConnectionTurns()
 
@@ -75,7 +78,7 @@ class SharedStore:
         prepare_thread()
         request = _ExecutorCall(tracker, finished, count, _is_quiet(tracker, finished))
         if finished and request.is_quiet:
-            request.patience = _patience(tracker, finished)
+            request.patience = self._patience(tracker, finished)
         if shared := self._acquire(request):
             requests = self._combine(request, shared)
             try:
@@ -83,7 +86,10 @@ class SharedStore:
                     outcomes = [lease for one in requests for lease in one.finished]
                     leasing = [one for one in requests if one.count]
                     prefetches = tuple(one.count for one in leasing)
+                    began = time.monotonic()
                     leases = tracker.finish_and_lease(outcomes, *prefetches, stale=stale)
+                    if leases:
+                        self._fastest_call = min(self._fastest_call, time.monotonic() - began)
                     slots = assign_slots(prefetches, len(leases))
                     for lease, slot in zip(leases, slots, strict=True):
                         leasing[slot].leases.append(lease)
@@ -117,6 +123,18 @@ class SharedStore:
             for shared in self._free:
                 shared.close()
         self.for_monitors.close()
+
+    def _patience(self, tracker: LeaseTracker, finished: Sequence[Lease]) -> float:
+        """Return how long an executor may wait for its queue's current call to end."""
+        config = tracker.config
+        if (
+            config.engine == "orm"
+            and config.locks_queue
+            and Store(config.database).dialect is MYSQL
+        ):
+            return MAX_WAIT_SECONDS  # A call holds the lock for most of its time, so none overlap.
+        seconds = min(WAIT_SHARE * sum(one.runtime or 0.0 for one in finished), MAX_WAIT_SECONDS)
+        return seconds if 2 * seconds > self._fastest_call else 0.0  # Most waits would be in vain.
 
     def _acquire(self, request: _ExecutorCall) -> SharedConnections | None:
         with self._lock:
@@ -182,14 +200,6 @@ def _is_quiet(tracker: LeaseTracker, finished: Sequence[Lease]) -> bool:
     if job_finished.has_listeners(tracker.source.maintained):
         return not finished
     return all(lease.outcome and lease.outcome.kind in _FINAL for lease in finished)
-
-
-def _patience(tracker: LeaseTracker, finished: Sequence[Lease]) -> float:
-    """Return how long an executor may wait for its queue's current call to end."""
-    config = tracker.config
-    if config.engine == "orm" and config.locks_queue and Store(config.database).dialect is MYSQL:
-        return MAX_WAIT_SECONDS  # A call holds the lock for most of its time, so none can overlap.
-    return min(WAIT_SHARE * sum(lease.runtime or 0.0 for lease in finished), MAX_WAIT_SECONDS)
 
 
 def share_stores(stores: Iterable[Sequence[LeaseTracker]]) -> dict[LeaseTracker, SharedStore]:

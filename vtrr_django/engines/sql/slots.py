@@ -42,12 +42,15 @@ class Held(NamedTuple):
 
 def read_held(cursor: Cursor, queue: str) -> Held:
     """Count the busy slots. This reads the leased jobs, but no waiting ones."""
-    rows = cursor.rows(
-        f"SELECT claimed_at, partition_key FROM {JOB}{cursor.dialect.using('vtrr_job_lease')} "
-        f"WHERE queue = %s AND lease_expires_at > {NOT_ACTIVATED} ORDER BY lease_expires_at",
-        [queue],
+    rows = cursor.rows(_leases(cursor), [queue])
+    return Held(len({at for _, at in rows}), Counter(key for key, _ in set(rows)))
+
+
+def _leases(cursor: Cursor) -> str:
+    return (
+        f"SELECT partition_key, claimed_at FROM {JOB}{cursor.dialect.using('vtrr_job_lease')} "
+        f"WHERE queue = %s AND lease_expires_at > {NOT_ACTIVATED} ORDER BY lease_expires_at"
     )
-    return Held(len({at for at, _ in rows}), Counter(key for _, key in set(rows)))
 
 
 def recount(cursor: Cursor, queue: str, rows: Iterable[PartitionRow]) -> None:
@@ -141,11 +144,15 @@ class SlotRepair:
             self.store.transact(partial(self._correct, keys=keys), durable=False)
 
     def _too_high(self, cursor: Cursor) -> list[str]:
-        if not (stored := cursor.rows(_by_load(cursor, "> 0"), [self.queue, True])):
-            return []
-        held = read_held(cursor, self.queue)
-        self._slots_left = max(MIN_SLOTS_PER_REPAIR, held.by_key.total())
-        return sorted(key for key, slots in stored if slots > held.by_key[key])
+        # With two queries, a job that ends between them would look like a wrong number.
+        rows = cursor.rows(
+            f"SELECT *, 0 FROM ({_by_load(cursor, '> 0')}) loads "
+            f"UNION ALL SELECT *, 1 FROM ({_leases(cursor)}) leases",
+            [self.queue, True, self.queue],
+        )
+        held = Counter(key for key, _, is_lease in set(rows) if is_lease)
+        self._slots_left = max(MIN_SLOTS_PER_REPAIR, held.total())
+        return sorted(key for key, slots, is_lease in rows if not is_lease and slots > held[key])
 
     def _correct(self, cursor: Cursor, keys: Sequence[str]) -> None:
         rows, _ = self.stuck.lock(cursor, keys)
