@@ -112,7 +112,7 @@ def test_short_jobs_only_wait_where_calls_cannot_overlap(store, make_queue, monk
             until(lambda: sum(sizes) == 4, "the other outcomes to be saved")
 
 
-@pytest.mark.parametrize(("call_seconds", "patience"), [(0.003, 0.005), (0.02, 0)])
+@pytest.mark.parametrize(("call_seconds", "patience"), [(0.003, 0.025), (0.02, 0)])
 def test_jobs_do_not_wait_for_a_distant_store(monkeypatch, call_seconds, patience):
     source, clock = MemorySource(), itertools.count(step=call_seconds)
     source.put()

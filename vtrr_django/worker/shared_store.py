@@ -5,8 +5,8 @@ to get connections makes one call for all that are waiting on its queue.
 
 Simultaneous calls for one queue often wait for the same rows, and one call for several slots costs
 the store little more than a call for one. So an executor also waits for its queue's current call.
-Across a slow network, that would leave its slot idle, so the wait has a limit. A call includes the
-receivers of its jobs' signals, which may be slow, so only *quiet* calls, without any, take part.
+It doesn't if the store is far away, which would leave its slot idle. A call includes the receivers
+of its jobs' signals, which may be slow, so only *quiet* calls, without any, take part.
 """
 
 from __future__ import annotations
@@ -33,8 +33,11 @@ from vtrr_django.signals import job_finished
 CONNECTIONS = 3
 MAX_JOBS_PER_CALL = 1000
 
-WAIT_SHARE = 0.1
-"""The longest wait for another call, as a part of the time that the executor's last jobs took."""
+NEARBY_SHARE = 0.2
+"""An executor only waits if the fastest call took less than this part of its last jobs' time."""
+
+WAIT_SHARE = 0.5
+"""The longest wait, as a part of that time. Only an unusually slow call takes that long."""
 
 MAX_WAIT_SECONDS = 1.0
 """The limit of that wait. The other call may be using a connection that has gone silent."""
@@ -133,8 +136,9 @@ class SharedStore:
             and Store(config.database).dialect is MYSQL
         ):
             return MAX_WAIT_SECONDS  # A call holds the lock for most of its time, so none overlap.
-        seconds = min(WAIT_SHARE * sum(one.runtime or 0.0 for one in finished), MAX_WAIT_SECONDS)
-        return seconds if 2 * seconds > self._fastest_call else 0.0  # Most waits would be in vain.
+        seconds = sum(lease.runtime or 0.0 for lease in finished)
+        is_nearby = self._fastest_call < NEARBY_SHARE * seconds
+        return min(WAIT_SHARE * seconds, MAX_WAIT_SECONDS) if is_nearby else 0.0
 
     def _acquire(self, request: _ExecutorCall) -> SharedConnections | None:
         with self._lock:
