@@ -16,7 +16,7 @@ from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.relay import Relay
 
 
-def find_program(name):
+def find_program(name: str) -> str | None:
     """Return a program's path, or None. Debian doesn't put servers on an ordinary user's PATH."""
     postgres = sorted(map(str, Path("/usr/lib/postgresql").glob("*/bin")), reverse=True)
     return shutil.which(name, path=os.pathsep.join([*os.get_exec_path(), "/usr/sbin", *postgres]))
