@@ -105,22 +105,22 @@ def test_short_jobs_only_wait_where_calls_cannot_overlap(store, make_queue, monk
     with during_a_call(make_queue(COST=cost), monkeypatch, runtime=0.05) as (shared, sizes):
         if (store.name, cost) == ("mariadb", "runtime"):
             until(
-                lambda: [one.patience for one in shared._waiting] == [2 * WAIT_TIMEOUT] * 3,
+                lambda: [one.wait_seconds for one in shared._waiting] == [2 * WAIT_TIMEOUT] * 3,
                 "a wait",
             )
         else:
             until(lambda: sum(sizes) == 4, "the other outcomes to be saved")
 
 
-@pytest.mark.parametrize(("call_seconds", "patience"), [(0.003, 0.025), (0.02, 0)])
-def test_jobs_do_not_wait_for_a_distant_store(monkeypatch, call_seconds, patience):
+@pytest.mark.parametrize(("call_seconds", "wait_seconds"), [(0.003, 0.025), (0.02, 0)])
+def test_jobs_do_not_wait_for_a_distant_store(monkeypatch, call_seconds, wait_seconds):
     source, clock = MemorySource(), itertools.count(step=call_seconds)
     source.put()
     monkeypatch.setattr(shared_store, "time", SimpleNamespace(monotonic=lambda: next(clock)))
     tracker, shared = LeaseTracker(source, "w", DjangoHooks()), shared_store.SharedStore()
     [lease] = Background(lambda: shared.finish_and_lease(tracker, [], 1)).result()
     lease.runtime = 0.05
-    assert shared._patience(tracker, [lease]) == pytest.approx(patience)
+    assert shared._wait_seconds(tracker, [lease]) == pytest.approx(wait_seconds)
 
 
 @pytest.mark.stores("mariadb")

@@ -49,14 +49,14 @@ _FINAL = (OutcomeKind.ACK, OutcomeKind.FAIL)
 class _ExecutorCall:
     """A thread's request to save and lease jobs. ``reply`` gets connections, or None once done.
 
-    For ``patience`` seconds, it leaves free connections alone while its queue has a call.
+    For ``wait_seconds``, it leaves free connections alone while its queue has a call.
     """
 
     tracker: LeaseTracker | None = None
     finished: Sequence[Lease] = ()
     count: int = 0
     is_quiet: bool = False
-    patience: float = 0.0
+    wait_seconds: float = 0.0
     leases: list[Lease] = field(default_factory=list)
     error: BaseException | None = None
     reply: SimpleQueue[SharedConnections | None] = field(default_factory=SimpleQueue)
@@ -81,7 +81,7 @@ class SharedStore:
         prepare_thread()
         request = _ExecutorCall(tracker, finished, count, _is_quiet(tracker, finished))
         if finished and request.is_quiet:
-            request.patience = self._patience(tracker, finished)
+            request.wait_seconds = self._wait_seconds(tracker, finished)
         if shared := self._acquire(request):
             requests = self._combine(request, shared)
             try:
@@ -127,7 +127,7 @@ class SharedStore:
                 shared.close()
         self.for_monitors.close()
 
-    def _patience(self, tracker: LeaseTracker, finished: Sequence[Lease]) -> float:
+    def _wait_seconds(self, tracker: LeaseTracker, finished: Sequence[Lease]) -> float:
         """Return how long an executor may wait for its queue's current call to end."""
         config = tracker.config
         if (
@@ -146,14 +146,14 @@ class SharedStore:
                 return self._take(request)
             self._waiting.append(request)
         with suppress(Empty):
-            return request.reply.get(timeout=request.patience)
+            return request.reply.get(timeout=request.wait_seconds)
         with self._lock:
-            request.patience = 0.0
+            request.wait_seconds = 0.0
             self._hand_out()
         return request.reply.get()
 
     def _should_wait(self, request: _ExecutorCall) -> bool:
-        return request.patience > 0 and request.tracker in self._calling.values()
+        return request.wait_seconds > 0 and request.tracker in self._calling.values()
 
     def _take(self, request: _ExecutorCall) -> SharedConnections:
         shared = self._free.pop()  # The most recently used, so the others may never connect.
