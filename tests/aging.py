@@ -6,7 +6,7 @@ from datetime import timedelta
 
 from django.db.models import BigIntegerField, F, Value
 
-from vtrr_django.engines.sql.history import MIN_RETENTION_SECONDS
+from vtrr_django.engines.shared.history import MIN_RETENTION_SECONDS
 from vtrr_django.models import CompletedJob, FailedJob
 
 

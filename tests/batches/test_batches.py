@@ -19,7 +19,7 @@ from tests.contract.stores import every_store, one_sql_store
 from tests.errors import invalid
 from vtrr_django import QuotaExceeded, StoreUnavailable, get_queue, signals, tenant
 from vtrr_django.db.store import Store
-from vtrr_django.engines.sql.members import Members
+from vtrr_django.engines.shared.members import Members
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.run import Runner
 from vtrr_django.models import Batch, BatchMember

@@ -122,7 +122,7 @@ def test_results_of_several_queues_are_read_in_chunks(store, settings, monkeypat
 
 
 def test_results_are_kept_until_the_callback_has_ended(make_queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.engines.sql.retention.ROTATION_ROWS", 2)
+    monkeypatch.setattr("vtrr_django.engines.shared.retention.ROTATION_ROWS", 2)
     queue, seen = make_queue(COMPLETED_RETENTION=0), []
     double, stored = doubler(queue), JobResult.objects.using(queue.config.database)
 

@@ -17,7 +17,7 @@ from tests.contract.rows_read import notices
 from tests.contract.stores import SQL_STORES, OrmStore
 from vtrr_django.db.store import Store as Database
 from vtrr_django.domain.job.states import State
-from vtrr_django.engines.sql.orphans import find_orphans
+from vtrr_django.engines.shared.orphans import find_orphans
 from vtrr_django.models.tables import COMPLETED, JOB, PARTITION, QUEUE
 
 EXPLAIN = {

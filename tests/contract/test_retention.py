@@ -13,7 +13,7 @@ from tests.contract.stores import every_store
 from vtrr_django import ConfigurationError, conf
 from vtrr_django.client.local import local_queue
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql import history, retention
+from vtrr_django.engines.shared import history, retention
 from vtrr_django.models import CompletedJob
 
 DAY = 86_400

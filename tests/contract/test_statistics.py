@@ -29,7 +29,7 @@ from vtrr_django.domain.job.batch_status import BATCH_OPTION
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import check_rate
-from vtrr_django.engines.sql.history_pages import HistoryPages
+from vtrr_django.engines.shared.history_pages import HistoryPages
 from vtrr_django.models import BatchMember, CompletedJob, Partition, RuntimeAverage
 from vtrr_django.models.batches import MEMBER
 from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, LOCK, PARTITION, RESULT

@@ -11,10 +11,10 @@ from tests.management.manage import call
 from tests.management.output import error_of, line_with, numbers
 from tests.management.test_queue_commands import bury, expire, put
 from vtrr_django import Queue
+from vtrr_django.engines.shared.history import History
+from vtrr_django.engines.shared.retention import Pruner
 from vtrr_django.engines.sql import engine as orm
-from vtrr_django.engines.sql.history import History
 from vtrr_django.engines.sql.partitions import Partitions
-from vtrr_django.engines.sql.retention import Pruner
 
 
 def progress(*arguments):

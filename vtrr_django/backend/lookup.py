@@ -29,7 +29,7 @@ def find_job(job_id: str) -> JobStatus | None:
 
 def _queues(job_id: str) -> Iterator[Queue]:
     """Yield the hinted queue, then the other configured ones, then those that were removed."""
-    from vtrr_django.engines.sql.find import used_queues  # noqa: PLC0415 - it imports models
+    from vtrr_django.engines.shared.find import used_queues  # noqa: PLC0415 - it imports models
 
     configs = get_settings().queues
     yield from map(get_queue, sorted(configs, key=lambda name: _hint(name) != job_id[_HINT]))

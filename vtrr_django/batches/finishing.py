@@ -29,8 +29,8 @@ from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
-from vtrr_django.engines.sql import other_stores
-from vtrr_django.engines.sql.lookups import Lookup, first_values
+from vtrr_django.engines.shared import other_stores
+from vtrr_django.engines.shared.lookups import Lookup, first_values
 from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,

@@ -16,7 +16,7 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.batch_status import owners
 from vtrr_django.domain.job.status import BatchResult, JobStatus
 from vtrr_django.domain.payloads.payload import load_options
-from vtrr_django.engines.sql.find import find_finished, is_expired
+from vtrr_django.engines.shared.find import find_finished, is_expired
 from vtrr_django.models import tables
 from vtrr_django.models.batches import COMPLETED, Batch, BatchMember
 

@@ -22,8 +22,8 @@ from vtrr_django.domain.job import LeasedJob, MatchedId, NewJob
 from vtrr_django.domain.job.batch_status import BatchStatus, owner_options, owners
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options
-from vtrr_django.engines.sql import other_stores
-from vtrr_django.engines.sql.partition_rows import current_period
+from vtrr_django.engines.shared import other_stores
+from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.models.batches import (
     CANCELLED,
     COMPLETED,

@@ -21,8 +21,8 @@ from vtrr_django.exceptions import Snooze, ValidationError
 from vtrr_django.execution.leases import Lease
 
 if TYPE_CHECKING:
+    from vtrr_django.engines.shared.history import EndedJob
     from vtrr_django.engines.sql.engine import SQLEngine
-    from vtrr_django.engines.sql.history import EndedJob
 
 Call = Callable[[], Outcome | None]
 

@@ -31,7 +31,7 @@ from vtrr_django.domain.job.progress import (
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql import other_stores
+from vtrr_django.engines.shared import other_stores
 from vtrr_django.execution.error_text import storable
 from vtrr_django.models import JobProgress, JobStep, MergedJob, StopRequest, YieldClaim
 

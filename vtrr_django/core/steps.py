@@ -24,7 +24,7 @@ from vtrr_django.domain.job import LeasedJob, QueueStats
 from vtrr_django.domain.job.merging import Change
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.leasing.steps_turns import Standing, Standings, next_turn
-from vtrr_django.engines.sql import other_stores
+from vtrr_django.engines.shared import other_stores
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob, JobStep, YieldClaim
 from vtrr_django.steps.records import KEYS_PREFIX, Saved, dump_saved, load_saved

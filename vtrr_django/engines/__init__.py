@@ -1,4 +1,4 @@
-"""Storage engines. ``base`` defines the contract that ``sql`` and ``redis`` implement."""
+"""Storage engines. ``sql`` and ``redis`` implement ``base``, and both use ``shared``'s tables."""
 
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait
 from vtrr_django.engines.base import Engine

@@ -19,8 +19,8 @@ from vtrr_django.domain.job.locks import (
     Request,
     Stage,
 )
-from vtrr_django.engines.sql import other_stores
-from vtrr_django.engines.sql.lock_requests import hold
+from vtrr_django.engines.shared import other_stores
+from vtrr_django.engines.shared.lock_requests import hold
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.locks import rows
 from vtrr_django.locks.granting import CHUNK_SIZE, Granter

@@ -27,7 +27,7 @@ from vtrr_django.domain.job.locks import Place, Request, Stage, next_holders
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.other_stores import elsewhere, may_have
+from vtrr_django.engines.shared.other_stores import elsewhere, may_have
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.locks import rows
 from vtrr_django.models import StoreSighting

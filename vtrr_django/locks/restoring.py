@@ -17,8 +17,8 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.locks import Request, Stage, stored_lock
 from vtrr_django.domain.job.states import State
-from vtrr_django.engines.sql.lock_requests import NewRequest
-from vtrr_django.engines.sql.partition_rows import current_period
+from vtrr_django.engines.shared.lock_requests import NewRequest
+from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.locks import rows
 from vtrr_django.locks.granting import Granter
 

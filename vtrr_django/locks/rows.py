@@ -17,10 +17,10 @@ from vtrr_django.db.store import Conflict
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.locks import NEAREST_LENDERS, Request, Stage
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql import lock_requests
-from vtrr_django.engines.sql.lock_requests import NewRequest
-from vtrr_django.engines.sql.lookups import Lookup, first_values, for_each, list_seqs
-from vtrr_django.engines.sql.other_stores import may_have
+from vtrr_django.engines.shared import lock_requests
+from vtrr_django.engines.shared.lock_requests import NewRequest
+from vtrr_django.engines.shared.lookups import Lookup, first_values, for_each, list_seqs
+from vtrr_django.engines.shared.other_stores import may_have
 from vtrr_django.models.tables import LOCK
 
 PAGE_SIZE: Final = 200

@@ -7,7 +7,7 @@ from functools import partial
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.job.locks import Lock, Request, Stage
 from vtrr_django.domain.values import MIN_PRIORITY
-from vtrr_django.engines.sql.lock_requests import NewRequest
+from vtrr_django.engines.shared.lock_requests import NewRequest
 from vtrr_django.locks import rows
 from vtrr_django.locks.granting import Granter
 

@@ -1,4 +1,4 @@
-"""Which store a queue's jobs are in. ``engines.sql.other_stores`` has the rules."""
+"""Which store a queue's jobs are in. ``engines.shared.other_stores`` has the rules."""
 
 from __future__ import annotations
 

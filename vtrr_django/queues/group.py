@@ -9,7 +9,7 @@ from typing import Protocol, cast
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import QueueStats
-from vtrr_django.engines.sql.lookups import first_values
+from vtrr_django.engines.shared.lookups import first_values
 from vtrr_django.execution import maintenance
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.limits.reserve import Reserve

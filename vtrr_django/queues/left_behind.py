@@ -17,9 +17,9 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql import other_stores
+from vtrr_django.engines.shared import other_stores
+from vtrr_django.engines.shared.orphans import inventories
 from vtrr_django.engines.sql.engine import SQLEngine
-from vtrr_django.engines.sql.orphans import inventories
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.maintenance import INVENTORY_INTERVAL
 from vtrr_django.models import (

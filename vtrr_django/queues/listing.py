@@ -33,7 +33,7 @@ def list_jobs(
 def _finished_page(
     queue: InspectableQueue, key: str, status: str, after: str | None, limit: int
 ) -> StatusPage:
-    from vtrr_django.engines.sql.history_pages import HistoryPages  # noqa: PLC0415 - models
+    from vtrr_django.engines.shared.history_pages import HistoryPages  # noqa: PLC0415 - models
 
     if after is None:
         queue.engine.archive()

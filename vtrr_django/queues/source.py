@@ -103,7 +103,7 @@ class LocalSource(JobSource):
         return LocalGroup(trackers) if is_builtin and are_local else None
 
     def claim_step(self, step: str, interval: float) -> bool:
-        from vtrr_django.engines.sql import other_stores  # noqa: PLC0415 - it imports models
+        from vtrr_django.engines.shared import other_stores  # noqa: PLC0415 - it imports models
         from vtrr_django.stats.writer import Writer  # noqa: PLC0415 - it imports models
 
         if step == "inventory":
@@ -274,7 +274,7 @@ class LocalSource(JobSource):
         return self.queue.locks.repair()
 
     def record_inventory(self) -> None:
-        from vtrr_django.engines.sql import other_stores  # noqa: PLC0415 - it imports models
+        from vtrr_django.engines.shared import other_stores  # noqa: PLC0415 - it imports models
 
         if self.queue.is_in_settings:  # Any other queue may just share its name with one.
             other_stores.record_inventory(self.queue.engine)

@@ -14,7 +14,7 @@ from typing import Final
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.job.status import JobStatus, StatusPage
-from vtrr_django.engines.sql.history_pages import HistoryPages
+from vtrr_django.engines.shared.history_pages import HistoryPages
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.search_terms import SearchTerms

@@ -15,7 +15,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OrphanedJobs
 from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql import orphans as rows
+from vtrr_django.engines.shared import orphans as rows
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
 from vtrr_django.queues import left_behind
 from vtrr_django.queues.declared import declared_queues

@@ -11,8 +11,8 @@ from vtrr_django.db.deleting import CHUNK_SIZE, delete_rows, scan
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql import other_stores
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.shared import other_stores
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.models import PartitionSample
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
 from vtrr_django.stats.statements import ATTEMPTS, MINUTES, TENANTS

@@ -23,7 +23,7 @@ from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis import commands, outbox
 from vtrr_django.engines.redis.engine import RedisEngine
-from vtrr_django.engines.sql.history import History
+from vtrr_django.engines.shared.history import History
 from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob
 

@@ -25,7 +25,7 @@ from vtrr_django.domain.leasing.request import LeaseRequest, assign_slots
 from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_ID_LENGTH, MAX_PARTITION_KEY_LENGTH, MAX_TASK_NAME_LENGTH
-from vtrr_django.engines.sql.history import EndedJob, Failure, timeout_failure
+from vtrr_django.engines.shared.history import EndedJob, Failure, timeout_failure
 
 CHUNK_JOBS: Final = 125
 PACKED_CHUNK_JOBS: Final = 1000

@@ -52,7 +52,7 @@ from vtrr_django.engines.redis.find import Finder
 from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.redis.rates import encode_rate
-from vtrr_django.engines.sql.history import History, requeue_in_chunks
+from vtrr_django.engines.shared.history import History, requeue_in_chunks
 from vtrr_django.exceptions import StoreUnavailable, count_progress
 
 _RECLAIMS_PER_SCRIPT = 100

@@ -10,7 +10,7 @@ from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.bulk import MAX_ATTEMPTS, BulkEnqueuer
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.outbox import Outbox
-from vtrr_django.engines.sql.duplicates import with_unique_msg_ids
+from vtrr_django.engines.shared.duplicates import with_unique_msg_ids
 from vtrr_django.exceptions import StoreUnavailable
 
 

@@ -8,7 +8,7 @@ from vtrr_django.db.cursor import Row
 from vtrr_django.db.store import Store
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.outbox import Outbox
-from vtrr_django.engines.sql.erase import erase_history
+from vtrr_django.engines.shared.erase import erase_history
 
 
 def erase_tenant(

@@ -14,8 +14,8 @@ from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.job_info import JobRef, decode_job
 from vtrr_django.engines.redis.outbox import Outbox
-from vtrr_django.engines.sql.find import find_job, is_expired
-from vtrr_django.engines.sql.history import EndedJob
+from vtrr_django.engines.shared.find import find_job, is_expired
+from vtrr_django.engines.shared.history import EndedJob
 
 
 @dataclass

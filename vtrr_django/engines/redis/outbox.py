@@ -18,9 +18,9 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.sql.duplicates import find_existing
-from vtrr_django.engines.sql.history import EndedJob, History
-from vtrr_django.engines.sql.partition_rows import current_period
+from vtrr_django.engines.shared.duplicates import find_existing
+from vtrr_django.engines.shared.history import EndedJob, History
+from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.exceptions import DataRejected
 from vtrr_django.models.tables import COMPLETED, FAILED
 

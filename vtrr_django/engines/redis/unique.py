@@ -12,8 +12,8 @@ from vtrr_django.domain.job.batch_status import BATCH_MARK
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.sql.members import Members
-from vtrr_django.engines.sql.partition_rows import current_period
+from vtrr_django.engines.shared.members import Members
+from vtrr_django.engines.shared.queue_row import current_period
 
 
 def read_jobs(commands: Commands, ids: Sequence[str], msg_ids: Sequence[str]) -> list[StoredJob]:

@@ -1,1 +1,1 @@
-"""The SQL engine, and both engines' history. docs/design/architecture.md defines its terms."""
+"""The SQL engine. docs/design/architecture.md defines its terms."""

@@ -18,7 +18,7 @@ from vtrr_django.db.dialect import Dialect
 from vtrr_django.db.store import Store
 from vtrr_django.domain.leasing.request import Wait
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND
-from vtrr_django.engines.sql.lookups import Lookup, list_seqs, select_jobs, update_all
+from vtrr_django.engines.shared.lookups import Lookup, list_seqs, select_jobs, update_all
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED, PARTITION, QUEUE, SCHEDULED
 
 MAX_ARRIVALS = MAX_KEYS

@@ -15,7 +15,7 @@ from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.job.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.values import MAX_PRIORITY, MIN_PRIORITY
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED
 
 

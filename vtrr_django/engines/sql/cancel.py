@@ -8,8 +8,8 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job.batch_status import BATCH_MARK
 from vtrr_django.domain.job.locks import LOCK_MARK
-from vtrr_django.engines.sql.lookups import Lookup, delete_jobs
-from vtrr_django.engines.sql.members import Members
+from vtrr_django.engines.shared.lookups import Lookup, delete_jobs
+from vtrr_django.engines.shared.members import Members
 from vtrr_django.models.tables import JOB, LEASED, READY, SCHEDULED
 
 

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.engines.sql.front import COLUMNS, FrontLocks
-from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partition_rows import BY_KEY, PartitionRow, current_virtual_time
 from vtrr_django.engines.sql.queue_time import QueueTime, time_columns
 from vtrr_django.models.tables import PARTITION

@@ -12,8 +12,8 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND
 from vtrr_django.engines.base import NO_SHARES
-from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.partition_rows import current_period
+from vtrr_django.engines.shared.lookups import Lookup
+from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.engines.sql.partitions import REFRESH_CHUNK, Partitions
 from vtrr_django.models.tables import PARTITION, QUEUE
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.domain.leasing.fairness import QUICK_SECONDS, UNCONTESTED, after_run
-from vtrr_django.engines.sql.history import EndedJob
+from vtrr_django.engines.shared.history import EndedJob
 from vtrr_django.engines.sql.partition_rows import PartitionRow, save_partitions
 from vtrr_django.engines.sql.queue_lock import Front
 from vtrr_django.engines.sql.queue_time import QueueTime

@@ -40,21 +40,22 @@ from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.builtin import BuiltinEngine
+from vtrr_django.engines.shared.erase import erase_history
+from vtrr_django.engines.shared.find import find_job
+from vtrr_django.engines.shared.history import EndedJob, Failure, History, requeue_in_chunks
+from vtrr_django.engines.shared.lookups import update_by_id
+from vtrr_django.engines.shared.orphans import inventories
 from vtrr_django.engines.sql import holds, idle, inspect, unique
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
 from vtrr_django.engines.sql.controls import Controls
 from vtrr_django.engines.sql.enqueue import Enqueuer
-from vtrr_django.engines.sql.erase import erase_history, erase_partition
+from vtrr_django.engines.sql.erase import erase_partition
 from vtrr_django.engines.sql.exchange import Exchange
-from vtrr_django.engines.sql.find import find_job
 from vtrr_django.engines.sql.finish import Finisher
-from vtrr_django.engines.sql.history import EndedJob, Failure, History, requeue_in_chunks
 from vtrr_django.engines.sql.lease import Leaser
 from vtrr_django.engines.sql.lock_calls import LockCalls
-from vtrr_django.engines.sql.lookups import update_by_id
 from vtrr_django.engines.sql.notify import Notifier, open_listener
-from vtrr_django.engines.sql.orphans import inventories
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.queue_lock import QueueLock
 from vtrr_django.engines.sql.reclaim import Reclaimer

@@ -30,15 +30,16 @@ from vtrr_django.domain.job.locks import HOLD_SECONDS, LOCK_MARK
 from vtrr_django.domain.job.stores import DATABASE_STORE
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql import key_locks, lock_requests
-from vtrr_django.engines.sql.duplicates import (
+from vtrr_django.engines.shared import lock_requests
+from vtrr_django.engines.shared.duplicates import (
     deduplicate,
     find_existing,
     keys_in,
     with_unique_msg_ids,
 )
-from vtrr_django.engines.sql.lock_requests import NewRequest
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.shared.lock_requests import NewRequest
+from vtrr_django.engines.shared.lookups import Lookup
+from vtrr_django.engines.sql import key_locks
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.procedures.calls import encode_job
 from vtrr_django.models.tables import COMPLETED, FAILED, JOB, NOT_ACTIVATED, READY, SCHEDULED

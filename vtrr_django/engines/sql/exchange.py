@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.procedures import Declined
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
+from vtrr_django.engines.shared.history import EndedJob
 from vtrr_django.engines.sql.arrivals import (
     MAX_ARRIVALS,
     UNBLOCKED_IN_LEASE,
@@ -21,7 +22,6 @@ from vtrr_django.engines.sql.arrivals import (
 )
 from vtrr_django.engines.sql.candidates import ReadyJob
 from vtrr_django.engines.sql.finish import Finisher, FinishResult, SwappedTokens
-from vtrr_django.engines.sql.history import EndedJob
 from vtrr_django.engines.sql.lease import Leaser, LeaseResult
 from vtrr_django.engines.sql.lock_calls import LockCalls
 from vtrr_django.engines.sql.partitions import Partitions

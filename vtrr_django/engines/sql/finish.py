@@ -13,9 +13,8 @@ from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.postponement import encode_postponement
 from vtrr_django.domain.leasing.fairness import UNCONTESTED
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql.cost import charge, free_slots, is_contested
-from vtrr_django.engines.sql.history import ENDED_COLUMNS, EndedJob, Failure, History
-from vtrr_django.engines.sql.lookups import (
+from vtrr_django.engines.shared.history import ENDED_COLUMNS, EndedJob, Failure, History
+from vtrr_django.engines.shared.lookups import (
     Lookup,
     delete_by_id,
     delete_jobs,
@@ -23,6 +22,7 @@ from vtrr_django.engines.sql.lookups import (
     update_by_id,
     update_each,
 )
+from vtrr_django.engines.sql.cost import charge, free_slots, is_contested
 from vtrr_django.engines.sql.partition_rows import PARTITION_COLUMNS, with_counted_slots
 from vtrr_django.engines.sql.queue_lock import QueueLock
 from vtrr_django.engines.sql.stuck import StuckPartitions

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from vtrr_django.db.cursor import MAX_UNION, Cursor, Row
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.engines.sql.lookups import for_each
+from vtrr_django.engines.shared.lookups import for_each
 from vtrr_django.models.tables import JOB, JOB_ORDER, READY
 
 SCAN_SIZE = 500

@@ -12,7 +12,7 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job.locks import Place
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
-from vtrr_django.engines.sql.lookups import Lookup, update_all, update_each
+from vtrr_django.engines.shared.lookups import Lookup, update_all, update_each
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.models.tables import JOB, JOB_ORDER, NOT_ACTIVATED, READY, SCHEDULED
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.engines.sql.lookups import first_values
+from vtrr_django.engines.shared.lookups import first_values
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED, READY, SCHEDULED
 
 

@@ -18,8 +18,8 @@ from vtrr_django.db.cursor import MAX_UNION, Cursor
 from vtrr_django.db.failover import error_code
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
-from vtrr_django.engines.sql.duplicates import keys_in
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.shared.duplicates import keys_in
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.models.tables import JOB
 
 _POLL_INTERVAL = 0.1

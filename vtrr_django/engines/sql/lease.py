@@ -27,11 +27,11 @@ from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.leasing.fairness import FRONT_SIZE, UNCONTESTED
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES, LeaseRequest, assign_slots
 from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.engines.shared.lookups import select_jobs, update_all
 from vtrr_django.engines.sql.arrivals import Arrivals, clear_marks
 from vtrr_django.engines.sql.candidates import Candidate, Candidates, ReadyJob
 from vtrr_django.engines.sql.front import FrontLocks
 from vtrr_django.engines.sql.heads import first_jobs
-from vtrr_django.engines.sql.lookups import select_jobs, update_all
 from vtrr_django.engines.sql.partition_rows import leased_counts, save_partitions
 from vtrr_django.engines.sql.picking import Pick, Picker
 from vtrr_django.engines.sql.queue_time import next_tag

@@ -25,7 +25,7 @@ from typing import NamedTuple
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.db.timeouts import QUICK
 from vtrr_django.domain.leasing.fairness import MAX_OWED_JOBS
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.models.tables import JOB, PARTITION
 
 HORIZON_TURNS = 1.5

@@ -1,4 +1,4 @@
-"""Read, lock and save partition rows, and read the queue's busy period and virtual time."""
+"""Read, lock and save partition rows, and read the queue's virtual time."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
 from vtrr_django.domain.leasing.limits import TenantLimits
-from vtrr_django.engines.sql.lookups import Lookup, list_seqs
-from vtrr_django.models.tables import JOB, LEASED, PARTITION, QUEUE
+from vtrr_django.engines.shared.lookups import Lookup, list_seqs
+from vtrr_django.models.tables import JOB, LEASED, PARTITION
 
 COUNTED_SLOTS = 32
 """A partition with up to this many slots is recounted each time."""
@@ -125,20 +125,6 @@ _NEW = Table(
     ["queue", "paused", "partition_key", "declared_share", *_SAVED],
     key="queue, partition_key",
 )
-
-
-def current_period(cursor: Cursor, queue: str, lock: str = "") -> int:
-    """Return the counter that grows when an idle queue resets virtual times. It starts at 1."""
-    sql = f"SELECT period FROM {QUEUE} WHERE queue = %s{lock}"
-    rows = cursor.rows(sql, [queue])
-    if not rows:
-        cursor.run(
-            f"{cursor.dialect.insert_new} {QUEUE} (queue, paused, period) VALUES (%s, %s, 1)"
-            + cursor.dialect.ignore_conflict.format(key="queue"),
-            [queue, False],
-        )
-        rows = cursor.rows(sql, [queue])
-    return int(rows[0][0])
 
 
 def current_virtual_time(cursor: Cursor, queue: str, period: int) -> float:

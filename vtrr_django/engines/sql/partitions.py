@@ -27,15 +27,15 @@ from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import record_partition_locks
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import MAX_REFILL, MAX_WAIT, Rate
+from vtrr_django.engines.shared.lookups import Lookup
+from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.engines.sql.eligibility import Eligibility
 from vtrr_django.engines.sql.finish import FinishResult
 from vtrr_django.engines.sql.heads import first_jobs
-from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.notify import Notifier
 from vtrr_django.engines.sql.partition_rows import (
     BY_KEY,
     PartitionRow,
-    current_period,
     current_virtual_time,
     leased_counts,
     lock_partitions,

@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from vtrr_django.db.cursor import Cursor
+from vtrr_django.engines.shared.lookups import list_seqs, select_jobs, update_all, update_each
 from vtrr_django.engines.sql.heads import HeadScan, first_jobs
-from vtrr_django.engines.sql.lookups import list_seqs, select_jobs, update_all, update_each
 from vtrr_django.models.tables import JOB, READY, SCHEDULED
 
 

@@ -12,7 +12,7 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
 from vtrr_django.domain.leasing.rounds import ROUND_SIZE, after_joining, round_start, without_nudge
-from vtrr_django.engines.sql.lookups import list_seqs
+from vtrr_django.engines.shared.lookups import list_seqs
 from vtrr_django.engines.sql.partition_rows import PartitionRow
 from vtrr_django.models.tables import PARTITION, QUEUE
 

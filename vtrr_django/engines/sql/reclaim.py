@@ -16,15 +16,15 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import append_attempt
 from vtrr_django.domain.job import LEASE_TIMEOUT, Expiry, Reclaimed
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql.heads import HeadScan
-from vtrr_django.engines.sql.history import (
+from vtrr_django.engines.shared.history import (
     ENDED_COLUMNS,
     EndedJob,
     Failure,
     History,
     timeout_failure,
 )
-from vtrr_django.engines.sql.lookups import Lookup, delete_jobs, update_all, update_each
+from vtrr_django.engines.shared.lookups import Lookup, delete_jobs, update_all, update_each
+from vtrr_django.engines.sql.heads import HeadScan
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.promote import Promoter
 from vtrr_django.models.tables import CLEAR_LEASE, JOB, LEASED, NOT_ACTIVATED, READY

@@ -21,7 +21,7 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.leasing.fairness import FRONT_SIZE
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.engines.sql.partition_rows import COUNTED_SLOTS, PartitionRow, save_partitions
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import JOB, LEASED, NOT_ACTIVATED, PARTITION

@@ -8,8 +8,8 @@ from functools import partial
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.leasing.steps_turns import MAX_WAITING, Standing, Standings
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, read_arrivals, read_unblocked
-from vtrr_django.engines.sql.lookups import Lookup
 from vtrr_django.engines.sql.partition_rows import (
     BY_KEY,
     PARTITION_COLUMNS,

@@ -17,7 +17,7 @@ from django.db import DatabaseError, OperationalError
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.failover import is_forbidden
 from vtrr_django.db.timeouts import is_lock_timeout
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.engines.sql.overlap import Stall
 from vtrr_django.engines.sql.partition_rows import (
     BY_KEY,

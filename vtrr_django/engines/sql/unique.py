@@ -10,8 +10,8 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.job.merging import Change, StoredJob
-from vtrr_django.engines.sql.lookups import Lookup, delete_jobs, update_all, update_each
-from vtrr_django.engines.sql.members import Members
+from vtrr_django.engines.shared.lookups import Lookup, delete_jobs, update_all, update_each
+from vtrr_django.engines.shared.members import Members
 from vtrr_django.models.tables import JOB, LEASED
 
 _TAKEN = "Another job took the same msg_id."

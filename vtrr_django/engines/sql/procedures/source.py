@@ -26,7 +26,8 @@ from vtrr_django.domain.job.stores import DATABASE_STORE
 from vtrr_django.domain.leasing import fairness, rate_bucket, rounds
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings import rates
-from vtrr_django.engines.sql import arrivals, history, overlap, partition_rows
+from vtrr_django.engines.shared import history
+from vtrr_django.engines.sql import arrivals, overlap, partition_rows
 from vtrr_django.engines.sql.candidates import ReadyJob
 from vtrr_django.engines.sql.notify import CHANNEL
 from vtrr_django.engines.sql.procedures import positions

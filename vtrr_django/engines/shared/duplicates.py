@@ -9,7 +9,7 @@ from typing import Any
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
 from vtrr_django.domain.job.unique_keys import is_unique
-from vtrr_django.engines.sql.lookups import Lookup, rows_of_all
+from vtrr_django.engines.shared.lookups import Lookup, rows_of_all
 from vtrr_django.models.tables import COMPLETED, FAILED, JOB
 
 _ALL_TABLES = (JOB, COMPLETED, FAILED)

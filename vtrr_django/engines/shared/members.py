@@ -10,7 +10,7 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import BATCH_MARK
 from vtrr_django.domain.job.merging import Change
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.models.batches import BATCH, CANCELLED, COMPLETED, FAILED, MEMBER, PENDING, Batch
 
 MAX_CHANGED = 10_000

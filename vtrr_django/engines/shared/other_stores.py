@@ -19,7 +19,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
 from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import BatchMember, JobProgress, JobStep, LockRequest, StoreSighting
 from vtrr_django.models.batches import PENDING

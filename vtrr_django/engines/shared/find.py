@@ -14,7 +14,7 @@ from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job.status import JobStatus
-from vtrr_django.engines.sql.lookups import Lookup
+from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.models.tables import COMPLETED, FAILED, JOB, LEASED, QUEUE, RESULT
 
 _COMMON = "task_name payload partition_key weight delivery_count timeouts msg_id"

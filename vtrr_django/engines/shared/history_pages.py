@@ -9,7 +9,7 @@ from vtrr_django.db.fields import from_microseconds, to_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job.status import JobStatus, StatusPage
-from vtrr_django.engines.sql.find import COLUMNS, find_finished, finished_status, is_expired
+from vtrr_django.engines.shared.find import COLUMNS, find_finished, finished_status, is_expired
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
 
 _TABLES: Final = {"completed": COMPLETED, "failed": FAILED}

@@ -23,9 +23,9 @@ from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import pluralize
-from vtrr_django.engines.sql.lookups import Lookup
-from vtrr_django.engines.sql.members import Members
-from vtrr_django.engines.sql.retention import Pruner
+from vtrr_django.engines.shared.lookups import Lookup
+from vtrr_django.engines.shared.members import Members
+from vtrr_django.engines.shared.retention import Pruner
 from vtrr_django.exceptions import DataRejected, count_progress
 from vtrr_django.models import Batch, CompletedJob, FailedJob, JobStep
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
