@@ -6,10 +6,10 @@ import csv
 import math
 import random
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TextIO
 
 from benchmarks.results import BenchmarkFailed
 
@@ -37,9 +37,10 @@ def read(path: Path, every: int = 1) -> list[Job]:
     """Read a CSV file, and keep each tenant's first job and then one in ``every``."""
     try:
         with path.open(newline="", encoding="utf-8-sig") as file:
-            rows = csv.DictReader(file, skipinitialspace=True)
-            jobs = sorted((_parse(row, f"{path}, line {rows.line_num}") for row in rows), key=_time)
-    except (OSError, UnicodeError, csv.Error) as error:
+            jobs = sorted(_read_jobs(file, path), key=_time)
+    except UnicodeError:
+        raise BenchmarkFailed(f'Save {path} as "CSV UTF-8".') from None
+    except (OSError, csv.Error) as error:
         raise BenchmarkFailed(f"Could not read {path}: {error}") from error
     if not jobs:
         raise BenchmarkFailed(f"{path} has no jobs.")
@@ -51,12 +52,28 @@ def read(path: Path, every: int = 1) -> list[Job]:
     return kept
 
 
+def _read_jobs(file: TextIO, path: Path) -> Iterator[Job]:
+    delimiter = max(",;\t", key=file.readline().count)  # It depends on the spreadsheet's language.
+    file.seek(0)
+    reader = csv.reader(file, delimiter=delimiter, skipinitialspace=True, strict=True)
+    columns = [cell.strip().lower() for cell in next(reader, [])]
+    if not set(Job._fields) <= set(columns):
+        raise BenchmarkFailed(f"{path} must start with the header arrival,tenant,seconds.")
+    for cells in reader:
+        row = dict.fromkeys(columns, "") | dict(zip(columns, map(str.strip, cells), strict=False))
+        if delimiter == ";":  # Spreadsheets use it where the decimal separator is a comma.
+            row |= {name: row[name].replace(",", ".") for name in ("arrival", "seconds")}
+        if any(row.values()):  # They also save empty rows.
+            yield _parse(row, f"{path}, line {reader.line_num}")
+
+
 def _parse(row: dict[str, str], where: str) -> Job:
     try:
-        job = Job(float(row["arrival"]), row["tenant"].strip(), float(row["seconds"]))
-    except (AttributeError, KeyError, TypeError, ValueError):
+        job = Job(float(row["arrival"]), row["tenant"], float(row["seconds"]))
+    except ValueError:
         raise BenchmarkFailed(
-            f"{where}: Expected the header arrival,tenant,seconds and times in seconds, not {row}."
+            f"{where}: Times must be numbers of seconds, such as 1.5, "
+            f"not {row['arrival']!r} and {row['seconds']!r}."
         ) from None
     if not (math.isfinite(job.arrival) and 0 <= job.seconds < math.inf):
         raise BenchmarkFailed(f"{where}: Times must be finite, and seconds must not be negative.")
