@@ -42,13 +42,13 @@ EXPECTED = {
             "from django.core.management import call_command\ncall_command('test')\n"
             "sync_contacts()\n"
             "with open('users.csv', 'w') as file:\n"
-            "    csv.writer(file).writerows([('name', 'email'), *enumerate([''] * 501)])\n"
+            "    csv.writer(file).writerows([('name', 'email'), *enumerate(range(501))])\n"
             "import_users('users.csv')"
         ),
         [
             (
                 "Paying for the OCR of a.pdf\nIndexing first page\nIndexing second page\n"
-                "Saving ['a', 'b']\nSaving ['c']\nImported 501 users."
+                "Saving ['a', 'b']\nSaving ['c']\nRead 501 rows."
             )
         ],
     ),
@@ -206,10 +206,10 @@ IMPORTED = "completed [('Zoë', 'z@example.com')]"
 SPREADSHEETS = {
     "\ufeffname,email\r\nZoë,z@example.com\r\n,\r\n , \r\n\r\n".encode(): IMPORTED,
     '\ufeff"Email";"Name ";\rz@example.com; Zoë;\r;;\r'.encode(): IMPORTED,
-    b"name\temail\nAnn\n": "completed [('Ann', '')]",
+    b"name\temail\nAnn\ta@x\nAnn\tb@x\nAnn\ta@x\n": "completed [('Ann', 'a@x'), ('Ann', 'b@x')]",
     "name,email\nZoë,\n".encode("cp1252"): "CSV UTF-8",
     "name\temail\n".encode("utf-16"): "CSV UTF-8",
-    b"name,email\n,a@example.com\n": "Line 2 has no name.",
+    b"name,email\nAnn\n": "Line 2 has no email address.",
     b"user,email\nAnn,\n": "must have the columns",
     b'name,email\n"Ann,\nBob,\n': "Check the quotes",
     b"": "must have the columns",
@@ -227,7 +227,8 @@ for content in {list(SPREADSHEETS)!r}:
     job_id = import_users.enqueue("users.csv", partition_key="acme")
     run_jobs(interrupt=True)
     job = queue.find(job_id)
-    print("Result:", job.status, list(User.objects.values_list("username", "email")), job.reason)
+    users = list(User.objects.order_by("email").values_list("first_name", "email"))
+    print("Result:", job.status, users, job.reason)
 """
     results = [line for line in run_code(project, code).splitlines() if line.startswith("Result:")]
     for expected, result in zip(SPREADSHEETS.values(), results, strict=True):
