@@ -27,12 +27,20 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
+def _in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
 def _allow_in_async(method: Callable[P, T]) -> Callable[P, T]:
     """Let async code make a blocking call. Django forbids queries in an event loop's thread."""
 
     @wraps(method)
     def wrapper(*args: P.args, **kwargs: P.kwargs) -> T:
-        if asyncio._get_running_loop() is None:
+        if not _in_event_loop():
             return method(*args, **kwargs)
         with ThreadPoolExecutor(1) as thread:
             return thread.submit(method, *args, **kwargs).result()

@@ -40,7 +40,7 @@ def enqueued(
     queue: TaskRegistry, jobs: Sequence[NewJob], ids: Sequence[str], alias: str | None
 ) -> None:
     """Send ``job_enqueued`` once database ``alias`` commits, or now if that is None."""
-    if not _has_receivers(signals.job_enqueued, queue):
+    if not signals.job_enqueued.has_listeners(queue):
         return
     ids = list(ids)  # The caller may change its list before the commit.
 
@@ -66,7 +66,7 @@ def django_tasks_enqueued(queue: TaskRegistry, jobs: Sequence[NewJob]) -> None:
 
 def started(queue: TaskRegistry, job: LeasedJob, worker_id: str) -> None:
     """Send ``job_started``."""
-    if _has_receivers(signals.job_started, queue):
+    if signals.job_started.has_listeners(queue):
         _send(signals.job_started, queue, job=job, worker_id=worker_id)
 
 
@@ -168,10 +168,6 @@ def _logging_errors(signal: str, queue: TaskRegistry, job_id: str) -> Iterator[N
     except (Exception, SystemExit):  # noqa: BLE001 - a module can raise anything
         extra = {"queue": queue.name, "job_id": job_id}
         worker_logger.exception("Could not send %s for job %s.", signal, job_id, extra=extra)
-
-
-def _has_receivers(signal: Signal, queue: TaskRegistry) -> bool:
-    return bool(signal.receivers) and signal.has_listeners(queue)
 
 
 def _send(signal: Signal, queue: TaskRegistry, **details: Any) -> None:

@@ -8,7 +8,7 @@ import json
 import math
 import re
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any, NoReturn
 
 from vtrr_django.domain.payloads.sizes import MAX_DEPTH, SAFE_INT_BITS, Contents, Meter
@@ -27,24 +27,10 @@ _TYPED_RESULT = '{"\\u0000":'
 _TOO_DEEP = f"Must not contain itself or be nested more than {MAX_DEPTH} levels deep."
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
-
-# The C encoder is created once, because json would otherwise create one per call, which is a third
-# of the encoding time. The depth limit catches circular references.
-_ENCODER = json.JSONEncoder(
+# The depth limit catches circular references.
+_encode = json.JSONEncoder(
     ensure_ascii=False, check_circular=False, allow_nan=False, separators=(",", ":")
-)
-
-
-def _make_encode() -> Callable[[Any], str]:
-    make: Any = getattr(json.encoder, "c_make_encoder", None)
-    if make is None:  # Only CPython has it.
-        return _ENCODER.encode
-    text: Any = json.encoder.encode_basestring
-    chunks = make(None, _ENCODER.default, text, None, ":", ",", False, False, False)
-    return lambda value: "".join(chunks(value, 0))
-
-
-_encode = _make_encode()
+).encode
 
 _HINTS: tuple[tuple[type | tuple[type, ...], str], ...] = (
     (enum.Enum, "Pass its .value instead."),
