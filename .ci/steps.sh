@@ -3,7 +3,7 @@
 STEPS=(install lint docs selection wheel compat oldest beat newest)
 FULL_STEPS=(
     upgrade browser liteworks fresh all-stores standalone windows django-slack documents
-    django-5.2 django-6.0 python-3.12 python-3.13 celery-5.4 redis-py
+    django-5.2 django-6.0 python-3.12 python-3.13 python-3.15 celery-5.4 redis-py
     psycopg2 server-side-binding pymysql
     mysql postgresql valkey
 )
@@ -194,11 +194,13 @@ step_django-6.0() {
     marked_tests 'django_6_0 and not slow' -k 'not postgres and not mariadb'
 }
 
-# Resumable jobs and their system checks read bytecode, which each version of Python changes.
+# bytecode_tests VERSION [PATH...]: resumable jobs and their system checks read bytecode, which
+# each version of Python changes.
 bytecode_tests() {
     command -v micromamba >/dev/null || (find_python "$1") >/dev/null || skip_step "no Python $1"
     use_wheel "$1" '' --group test --constraint "$(constraints_of newest)"
-    run_tests -m 'not slow' -k 'not postgres and not mariadb' tests/steps tests/checks/test_loops.py
+    run_tests -m 'not slow' -k 'not postgres and not mariadb' tests/steps tests/checks/test_loops.py \
+        "${@:2}"
 }
 
 step_python-3.12() {
@@ -207,6 +209,10 @@ step_python-3.12() {
 
 step_python-3.13() {
     bytecode_tests 3.13
+}
+
+step_python-3.15() {
+    bytecode_tests 3.15 tests/execution tests/worker
 }
 
 step_celery-5.4() {
