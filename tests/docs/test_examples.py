@@ -181,8 +181,10 @@ def test_existing_celery(project):
 
 @pytest.mark.slow
 def test_sentinel(project, own_redis):
-    add_files(project, "reference/stores")
     settings = project / "mysite/settings.py"
+    with settings.open("a") as file:  # As in the guide, without django-redis.
+        file.write('VTRR["QUEUES"]["default"] |= {"ENGINE": "redis", "URL": "redis://localhost"}\n')
+    add_files(project, "reference/stores")
     with SentinelSetup() as setup:
         ports = (str(sentinel.port) for sentinel in setup.sentinels)
         text = re.sub(r"\b263\d\d\b", lambda _: next(ports), settings.read_text())

@@ -26,7 +26,8 @@ def test_every_image_is_used_and_the_source_names_existing_pages():
 
 
 def test_the_api_reference_has_every_exported_name():
-    text = read("reference/api") + read("reference/api-integrations")
+    pages = "reference/api", "reference/api-integrations", "contributors/custom-engines"
+    text = "".join(map(read, pages))
     documented = set(re.findall(r"^\.\. auto\w+:: ([\w.]+)", text, re.MULTILINE))
     for module in (
         "vtrr_django",
@@ -39,7 +40,7 @@ def test_the_api_reference_has_every_exported_name():
 
 
 def test_a_custom_engine_only_needs_documented_names_that_exist():
-    text = section("reference/api", "Custom engines")
+    text = read("contributors/custom-engines")
     members = re.search(r"engines\.Engine\n(.*?)\n\n", text, re.DOTALL)[1]
     assert Engine.__abstractmethods__ <= set(re.findall(r"\w+", members))
     imports = [(module, name) for [module], names in table_rows(text) for name in names]

@@ -3,8 +3,8 @@
 Arguments are already validated. Engines don't log or send signals, and they don't expose
 connections, keys or querysets.
 
-Custom engines rely on the members that docs/reference/api.md lists. Any other is internal, and
-needs a default with which those engines keep working.
+Custom engines rely on the members that docs/contributors/custom-engines.md lists. Any other is
+internal, and needs a default with which those engines keep working.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ class Pages(ItemReader):
 
     A cursor may not give the same page twice, so an unfinished page that has steps is saved. If
     that is impossible, a checksum of its records is. A retry renews the saved page's credentials,
-    such as signed URLs. ``docs/reference/storage.md`` lists what is saved.
+    such as signed URLs. ``docs/contributors/storage.md`` lists what is saved.
     """
 
     def start(self) -> Awaiting[None]:
