@@ -101,6 +101,45 @@ def test_an_interrupted_call_leaves_nothing_for_later_jobs(tmp_path):
     until(lambda: not is_running(orphan), "the orphaned program to end", 30)
 
 
+def test_an_interrupted_call_only_spares_the_programs_that_earlier_jobs_detached(tmp_path):
+    source = """
+    import atexit
+
+    def start(**options):
+        quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+        program = subprocess.Popen(["sleep", "600"], **quiet, **options)
+        log(program.pid)
+        return program
+
+    @queue.task
+    def earlier(self):
+        helper = start()
+        atexit.register(lambda: log(helper.poll()))  # Its owner can still close it.
+        start(start_new_session=True)
+
+    @queue.task(soft_time_limit=0.5)
+    def hang(self):
+        try:
+            start(start_new_session=True).wait()
+        except SoftTimeLimitExceeded:
+            pass
+    """
+    *pids, helpers_status = run_jobs(tmp_path, source, ["earlier", "hang"])
+    helper, detached, own = map(int, pids)
+    until(lambda: not (is_running(helper) or is_running(own)), "the programs to end", 30)
+    assert is_running(detached)
+    os.kill(detached, signal.SIGKILL)
+    assert helpers_status == "None"
+
+
+def test_max_jobs_also_counts_the_jobs_of_a_replaced_process(tmp_path):
+    enqueue("sleep", 3)
+    env = install(tmp_path, tasks=HEAD + BLOCKING)
+    with start_worker(tmp_path, "--max-jobs=2", env=env) as worker:
+        ended = worker.end()
+    assert (ended.status, numbers(ended.out), Job.objects.count()) == (0, [2, 2], 1), ended.err
+
+
 def test_a_process_is_kept_if_its_job_was_not_blocked(tmp_path):
     source = """
     @queue.task(soft_time_limit=0.1)
@@ -139,6 +178,7 @@ def test_the_projects_signal_handlers_do_not_run_inside_a_job(tmp_path):
     lock, handled = threading.Lock(), threading.Event()
 
     def reload(*_):
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # This needs the main thread.
         with lock:  # A database connection has one too.
             handled.set()
 
@@ -147,10 +187,21 @@ def test_the_projects_signal_handlers_do_not_run_inside_a_job(tmp_path):
     @queue.task
     def hold(self):
         with lock:
-            signal.raise_signal(signal.SIGHUP)
+            os.kill(os.getpid(), signal.SIGHUP)
         log(handled.wait(60))
     """
     assert run_jobs(tmp_path, source, ["hold"]) == ["True"]
+
+
+def test_jobs_keep_the_stack_size_that_the_project_sets(tmp_path):
+    source = """
+    threading.stack_size(2**25)
+
+    @queue.task
+    def report(self):
+        log(threading.current_thread() is threading.main_thread(), threading.stack_size())
+    """
+    assert run_jobs(tmp_path, source, ["report"]) == [f"False {2**25}"]
 
 
 def test_jobs_can_use_signals_without_affecting_later_ones(tmp_path):

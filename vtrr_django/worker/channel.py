@@ -41,6 +41,8 @@ class Assignment:
         may_drain: The parent accepts "draining", which reports that the process needs replacing.
         may_pause: The parent accepts "suspect", a request to isolate a job with expired leases.
         may_excuse: The parent accepts "excused", which reports that a stuck job was forced to stop.
+        may_taint: The parent accepts "tainted", which reports that a job's call was interrupted.
+        max_jobs: What is left of ``--max-jobs``, if the process replaces a tainted one.
         exclusive: ``job`` waits until the worker's other jobs have ended.
     """
 
@@ -54,6 +56,8 @@ class Assignment:
     may_drain: bool = False
     may_pause: bool = False
     may_excuse: bool = False
+    may_taint: bool = False
+    max_jobs: int | None = None
     exclusive: bool = False
 
 

@@ -34,7 +34,7 @@ from vtrr_django.execution.wakeups import has_interrupted_call
 from vtrr_django.worker.celery_bases import log_skipped_bases
 from vtrr_django.worker.channel import Assignment, Channel, Death
 from vtrr_django.worker.ledger import Ledger
-from vtrr_django.worker.main_thread import MainThread
+from vtrr_django.worker.main_thread import MainThread, why_jobs_need_another_thread
 from vtrr_django.worker.process import (
     SIGNALS,
     die_with_parent,
@@ -42,6 +42,7 @@ from vtrr_django.worker.process import (
     exit_within,
     handle_signals,
     kill_descendants,
+    latest_start,
     memory_used,
 )
 from vtrr_django.worker.shutdown import join_all
@@ -81,6 +82,7 @@ class ParentLink:
         self._max_memory: int | None = None
         self._too_large = self._is_tainted = self._draining = False
         self._handed_over = 0
+        self.job_began = (0, 0)
         self.is_paused = False
         self._hold_ended = threading.Event()
         self._main_thread: MainThread | None = None
@@ -100,6 +102,7 @@ class ParentLink:
         worker.parent, worker.replace, assignment = self, None, self.assignment
         if assignment.first:
             log_skipped_bases(worker.sources)
+        worker.max_jobs = assignment.max_jobs or worker.max_jobs
         if assignment.job is not None:
             job, worker.worker_id = pickle.loads(assignment.job)  # noqa: S301 - from a sibling
             worker.sources = (recovery.adopt(job, self.prefix),)
@@ -116,24 +119,38 @@ class ParentLink:
         self._handle([*self._unread, *self._receive(0.0)])
         threading.Thread(target=self._listen, name="vtrr-parent", daemon=True).start()
         _wait_for_recoveries()  # A reclaim would count a timeout for every job.
-        if worker.concurrency == 1:
+        if self._may_lend_main_thread():
             self._main_thread = MainThread()
             self._main_thread.serve(self._supervise)
         else:
             self._supervise()
+
+    def _may_lend_main_thread(self) -> bool:
+        if self._worker.concurrency > 1:
+            return False
+        if (reason := why_jobs_need_another_thread()) and self.assignment.first:
+            logger.info(
+                "Jobs will not run on the main thread, because the project %s. A soft time limit "
+                "cannot interrupt their blocking calls.",
+                reason,
+            )
+        return not reason
 
     def _supervise(self) -> None:
         summary, assignment = self._worker.run(), self.assignment
         _wait_for_recoveries()
         abandoned = bool(summary.stuck or summary.aborted)
         self._send("counts", self._counts())
-        needs_replacing = self._too_large or self._is_tainted
+        max_jobs = self._worker.max_jobs
+        jobs_left = None if max_jobs is None else max(max_jobs - summary.jobs, 0)
+        if self._is_tainted and assignment.may_taint:
+            self._send("tainted", jobs_left)
+        needs_replacing = self._too_large or (self._is_tainted and jobs_left != 0)
         self._send("done", abandoned, needs_replacing)
-        if abandoned or self._is_tainted:
-            kill_descendants(os.getpid())
         if abandoned:
+            kill_descendants(os.getpid())
             exit_hard(0)
-        if assignment.number or assignment.job or needs_replacing:
+        if assignment.number or assignment.job or self._too_large or self._is_tainted:
             exit_within(EXIT_SECONDS)
 
     def start(self, trackers: Sequence[LeaseTracker], watchdog: Watchdog) -> Runner:
@@ -160,8 +177,14 @@ class ParentLink:
         if self._main_thread is not None and has_interrupted_call():
             # The call's program or thread may still run, and its reply could reach another job.
             self._is_tainted = True
-            message = "The soft time limit of job %s interrupted a call. Its process is replaced."
-            logger.warning(message, label(lease.job), extra=lease.log_extra)
+            logger.warning(
+                "The soft time limit of job %s interrupted a call. Its process is replaced, which "
+                "also ends any threads and programs that earlier jobs have left running.",
+                label(lease.job),
+                extra=lease.log_extra,
+            )
+            # The parent kills the rest of the group, once their owners could close them at exit.
+            kill_descendants(os.getpid(), after=self.job_began)
             self._worker.drain()
         if self._max_memory and not self._too_large and (used := memory_used()) > self._max_memory:
             self._too_large = True
@@ -318,6 +341,8 @@ class _RecordingRunner(Runner):
         slot, limit = self._slots[threading.get_ident()][0], runnable.time_limit
         if limit:
             self._ledger.times[slot] = time.monotonic() + limit
+        if self._main_thread is not None:
+            self._link.job_began = latest_start() if runnable.soft_time_limit else (0, 0)
         try:
             return super().call_with_limits(lease, runnable, context)
         finally:

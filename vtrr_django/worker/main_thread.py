@@ -20,7 +20,7 @@ from typing import Any, Final
 from vtrr_django.execution.logs import logger
 from vtrr_django.execution.wakeups import WAKE_SIGNAL, on_wake_signal
 from vtrr_django.worker.process import SIGNALS, exit_hard
-from vtrr_django.worker.signals import move_project_handlers
+from vtrr_django.worker.signals import has_project_handlers
 
 _PYTHONS_DECIMALS: Final = decimal.Context(
     prec=28,
@@ -34,6 +34,16 @@ _PYTHONS_DECIMALS: Final = decimal.Context(
 )
 
 
+def why_jobs_need_another_thread() -> str:
+    """Return what the project has done that would stop working beside jobs, or else ""."""
+    if has_project_handlers():  # In the middle of a job, one could wait for the job's own lock.
+        return "handles SIGHUP, SIGQUIT, SIGUSR1 or SIGUSR2"
+    if size := threading.stack_size():
+        threading.stack_size(size)  # Reading it has reset it.
+        return "sets threading.stack_size()"
+    return ""
+
+
 class MainThread:
     """Lends the main thread to an executor, and keeps each job's changes from reaching the next.
 
@@ -43,7 +53,6 @@ class MainThread:
     def __init__(self) -> None:
         signal.signal(WAKE_SIGNAL, on_wake_signal)
         self._handlers = [(number, getsignal(number)) for number in (*SIGNALS, WAKE_SIGNAL)]
-        move_project_handlers()
         self._project_has_alarm = any(signal.getitimer(signal.ITIMER_REAL))
         self._decimals = _projects_decimal_context()
         self._calls: SimpleQueue[Callable[[], None] | BaseException | None] = SimpleQueue()

@@ -164,6 +164,7 @@ class Parent:
             may_drain=True,
             may_pause=True,
             may_excuse=True,
+            may_taint=True,
         )
         try:
             process = WatchedProcess(assignment, self._options.concurrency, self._launch)
@@ -184,7 +185,10 @@ class Parent:
         if is_unblocked or place.start_at <= time.monotonic():
             place.start_at, place.started_at = math.inf, time.monotonic()
             place.overlaps = len(self._places) == 1 and bool(self._processes)
-            place.process = self._start(number=place.number, first=not self._loaded)
+            place.process = self._start(
+                number=place.number, first=not self._loaded, max_jobs=place.jobs_left
+            )
+            place.jobs_left = None
             if place.process is None:
                 place.count_crash(burst=self._options.burst)
 
@@ -285,6 +289,12 @@ class Parent:
         process.draining = True
         self._revisit_at = self._revisit_at or 0.0
 
+    def _on_tainted(self, process: WatchedProcess, jobs_left: int | None) -> None:
+        process.tainted = True
+        for place in self._places:
+            if place.process is process:
+                place.jobs_left = jobs_left
+
     def _on_done(self, process: WatchedProcess, abandoned: bool, replace: bool) -> None:
         process.done = True
         process.abandoned_at = time.monotonic() if abandoned else math.inf
@@ -355,6 +365,8 @@ class Parent:
         if not process.assignment.stopped:
             self._deaths += process.deaths
         if process.done and process.abandoned_at == math.inf:
+            if process.tainted:
+                process.kill_group()
             if process.alone and process.ledger.ended():
                 self._suspects.survived(*process.alone)
             elif process.alone:  # It was stopped before its job started.

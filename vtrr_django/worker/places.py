@@ -28,6 +28,7 @@ class Place:
 
     ``crashes`` counts early crashes in a row. ``overlaps`` means that this is the only position,
     and that its process started beside older ones, which may hold something it needs, like a port.
+    ``jobs_left`` is the part of ``--max-jobs`` that the next process inherits.
     """
 
     number: int
@@ -36,6 +37,7 @@ class Place:
     started_at: float = 0.0
     crashes: int = 0
     overlaps: bool = False
+    jobs_left: int | None = None
 
     @property
     def is_young(self) -> bool:

@@ -25,6 +25,7 @@ RESTART_STATUS = 3
 """The exit status after which Django's reloader starts a new process."""
 
 _PR_SET_PDEATHSIG = 1
+_START_TICK = 19  # Its index in the result of _status()
 
 _handlers: set[object] = set()
 _directory = os.curdir
@@ -103,13 +104,28 @@ def die_with_parent() -> None:
         libc.prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(16))
 
 
-def kill_descendants(pid: int) -> None:
-    """Kill the programs that a process has started, even in other sessions. This needs Linux."""
+def latest_start() -> tuple[int, int]:
+    """Return the clock tick and the latest pid, which together precede any later program's."""
+    try:
+        with open("/proc/loadavg", "rb", buffering=0) as file:
+            pid = int(file.read(256).split()[-1])
+    except OSError:  # Without /proc, no program can be found either.
+        return 0, 0
+    return int(time.clock_gettime(time.CLOCK_BOOTTIME) * os.sysconf("SC_CLK_TCK")), pid
+
+
+def kill_descendants(pid: int, after: tuple[int, int] = (0, 0)) -> None:
+    """Kill the programs that a process has started, even in other sessions. This needs Linux.
+
+    With ``after``, from :func:`latest_start`, spare those that it had started by then.
+    """
     children: dict[int, list[int]] = {}
     for path in Path("/proc").glob("[0-9]*") if _has_own_proc() else ():
         if status := _status(path):
             is_in_group = int(status[2]) == pid != int(path.name)  # Its parent may have ended.
-            children.setdefault(pid if is_in_group else int(status[1]), []).append(int(path.name))
+            parent = pid if is_in_group else int(status[1])
+            if parent != pid or (int(status[_START_TICK]), int(path.name)) > after:
+                children.setdefault(parent, []).append(int(path.name))
     found = children.pop(pid, [])
     for descendant in found:
         found += children.pop(descendant, [])

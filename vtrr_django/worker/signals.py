@@ -12,14 +12,11 @@ import os
 import signal
 import time
 from collections.abc import Callable, Iterator
-from queue import SimpleQueue
-from threading import Thread
 from types import FrameType
 from typing import Any
 
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.execution.logs import logger
-from vtrr_django.worker.process import SIGNALS, exit_hard, handle_signals
+from vtrr_django.worker.process import SIGNALS, handle_signals
 
 _project_handlers: dict[int, Any] = {}
 
@@ -36,25 +33,9 @@ def _forwarded_signals() -> tuple[int, ...]:
     return signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2
 
 
-def move_project_handlers() -> None:
-    """Run a worker process's handlers in a thread, and not in the middle of a job or its query."""
-    received: SimpleQueue[tuple[int, FrameType | None]] = SimpleQueue()
-    for number in _forwarded_signals():
-        if callable(signal.getsignal(number)):
-            _project_handlers[number] = signal.signal(number, lambda *call: received.put(call))
-    if _project_handlers:
-        Thread(target=_call_handlers, args=[received], name="vtrr-signals", daemon=True).start()
-
-
-def _call_handlers(received: SimpleQueue[tuple[int, FrameType | None]]) -> None:
-    while True:
-        number, frame = received.get()
-        try:
-            _project_handlers[number](number, frame)
-        except SystemExit as request:
-            exit_hard(request.code if isinstance(request.code, int) else int(bool(request.code)))
-        except Exception:  # noqa: BLE001 - later signals need this thread
-            logger.exception("The handler of signal %d raised an exception.", number)
+def has_project_handlers() -> bool:
+    """Return whether a worker process has a handler for a signal that the parent forwards."""
+    return any(callable(signal.getsignal(number)) for number in _forwarded_signals())
 
 
 class Signals:

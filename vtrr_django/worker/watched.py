@@ -56,6 +56,7 @@ class WatchedProcess:
         replaced: It was told that another process writes its heartbeat file.
         paused: It was told to lease no jobs, so that a job that may cause crashes can run alone.
         done: Its worker has stopped in an orderly way.
+        tainted: A job's call was interrupted, so the programs in its group may be hung.
         abandoned_at: When it stopped without waiting for all of its jobs, or infinity.
         stop_level: 1 if it was told to stop, and 2 if it was told to abort.
         lease_seconds: The shortest lease of its queues.
@@ -69,6 +70,7 @@ class WatchedProcess:
     def __init__(self, assignment: Assignment, threads: int, launch: Launch) -> None:
         self.assignment = assignment
         self.ready = self.draining = self.replaced = self.paused = self.done = False
+        self.tainted = False
         self.abandoned_at = math.inf
         self.stop_level = 0
         self.lease_seconds = math.inf
