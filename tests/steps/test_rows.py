@@ -1,13 +1,17 @@
 """After a yield, rows have the values that they would have in memory without it."""
 
+import inspect
+import pickle
 from functools import partial
 from uuid import uuid4
 
 import pytest
 from django.contrib.auth.models import Group, Permission, User
 from django.contrib.contenttypes.models import ContentType
+from django.db import models
 from django.db.models import Count, F, Prefetch, Window
 from django.db.models.functions import RowNumber
+from django.db.models.signals import post_save
 
 from tests.contract.stores import every_store
 from tests.steps.helpers import enqueue, fails, run
@@ -312,8 +316,31 @@ def reload(rows):
         row.refresh_from_db()
 
 
+def reload_as_a_field_tracker_does(rows):
+    """django-model-utils keeps the method that the model had when it was defined."""
+    list(rows)
+    User.objects.update(first_name="changed")
+    for row in rows:
+        inspect.unwrap(User.refresh_from_db)(row, fields=["first_name"])
+
+
+def read_with_peers(rows):
+    if not hasattr(models, "FETCH_PEERS"):  # Django 6.1 has added it.
+        return [row.first_name for row in rows]
+    rows._fetch_mode = models.FETCH_PEERS  # fetch_mode() would return another queryset.
+    return [row.first_name for row in rows]
+
+
 @pytest.mark.parametrize(
-    "change", [store_in_bulk, save_an_expression, reload, lambda rows: [r.first_name for r in rows]]
+    "change",
+    [
+        store_in_bulk,
+        save_an_expression,
+        reload,
+        reload_as_a_field_tracker_does,
+        read_with_peers,
+        lambda rows: [row.first_name for row in rows],
+    ],
 )
 def test_a_value_that_was_stored_or_reloaded_is_no_unsaved_change(queue, users, change):
     def task(self):
@@ -338,6 +365,42 @@ def test_a_value_that_a_skipped_step_has_saved_is_no_unsaved_change(queue, users
 
     assert not run(queue, task).reason
     assert [user.first_name for user in users.order_by("pk")] == ["newer", "changed"]
+
+
+@pytest.mark.parametrize(("later", "name"), [(False, "+"), (True, "changed")])
+def test_an_increment_that_a_skipped_step_has_saved_counts_once(queue, users, later, name):
+    def task(self):
+        for row in (rows := users.all()):
+            row.first_name += "+"
+        self.step("save", users.bulk_update, rows, ["first_name"])
+        if later:
+            rename(rows)
+        for row in self.iterate("rows", rows):
+            row.save()
+
+    assert not run(queue, task).reason
+    assert [user.first_name for user in users.all()] == [name] * 2
+
+
+def test_a_cached_queryset_does_not_undo_a_skipped_step(queue, users):
+    cached = pickle.dumps(users.all())
+
+    def task(self):
+        self.step("pay", users.update, email="paid")
+        for row in self.iterate("rows", pickle.loads(cached)):  # noqa: S301
+            row.save()
+
+    assert not run(queue, task).reason
+    assert [user.email for user in users.all()] == ["paid"] * 2
+
+
+def test_a_project_can_send_post_save_with_few_arguments(queue, users):
+    def task(self):
+        post_save.send(sender=User, instance=users.first(), created=True)
+        post_save.send(sender=User, instance=None)
+        return [number for number in self.iterate("numbers", [1])]  # noqa: C416
+
+    assert run(queue, task, interrupt=False).result == [1]
 
 
 @pytest.mark.parametrize(("fields", "name"), [(None, "newer"), (["email"], "changed")])

@@ -6,21 +6,24 @@ because it is outdated, or because the task has changed it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+import sys
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextvars import ContextVar, Token
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import cache, wraps
+from types import FunctionType
 from typing import Any, Final
 from uuid import UUID
 from weakref import WeakKeyDictionary
 
 from django.db.models import Model, QuerySet
 from django.db.models.fields.files import FieldFile
+from django.db.models.query_utils import DeferredAttribute
 from django.db.models.signals import post_save
 
 from vtrr_django.steps.identity import digest
-from vtrr_django.steps.rows import has_instances
+from vtrr_django.steps.rows import cached_rows, has_instances
 from vtrr_django.steps.scopes import entered_scope
 from vtrr_django.steps.source import may_loop
 
@@ -28,6 +31,9 @@ IS_RECORDING: Final = ContextVar("vtrr_is_recording", default=False)
 
 MAX_STORED: Final = 10_000
 """How many of the values that a step has saved are kept with its result."""
+
+_ROWS_PER_STORED: Final = 100
+"""Keeps a step for each row of a long list from reading that whole list."""
 
 _IMMUTABLE: Final = frozenset(
     (str, int, float, bool, bytes, type(None), Decimal, UUID, date, datetime, time, timedelta)
@@ -39,6 +45,9 @@ _records: WeakKeyDictionary[object, tuple[Any, ...]] = WeakKeyDictionary()
 A record is a shared tuple of names, followed by the values. A dict would be three times as large.
 """
 _names: dict[tuple[str, ...], tuple[str, ...]] = {}
+
+_reloaded: WeakKeyDictionary[object, dict[str, object]] = WeakKeyDictionary()
+"""What an instance has since read from its own row. A library may bypass our wrapper for that."""
 
 
 def start_recording(task: object) -> Token[bool]:
@@ -52,12 +61,12 @@ def changed_attributes(instance: Model, current: Model) -> set[str] | None:
     """Return the attributes that differ from both the record and the ``current`` row, if known."""
     if (record := _read(instance)) is None:
         return None
-    stored = _snapshot(current)
+    stored, reloaded = _snapshot(current), _reloaded.get(instance._state, {})
     return {
         name
         for name, value in _snapshot(instance).items()
         if name in record or name in _field_attributes(type(instance))
-        if value not in (record.get(name, ...), stored.get(name, ...))
+        if value not in (record.get(name, ...), stored.get(name, ...), reloaded.get(name, ...))
     }
 
 
@@ -80,7 +89,42 @@ def stamp_of(instance: Model, name: str) -> int:
     return digest(f"{instance._meta.label} {instance.pk} {name} {vars(instance).get(name)!r}")
 
 
-def _mark_stored(instance: Model, update_fields: Collection[str] | None, **kwargs: Any) -> None:
+def saved_fields(inputs: Iterable[Any], stored: Collection[int]) -> list[str]:
+    """Return the fields that a step has saved, unless they are still changed in one of its rows."""
+    saved, unsaved = set[str](), set[str]()
+    for row in _rows_among(inputs, most=_ROWS_PER_STORED * len(stored)):
+        names = _field_attributes(type(row)).keys() & vars(row).keys()
+        saved |= {name for name in names if stamp_of(row, name) in stored}
+        unsaved |= names - unchanged_among(row, names)
+    return sorted(saved - unsaved)
+
+
+def mark_saved(inputs: Iterable[Any], names: Collection[str]) -> None:
+    """Skip a step that has saved these fields. Code such as ``+=`` has given them new values."""
+    for row in _rows_among(inputs) if names else ():
+        mark_unchanged(row, names)
+
+
+def _rows_among(inputs: Iterable[Any], most: int = sys.maxsize) -> Iterator[Model]:
+    for one in inputs:
+        rows = [one] if issubclass(type(one), Model) else cached_rows(one)
+        if len(rows) <= most:
+            yield from (row for row in rows if _is_recorded(row))
+
+
+def _is_recorded(value: Any) -> bool:
+    return issubclass(type(value), Model) and value._state in _records
+
+
+def _on_save(
+    instance: Any = None, update_fields: Collection[str] | None = None, **kwargs: Any
+) -> None:
+    """Projects also send ``post_save`` themselves, with only the arguments that they need."""
+    if _is_recorded(instance):
+        _mark_stored(instance, update_fields)
+
+
+def _mark_stored(instance: Model, update_fields: Collection[str] | None) -> None:
     """Record a save, also in the running steps. A later run assigns again, but skips those."""
     if (record := _read(instance)) is not None and (scope := entered_scope()) is not None:
         fields, values = _field_attributes(type(instance)), _snapshot(instance)
@@ -130,33 +174,68 @@ def _record_loaded(rows: Iterable[Any]) -> None:
                 _record_loaded(related.values())
 
 
-@cache
-def _install() -> None:
-    """Wrap the methods that load or store an instance's values without sending a signal."""
-    querysets: Any = QuerySet
-    fetch, update, refresh = querysets._fetch_all, querysets.bulk_update, Model.refresh_from_db
-
-    @wraps(fetch)
+def _wrap_fetch_all(fetch: Callable[..., None]) -> Callable[..., None]:
     def fetch_all(self: Any) -> None:
         is_new = self._result_cache is None
         fetch(self)
         if is_new and self._fields is None and IS_RECORDING.get():
-            _record_loaded(self._result_cache)
+            _record_loaded(rows := self._result_cache)
+            if _is_recorded(owner := self._hints.get("instance")) and rows == [owner]:
+                _reloaded.setdefault(owner._state, {}).update(_snapshot(rows[0]))
 
-    @wraps(update)
+    return fetch_all
+
+
+def _wrap_bulk_update(update: Callable[..., object]) -> Callable[..., object]:
     def bulk_update(self: Any, objs: Any, fields: Any, *args: Any, **kwargs: Any) -> object:
         count = update(self, objs := tuple(objs), fields, *args, **kwargs)
         for instance in objs:
             _mark_stored(instance, fields)
         return count
 
-    @wraps(refresh)
+    return bulk_update
+
+
+def _wrap_refresh_from_db(refresh: Callable[..., None]) -> Callable[..., None]:
     def refresh_from_db(
         self: Any, using: Any = None, fields: Any = None, *args: Any, **kwargs: Any
     ) -> None:
         refresh(self, using, fields, *args, **kwargs)
         mark_unchanged(self, fields)
+        _reloaded.pop(self._state, None)
 
-    querysets._fetch_all, querysets.bulk_update = fetch_all, bulk_update
-    Model.refresh_from_db = refresh_from_db  # type: ignore[method-assign]
-    post_save.connect(_mark_stored)
+    return refresh_from_db
+
+
+def _wrap_fetch_many(fetch: Callable[..., None]) -> Callable[..., None]:
+    def fetch_many(self: Any, instances: Any) -> None:
+        deferred = [one for one in instances if self.field.attname not in vars(one)]
+        fetch(self, instances)
+        for instance in deferred:
+            mark_unchanged(instance, [self.field.attname])
+
+    return fetch_many
+
+
+_unwrapped: dict[tuple[type, str], Callable[..., Any]] = {
+    (QuerySet, "_fetch_all"): _wrap_fetch_all,
+    (QuerySet, "bulk_update"): _wrap_bulk_update,
+    (Model, "refresh_from_db"): _wrap_refresh_from_db,
+    (DeferredAttribute, "fetch_many"): _wrap_fetch_many,  # Since Django 6.1
+}
+"""The methods that load or store an instance's values without sending a signal."""
+
+
+def _install() -> None:
+    """Wrap each method once. One that a test has mocked waits for a later job."""
+    _connect()
+    for owner, name in tuple(_unwrapped):
+        method = getattr(owner, name, None)
+        is_real = isinstance(method, FunctionType) and not hasattr(method, "mock")
+        if is_real and (wrap := _unwrapped.pop((owner, name), None)):
+            setattr(owner, name, wraps(method)(wrap(method)))
+
+
+@cache
+def _connect() -> None:
+    post_save.connect(_on_save)

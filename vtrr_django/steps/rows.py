@@ -11,7 +11,7 @@ from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from django.db import DatabaseError, connections, transaction
-from django.db.models import AutoField, F, Model
+from django.db.models import AutoField, F, Model, QuerySet
 from django.db.models.query import (
     FlatValuesListIterable,
     NamedValuesListIterable,
@@ -44,6 +44,12 @@ def set_prefetched(instance: Any, name: str, members: list[Any]) -> None:
 def has_instances(value: Any) -> bool:
     """Return whether an attribute is the result of ``prefetch_related()``, and not empty."""
     return type(value) is list and bool(value) and issubclass(type(value[0]), Model)
+
+
+def cached_rows(value: Any) -> list[Any]:
+    """Return the instances of a list or an evaluated queryset, without running a query."""
+    rows = value._result_cache if issubclass(type(value), QuerySet) else value
+    return rows if has_instances(rows) else []
 
 
 class Rows:

@@ -26,7 +26,8 @@ class LoadedRows:
 
     def __init__(self, rows: Rows, call: LoopCall) -> None:
         self._instances, self._call = rows.cached, call
-        self._follows_work, self._has_warned = call.job.has_progressed, False
+        passed = (call.job.names & call.job.saved.keys()) - {call.name}  # Also by earlier runs
+        self._follows_work, self._has_warned = call.job.has_progressed or bool(passed), False
         self._kept: dict[int, set[str]] = {}
         self._done: set[int] = set()
         self._pending: list[tuple[Any, Any]] = []
