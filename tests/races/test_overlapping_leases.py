@@ -4,11 +4,13 @@ from collections import Counter
 
 import pytest
 
+from tests.clock import Clock
 from tests.contract.jobs import put, take
 from tests.races.stores import many_writers
 from tests.races.threads import open_transaction, together
 from tests.races.waiting import until
 from vtrr_django.db.procedures import Procedures
+from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models import Partition
 
 pytestmark = [pytest.mark.extended, many_writers]
@@ -90,6 +92,22 @@ def test_a_tenant_that_stays_locked_holds_back_neither_jobs_nor_the_queues_time(
         put(engine, "new", "new")
         assert tag_of(engine, "new") == tag_of(engine, "b") - 1
     assert keys(take(engine)) == ["a"]
+
+
+def test_a_series_of_transactions_does_not_make_leases_wait_for_each_one(store, monkeypatch):
+    clock, stalls, record = Clock(1000), [], StuckPartitions.record_stall
+    monkeypatch.setattr("vtrr_django.engines.sql.overlap.time", clock)
+    monkeypatch.setattr(
+        StuckPartitions, "record_stall", lambda *call: (stalls.append(clock.now), record(*call))
+    )
+    engine = store.engine()
+    put(engine, *"ab" * 50)
+    for number in range(1, 8):
+        with locked(engine, "a"):
+            assert keys(take(engine, 1) + take(engine, 3) + take(engine, 1)) == ["b"] * 5
+        assert keys(take(engine)) == ["a"]
+        clock.now = 1000 + number / 4
+    assert stalls == [1000, 1000.25, 1001.25]
 
 
 def test_backlogs_that_join_a_round_at_once_are_not_taken_for_a_stream(store):

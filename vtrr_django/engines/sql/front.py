@@ -125,7 +125,7 @@ class FrontLocks:
             if unchanged == STALLED_POLLS:
                 self.stuck.record_stall(first.key, first.tag)
             stall = self.stuck.stall
-            if (stall.key, stall.tag) == (first.key, first.tag):
+            if stall.key == first.key and (stall.tag == first.tag or stall.is_recurring):
                 self._overlaps = not stall.is_stuck
                 break
             time.sleep(min(FIRST_PAUSE * 2**poll, MAX_PAUSE))

@@ -44,6 +44,9 @@ FIRST_PAUSE, MAX_PAUSE = 0.001, 0.016
 STALLED_POLLS, MAX_POLLS = 7, 40
 """How often a lease polls while the first partition doesn't change, and how often in all."""
 
+STALL_SECONDS = STALLED_POLLS * MAX_PAUSE
+"""Stalls that are closer together than this are from leases that have waited at the same time."""
+
 STUCK_SECONDS = QUICK.lock or 0
 
 
@@ -60,6 +63,15 @@ class Stall(NamedTuple):
         now = time.monotonic()
         continues = key == self.key and now < self.last_seen + STUCK_SECONDS
         return Stall(key, tag, self.first_seen if continues else now, now)
+
+    @property
+    def is_recurring(self) -> bool:
+        """Whether none waits for it with any tag, because each transaction would cost a wait.
+
+        That ends early enough for the next stall to continue the series.
+        """
+        is_recent = time.monotonic() < self.last_seen + STUCK_SECONDS / 2
+        return self.first_seen < self.last_seen - STALL_SECONDS and is_recent
 
     @property
     def is_stuck(self) -> bool:

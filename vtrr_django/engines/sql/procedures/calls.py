@@ -90,7 +90,8 @@ def encode_stall(stall: Stall) -> dict[str, Any]:
     """Return the part of that argument that names a partition not to wait for, if any."""
     if stall.key is None:
         return {}
-    return {"stall": {"key": stall.key, "tag": stall.tag, "is_stuck": stall.is_stuck}}
+    flags = {"is_stuck": stall.is_stuck, "is_recurring": stall.is_recurring}
+    return {"stall": {"key": stall.key, "tag": stall.tag, **flags}}
 
 
 def _encode_outcome(index: int, outcome: Outcome) -> dict[str, Any]:

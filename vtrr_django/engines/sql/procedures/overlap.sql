@@ -49,8 +49,9 @@ BEGIN
             CONTINUE;
         END IF;
 
-        IF first.partition_key = stall ->> 'key' AND first.virtual_time = (stall -> 'tag')::float8
-        THEN
+        IF first.partition_key = stall ->> 'key' AND (
+            first.virtual_time = (stall -> 'tag')::float8 OR (stall -> 'is_recurring')::boolean
+        ) THEN
             is_stuck := stall -> 'is_stuck';
             EXIT;
         END IF;
