@@ -382,6 +382,16 @@ def test_an_increment_that_a_skipped_step_has_saved_counts_once(queue, users, la
     assert [user.first_name for user in users.all()] == [name] * 2
 
 
+def test_a_row_can_return_to_a_value_that_it_has_reloaded(queue, users):
+    def task(self):
+        reload_as_a_field_tracker_does(rows := users.all())
+        save_an_expression(rows)
+        rename(rows)
+        return [row.first_name for row in self.iterate("rows", rows)]
+
+    assert run(queue, task, interrupt=False).result == ["changed"] * 2
+
+
 def test_a_cached_queryset_does_not_undo_a_skipped_step(queue, users):
     cached = pickle.dumps(users.all())
 

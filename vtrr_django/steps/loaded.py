@@ -80,8 +80,11 @@ def mark_unchanged(instance: Model, names: Iterable[str] | None) -> None:
     """Record the present values of some fields or attributes, or of all fields."""
     if (record := _read(instance)) is not None:
         fields, values = _field_attributes(type(instance)), _snapshot(instance)
-        attributes = (fields.get(name, name) for name in (fields if names is None else names))
+        attributes = [fields.get(name, name) for name in (fields if names is None else names)]
         _write(instance, record | {name: values[name] for name in attributes if name in values})
+        if reloaded := _reloaded.get(instance._state):
+            for name in attributes:
+                reloaded.pop(name, None)
 
 
 def stamp_of(instance: Model, name: str) -> int:
@@ -202,7 +205,6 @@ def _wrap_refresh_from_db(refresh: Callable[..., None]) -> Callable[..., None]:
     ) -> None:
         refresh(self, using, fields, *args, **kwargs)
         mark_unchanged(self, fields)
-        _reloaded.pop(self._state, None)
 
     return refresh_from_db
 

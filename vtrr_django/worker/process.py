@@ -105,7 +105,10 @@ def die_with_parent() -> None:
 
 
 def latest_start() -> tuple[int, int]:
-    """Return the clock tick and the latest pid, which together precede any later program's."""
+    """Return a mark that sorts before the start of any later program, and after any earlier one.
+
+    Linux records a start in ticks of 10 ms, so the latest pid decides within a tick.
+    """
     try:
         with open("/proc/loadavg", "rb", buffering=0) as file:
             pid = int(file.read(256).split()[-1])

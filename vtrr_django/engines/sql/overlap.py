@@ -66,7 +66,7 @@ class Stall(NamedTuple):
 
     @property
     def is_recurring(self) -> bool:
-        """Whether none waits for it with any tag, because each transaction would cost a wait.
+        """Whether leases skip it whatever its tag, because each transaction would cost a wait.
 
         That ends early enough for the next stall to continue the series.
         """
