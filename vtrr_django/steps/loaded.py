@@ -232,7 +232,7 @@ def _install() -> None:
     """Wrap each method once. One that a test has mocked waits for a later job."""
     _connect()
     for owner, name in tuple(_unwrapped):
-        method = getattr(owner, name, None)
+        method: Any = getattr(owner, name, None)
         is_real = isinstance(method, FunctionType) and not hasattr(method, "mock")
         if is_real and (wrap := _unwrapped.pop((owner, name), None)):
             setattr(owner, name, wraps(method)(wrap(method)))
