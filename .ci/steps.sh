@@ -39,9 +39,10 @@ run_tests() (
 
 # marked_tests EXPRESSION ARGUMENT...: run the tests that match "MARKER" or "MARKER and ...".
 marked_tests() {
-    local paths
+    local paths expression=$1
     mapfile -t paths < <(marked_paths "$1")
-    run_tests -m "$@" "${paths[@]}"
+    [[ $step == documents ]] || expression+=' and not documents' # Only that step has their libraries.
+    run_tests -m "$expression" "${@:2}" "${paths[@]}"
 }
 
 # -- For every change --------------------------------------------------------------------
