@@ -7,6 +7,7 @@ import json
 import os
 import signal
 from collections.abc import Mapping
+from functools import partialmethod
 from typing import Any
 
 import pytest
@@ -185,15 +186,16 @@ def _redis_closes_its_sockets():
     redis-py closes the socket when the connection is collected. If both are collected together,
     the socket can come first, and its ResourceWarning fails whichever test is running.
     """
-    sockets, connect = [], redis.Connection._connect
+    sockets = []
 
-    def connect_and_keep(connection):
+    def connect_and_keep(connection, connect):
         socket = connect(connection)
         sockets.append(socket)
         return socket
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(redis.Connection, "_connect", connect_and_keep)
+        for kind in (redis.Connection, redis.UnixDomainSocketConnection):
+            patch.setattr(kind, "_connect", partialmethod(connect_and_keep, kind._connect))
         yield
     for socket in sockets:  # Otherwise the same can happen in pytest's final collection.
         socket.close()
