@@ -8,7 +8,7 @@ import pytest
 from django.core.management import get_commands, load_command_class
 from django.dispatch import Signal
 
-from tests.docs.pages import PAGES, ROOT, read, section, table_rows
+from tests.docs.pages import PAGES, ROOT, blocks, read, section, table_rows
 from vtrr_django import RetryPolicy, __version__, conf, signals
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.engines import Engine
@@ -125,7 +125,8 @@ def test_signal_arguments(make_queue, store, listen):
 
 
 def test_make_targets():
-    text = "".join(map(read, PAGES))
-    documented = set(re.findall(r"(?:^|`)make ([\w-]+)", text, re.MULTILINE))
+    commands = "".join(code for page in PAGES for code in blocks(page, "console"))
+    documented = set(re.findall(r"^make ([\w-]+)", commands, re.MULTILINE))
+    documented |= set(re.findall(r"`make ([\w-]+)", "".join(map(read, PAGES))))
     targets = set(re.findall(r"^([\w-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE))
     assert documented == targets - {"clean", "help"}
