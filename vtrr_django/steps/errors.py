@@ -9,6 +9,7 @@ from pkgutil import resolve_name
 from typing import Any, Final, NoReturn
 
 from vtrr_django.domain.values import simplify
+from vtrr_django.exceptions import Discard, JobStopped, Snooze, VTRRError
 from vtrr_django.steps.codec import StepCodec, Unsupported
 from vtrr_django.steps.handlers import only_reads_saved
 from vtrr_django.steps.records import Saved, Snapshots, refuse
@@ -171,6 +172,13 @@ def load_error(name: str, saved: Saved) -> Exception:
             f"{ERROR_HINT} Requeue the job to try the step again.",
         )
     return error
+
+
+def ends_the_run(error: Exception) -> bool:
+    """Return whether an exception is meant for the worker, so that we must not catch it."""
+    # Celery has its own classes with these names.
+    is_named = type(error).__name__ in ("Retry", "SoftTimeLimitExceeded")
+    return is_named or isinstance(error, (VTRRError, Snooze, Discard, JobStopped))
 
 
 def without_errors(saved: Saved, *, is_waiting: bool) -> Saved:

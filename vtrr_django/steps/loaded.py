@@ -2,26 +2,29 @@
 
 Django doesn't track changes, so only such a record shows whether an instance differs from its row
 because it is outdated, or because the task has changed it.
+
+Jobs without a loop are recorded too, so only a loop's comparison may run a value's code.
 """
 
 from __future__ import annotations
 
+import inspect
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
 from contextvars import ContextVar, Token
-from datetime import date, datetime, time, timedelta
-from decimal import Decimal
 from functools import cache, wraps
 from types import FunctionType
 from typing import Any, Final
-from uuid import UUID
 from weakref import WeakKeyDictionary
 
-from django.db.models import Model, QuerySet
+from django.db.models import Choices, FileField, Model, QuerySet
 from django.db.models.fields.files import FieldFile
 from django.db.models.query_utils import DeferredAttribute
 from django.db.models.signals import post_save
 
+from vtrr_django.steps.copies import IMMUTABLE, Copy
+from vtrr_django.steps.equivalence import are_equivalent
 from vtrr_django.steps.identity import digest
 from vtrr_django.steps.rows import cached_rows, has_instances
 from vtrr_django.steps.scopes import entered_scope
@@ -34,10 +37,6 @@ MAX_STORED: Final = 10_000
 
 _ROWS_PER_STORED: Final = 100
 """Keeps a step for each row of a long list from reading that whole list."""
-
-_IMMUTABLE: Final = frozenset(
-    (str, int, float, bool, bytes, type(None), Decimal, UUID, date, datetime, time, timedelta)
-)
 
 _records: WeakKeyDictionary[object, tuple[Any, ...]] = WeakKeyDictionary()
 """By each instance's ``_state``, because instances of one row are equal. Pickles don't have it.
@@ -67,21 +66,35 @@ def changed_attributes(instance: Model, current: Model) -> set[str] | None:
         for name, value in _snapshot(instance).items()
         if name in record or name in _field_attributes(type(instance))
         if value not in (record.get(name, ...), stored.get(name, ...), reloaded.get(name, ...))
+        if not any(_was_only_read(instance, name, one, value) for one in (record, reloaded))
     }
 
 
-def unchanged_among(instance: Model, names: Iterable[str]) -> set[str]:
-    """Return those of some attributes that equal the record."""
-    record, values = _read(instance) or {}, _snapshot(instance)
-    return {name for name in names if name in record and record[name] == values.get(name)}
+def _was_only_read(instance: Model, name: str, record: dict[str, object], value: object) -> bool:
+    if name not in record or name not in _field_attributes(type(instance)):
+        return False
+    is_object = type(before := record[name]) is Copy and not before.is_plain
+    if not is_object and name not in _converted_attributes(type(instance)):
+        return False
+    return are_equivalent(instance._meta.get_field(name), before, value)
+
+
+def unchanged_among(instance: Model, names: Iterable[str], *, in_loop: bool) -> set[str]:
+    """Return those of some attributes that equal the record. Only a loop can allow for reads."""
+    record = _read(instance) or {}
+    return {
+        name
+        for name, value in _snapshot(instance, record.keys() & names).items()
+        if value == record[name] or (in_loop and _was_only_read(instance, name, record, value))
+    }
 
 
 def mark_unchanged(instance: Model, names: Iterable[str] | None) -> None:
     """Record the present values of some fields or attributes, or of all fields."""
     if (record := _read(instance)) is not None:
-        fields, values = _field_attributes(type(instance)), _snapshot(instance)
-        attributes = [fields.get(name, name) for name in (fields if names is None else names)]
-        _write(instance, record | {name: values[name] for name in attributes if name in values})
+        fields = _field_attributes(type(instance))
+        attributes = {fields.get(name, name) for name in (fields if names is None else names)}
+        _write(instance, record | _snapshot(instance, attributes))
         if reloaded := _reloaded.get(instance._state):
             for name in attributes:
                 reloaded.pop(name, None)
@@ -89,7 +102,23 @@ def mark_unchanged(instance: Model, names: Iterable[str] | None) -> None:
 
 def stamp_of(instance: Model, name: str) -> int:
     """Identify the value of one row's attribute, in any process."""
-    return digest(f"{instance._meta.label} {instance.pk} {name} {vars(instance).get(name)!r}")
+    value = _text_of(vars(instance).get(name), repr)
+    return digest(f"{instance._meta.label} {_key_of(instance)} {name} {value}")
+
+
+def _key_of(instance: Any) -> str:
+    parts = tuple(vars(instance).get(field.attname) for field in instance._meta.pk_fields)
+    return _text_of(parts if instance._meta.is_composite_pk else parts[0], str)
+
+
+def _text_of(value: Any, convert: Callable[[object], str]) -> str:
+    """Return the text of plain data, or else the pickle of a copy."""
+    if issubclass(type(value), FieldFile):
+        value = value.name
+    if type(value) in IMMUTABLE or issubclass(type(value), Choices) or Copy(value).is_plain:
+        with suppress(ValueError, RecursionError):  # It has too many digits or levels.
+            return convert(value)
+    return str(Copy(value).data)
 
 
 def saved_fields(inputs: Iterable[Any], stored: Collection[int]) -> list[str]:
@@ -98,7 +127,7 @@ def saved_fields(inputs: Iterable[Any], stored: Collection[int]) -> list[str]:
     for row in _rows_among(inputs, most=_ROWS_PER_STORED * len(stored)):
         names = _field_attributes(type(row)).keys() & vars(row).keys()
         saved |= {name for name in names if stamp_of(row, name) in stored}
-        unsaved |= names - unchanged_among(row, names)
+        unsaved |= names - unchanged_among(row, names, in_loop=False)
     return sorted(saved - unsaved)
 
 
@@ -130,7 +159,8 @@ def _on_save(
 def _mark_stored(instance: Model, update_fields: Collection[str] | None) -> None:
     """Record a save, also in the running steps. A later run assigns again, but skips those."""
     if (record := _read(instance)) is not None and (scope := entered_scope()) is not None:
-        fields, values = _field_attributes(type(instance)), _snapshot(instance)
+        fields = _field_attributes(type(instance))
+        values = _snapshot(instance, fields)
         names = update_fields or [one for one in fields if values.get(one) != record.get(one)]
         for step in (one for one in scope.chain if one.step_name and len(one.stored) < MAX_STORED):
             step.stored.update(stamp_of(instance, fields.get(one, one)) for one in names)
@@ -152,21 +182,34 @@ def _field_attributes(model: Any) -> dict[str, str]:
     return {name: f.attname for f in model._meta.concrete_fields for name in (f.name, f.attname)}
 
 
-def _snapshot(instance: Model) -> dict[str, object]:
+@cache
+def _converted_attributes(model: Any) -> set[str]:
+    """Return the fields whose descriptor may replace a value that is read, as MoneyField's does."""
     return {
-        name: value if type(value) in _IMMUTABLE else _fingerprint(instance, name, value)
+        field.attname
+        for field in model._meta.concrete_fields
+        if type(inspect.getattr_static(model, field.attname, None)) is not DeferredAttribute
+        and not isinstance(field, FileField)  # Only a file's name is recorded.
+    }
+
+
+def _snapshot(instance: Model, names: Collection[str] | None = None) -> dict[str, object]:
+    return {
+        name: value if type(value) in IMMUTABLE else _fingerprint(instance, name, value)
         for name, value in vars(instance).items()
+        if names is None or name in names
         if name[0] != "_" or name in _field_attributes(type(instance))
     }
 
 
 def _fingerprint(instance: Model, name: str, value: Any) -> object:
-    """Describe a value that can change in place. The text of other objects could need a query."""
+    """Describe a value that can change in place. An object that is no field only has its id."""
     if issubclass(type(value), FieldFile):
         return value.name
     is_container = type(value) in (dict, list, set) and not has_instances(value)
-    is_data = is_container or name in _field_attributes(type(instance))
-    return hash(repr(value)) if is_data else id(value)
+    if not is_container and name not in _field_attributes(type(instance)):
+        return id(value)
+    return Copy(value, is_compact=name not in _converted_attributes(type(instance)))
 
 
 def _record_loaded(rows: Iterable[Any]) -> None:
@@ -183,10 +226,20 @@ def _wrap_fetch_all(fetch: Callable[..., None]) -> Callable[..., None]:
         fetch(self)
         if is_new and self._fields is None and IS_RECORDING.get():
             _record_loaded(rows := self._result_cache)
-            if _is_recorded(owner := self._hints.get("instance")) and rows == [owner]:
+            if len(rows) == 1 and _is_same_row(rows[0], owner := self._hints.get("instance")):
                 _reloaded.setdefault(owner._state, {}).update(_snapshot(rows[0]))
 
     return fetch_all
+
+
+def _is_same_row(row: Any, other: Any) -> bool:
+    """Compare two recorded instances without ``==``, which a model or its key may override."""
+    return (
+        _is_recorded(row)
+        and _is_recorded(other)
+        and row._meta.concrete_model is other._meta.concrete_model
+        and _key_of(row) == _key_of(other)
+    )
 
 
 def _wrap_bulk_update(update: Callable[..., object]) -> Callable[..., object]:

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any, Final
 
 from vtrr_django.domain.values import describe_kind
-from vtrr_django.exceptions import Discard, JobStopped, Snooze, VTRRError
 from vtrr_django.steps.codec import CODEC, dump_or_empty
+from vtrr_django.steps.errors import ends_the_run
 from vtrr_django.steps.identity import digest, identity
 from vtrr_django.steps.readers.base import Awaiting, ItemReader
 from vtrr_django.steps.readers.elements import Elements
@@ -164,7 +164,7 @@ class Pages(ItemReader):
                 page, cursor = yield from self._fetch(cursor)
                 pages.append(page)
         except Exception as error:
-            if _ends_the_run(error):
+            if ends_the_run(error):
                 raise
             self._warn_of_saved_page(f"fetching it again raised {type(error).__name__}")
         return pages, cursor
@@ -249,9 +249,3 @@ class PageRecords(Elements):
 def _checksum(pages: list[Any]) -> int:
     """Hash the list fields of API pages, ignoring other fields such as a request id."""
     return digest(identity([top_lists(page) or page for page in pages]))
-
-
-def _ends_the_run(error: Exception) -> bool:
-    # Celery has its own classes with these names.
-    is_named = type(error).__name__ in ("Retry", "SoftTimeLimitExceeded")
-    return is_named or isinstance(error, (VTRRError, Snooze, Discard, JobStopped))

@@ -47,8 +47,8 @@ class LoadedRows:
 
     def saved_changes(self, rows: Iterable[Any]) -> set[str]:
         """Return the fields that were changed above the loop, and that these rows have saved."""
-        changed = (row for row in rows if id(row) in self._kept)
-        return {name for row in changed for name in unchanged_among(row, self._kept.pop(id(row)))}
+        changed = ((row, self._kept.pop(id(row))) for row in rows if id(row) in self._kept)
+        return {name for row, kept in changed for name in unchanged_among(row, kept, in_loop=True)}
 
     def _copy(self, new: Any, old: Any) -> None:
         self._done.add(id(old))
