@@ -66,6 +66,7 @@ class VTRRConfig(AppConfig):
         from vtrr_django.connections import schemas
         from vtrr_django.core.base import attach_all
         from vtrr_django.db import sqlite_greenlets
+        from vtrr_django.db.transactions import keep_tenants_for_callbacks
         from vtrr_django.domain.context.current_tenant import follow
         from vtrr_django.reports import job_log
 
@@ -75,6 +76,7 @@ class VTRRConfig(AppConfig):
         if fair_backends():
             with suppress(ImportError):  # Declaring a task reports a missing or old backport.
                 import_module("vtrr_django.backend")  # Django checks TASKS only if it is loaded.
+        keep_tenants_for_callbacks()
         if schemas.is_used():
             follow(schemas.SchemaSwitches())
         job_log.connect()

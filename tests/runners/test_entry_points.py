@@ -2,11 +2,13 @@
 
 import time
 import uuid
+from contextlib import suppress
 from datetime import UTC, datetime
 
 import httpx
 import pytest
 from celery import Celery
+from django.db import transaction
 
 from tests.api.signing import SECRET
 from tests.backend.conftest import connect  # noqa: F401 - a fixture
@@ -197,6 +199,28 @@ def test_the_current_tenant_is_the_default(entry):
     with tenant(42):
         entry.send(7)
         assert sorted(job.partition_key for job in send(entry)) == ["42", "acme"]
+
+
+@supported("The current tenant")
+def test_an_on_commit_callback_enqueues_for_its_blocks_tenant(entry):
+    def send_on_commit():
+        transaction.on_commit(lambda: entry.send(7))
+
+    entry.declare()
+    with tenant("request"), transaction.atomic():
+        with tenant("outer"):
+            with suppress(KeyError), transaction.atomic():
+                send_on_commit()
+                raise KeyError
+            with tenant("inner"):
+                send_on_commit()
+            send_on_commit()
+        with suppress(KeyError), tenant("raises"):
+            send_on_commit()
+            raise KeyError
+        send_on_commit()
+    keys = sorted(job.partition_key for job in waiting(entry))
+    assert keys == ["inner", "outer", "raises", "request"]
 
 
 @pytest.mark.extended

@@ -15,6 +15,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.transaction import TransactionManagementError
 
 from vtrr_django.conf import get_settings
+from vtrr_django.domain.context.current_tenant import callback_origin
 
 T = TypeVar("T")
 
@@ -37,6 +38,11 @@ def public() -> str:
 def selected() -> str:
     """Return the schema of this thread's connection."""
     return getattr(_connection(), "schema_name", None) or public()
+
+
+def of_new_jobs() -> str:
+    """Return the selected schema, or in a ``tenant()`` block's callback, that of its origin."""
+    return str(mark[1]) if (mark := callback_origin()) else selected()
 
 
 def database() -> str:
@@ -99,9 +105,10 @@ class SchemaSwitches:
         return selected() != before or _open_blocks(connection) > blocks
 
     def tenant(self, key: str | None) -> str | None:
+        schema = of_new_jobs()
         if key is None:
-            return selected() if is_scope_key(selected()) else None
-        return key if get_settings().tenant_scope is None else tenant_in(selected(), key)
+            return schema if is_scope_key(schema) else None
+        return key if get_settings().tenant_scope is None else tenant_in(schema, key)
 
 
 def tenant_in(schema: str, key: str) -> str:

@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from functools import partial
+from functools import cache, partial, wraps
+from typing import Any
 
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.utils.functional import LazyObject
 
 from vtrr_django.db.store import is_manual
+from vtrr_django.domain.context.current_tenant import Reentry, when_block_ends
 
 Callback = Callable[[], object]
 
@@ -72,8 +75,9 @@ def named_callback(alias: str, name: object) -> Callback | None:
 
 
 def pending_callbacks(connection: BaseDatabaseWrapper) -> Iterator[Callback]:
-    """Yield the callbacks that no rollback has removed, newest first."""
-    return (entry[1] for entry in reversed(connection.run_on_commit))
+    """Yield the callbacks that no rollback has removed, as they were registered, newest first."""
+    for _, callback, _ in reversed(connection.run_on_commit):
+        yield callback._wrapped if type(callback) is _TenantCallback else callback
 
 
 def take_callbacks(connection: BaseDatabaseWrapper) -> list[tuple[Callback, bool]]:
@@ -101,6 +105,51 @@ def wrapping_callbacks(
     count = len(entries)
     yield
     entries[count:] = [(ids, wrap(callback), robust) for ids, callback, robust in entries[count:]]
+
+
+class _TenantCallback(LazyObject):  # type: ignore[type-arg]
+    """Calls a callback as its tenant, and otherwise looks like it to libraries and tests."""
+
+    def __init__(self, callback: Callback, enter: Reentry) -> None:
+        vars(self).update(_wrapped=callback, _vtrr_enter=enter)
+
+    def __call__(self) -> object:
+        with self._vtrr_enter():
+            return self._wrapped()
+
+
+@cache
+def keep_tenants_for_callbacks() -> None:
+    """Make a callback that outlasts its ``tenant()`` block run with that block's tenant.
+
+    Only ``on_commit()`` knows which block has registered a callback, because async code may have
+    several blocks open for one connection. It is wrapped as late as possible, because libraries
+    look for their own callbacks in the list.
+    """
+    register = BaseDatabaseWrapper.on_commit
+
+    @wraps(register)
+    def on_commit(self: BaseDatabaseWrapper, *args: Any, **kwargs: Any) -> None:
+        index = len(self.run_on_commit)
+        register(self, *args, **kwargs)
+        for savepoints, *_ in self.run_on_commit[index:]:
+            when_block_ends((self, index), partial(_bind, self, index, savepoints))
+
+    BaseDatabaseWrapper.on_commit = on_commit  # type: ignore[method-assign]
+
+
+def _bind(connection: BaseDatabaseWrapper, index: int, savepoints: object, enter: Reentry) -> None:
+    """Wrap a callback if it is still pending.
+
+    Rolling back a savepoint replaces the list and its tuples. The entries that remain keep their
+    index and their own set of savepoints.
+    """
+    entries = connection.run_on_commit
+    for entry in entries[index : index + 1]:
+        bound = (entry[0], _TenantCallback(entry[1], enter), entry[2])
+        # A cancelled coroutine's thread may be committing meanwhile.
+        if entry[0] is savepoints and entries is connection.run_on_commit:
+            entries[index] = bound
 
 
 def record_partition_locks(connection: BaseDatabaseWrapper) -> None:

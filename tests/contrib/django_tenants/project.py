@@ -2,6 +2,7 @@
 
 import json
 import sys
+from contextlib import ExitStack
 from functools import partial
 
 import django
@@ -83,12 +84,34 @@ def switch_back(send):
     in_view(lambda: tenant("globex")(schema_context("acme")(send))("back to the view's"))
 
 
+def send_on_commit(send):
+    """Register callbacks in blocks that end before the transaction of acme's view does."""
+
+    def register(label, *blocks, call=send):
+        with ExitStack() as stack:
+            for block in blocks:
+                stack.enter_context(block)
+            transaction.on_commit(lambda: call(label))
+
+    @transaction.atomic
+    def view():
+        register("callback, block first", tenant("globex"), schema_context("globex"))
+        register("callback, schema first", schema_context("globex"), tenant("globex"))
+        register("callback, inner switch", tenant("acme"), schema_context("globex"))
+        register("callback, own switch", tenant("acme"), call=schema_context("globex")(send))
+        register("callback, only a block", tenant("globex"))
+        register("callback, only a switch", schema_context("globex"))
+
+    in_view(view)
+
+
 def own_tasks(name):
     from tests.contrib.django_tenants.customers import tasks
 
     send = getattr(tasks, name).enqueue
     switch_schemas(send)
     switch_back(send)
+    send_on_commit(send)
     with tenant("initech"):  # Creating a schema selects it, and then the public one.
         get_tenant_model()(schema_name="initech").save(verbosity=0)
         send("new tenant")
@@ -107,6 +130,8 @@ def numbered_tasks():
         django_task.enqueue("block")
     with schema_context("globex"):
         django_task.enqueue("no block")
+    with transaction.atomic(), schema_context("globex"), tenant(2):
+        transaction.on_commit(lambda: django_task.enqueue("callback"))
     run_worker()
 
 
@@ -133,6 +158,7 @@ def celery_tasks():
 
     celery_switches()
     switch_back(work.delay)
+    send_on_commit(work.delay)
     in_view(view)
     fan_out.delay("from a public task")
     entry = {"task": work.name, "args": ["beat"], "schedule": 60, "tenant_schemas": ["globex"]}

@@ -21,6 +21,14 @@ SWITCHES = {
     "switched back": ACME,
     "public": ("public", "public"),
 }
+CALLBACKS = {
+    "callback, block first": GLOBEX,
+    "callback, schema first": GLOBEX,
+    "callback, inner switch": GLOBEX,
+    "callback, own switch": GLOBEX,
+    "callback, only a block": GLOBEX,
+    "callback, only a switch": ACME,
+}
 NUMBERED = f"{__package__}.customers.numbered"
 
 
@@ -73,6 +81,7 @@ def test_the_innermost_schema_or_tenant_block_decides(env, task):
     others = ["block in a view", "nested", "from a job", "from a job without a tenant"]
     assert read_reports(run(env, "own_tasks", task)) == {
         **SWITCHES,
+        **CALLBACKS,
         **dict.fromkeys(others, GLOBEX),
         "back to public": ("public", "public"),
         "back to the view's": ACME,
@@ -82,7 +91,7 @@ def test_the_innermost_schema_or_tenant_block_decides(env, task):
 
 def test_keys_that_are_not_schema_names_stay(env):
     reports = read_reports(run(env | {"TENANTS_RECIPE": NUMBERED}, "numbered_tasks"))
-    assert reports == {"block": ("globex", "2"), "no block": PUBLIC}
+    assert reports == {"block": ("globex", "2"), "no block": PUBLIC, "callback": ("globex", "2")}
 
 
 @pytest.mark.beat
@@ -134,6 +143,8 @@ class TestCommands:
 class TestTenantSchemasCelery:
     EXPECTED = {
         **SWITCHES,
+        **CALLBACKS,
+        "callback, only a block": ACME,  # As without a callback, the add-on's schema decides.
         **dict.fromkeys(["on commit", "retry", "chain", "globex header", "beat"], GLOBEX),
         **dict.fromkeys(["from a task", "from a public task"], GLOBEX),
         **dict.fromkeys(["public", "public header", "trigger", "back to public"], PUBLIC),

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, NamedTuple, Protocol
 
 from vtrr_django.domain.values import Key, check_partition_key
+
+Reentry = Callable[[], AbstractContextManager[None]]
+"""Returns a context in which new jobs get the same tenant as at some earlier point."""
 
 
 class Switches(Protocol):
@@ -24,9 +28,21 @@ class Switches(Protocol):
 
 
 class _Block(NamedTuple):
+    """A ``tenant()`` block or a job. A block is entered again for each of its late callbacks.
+
+    Attributes:
+        mark: Another library's state when the block was entered.
+        on_exit: The functions to call when it ends. A job has None.
+        origin: In a callback, that library's state when the callback was registered.
+        had_switched: In a callback, whether that library had switched tenants by then.
+    """
+
     key: str | Callable[[], Key | None] | None = None
     covers_messages: bool = False
     mark: Any = None
+    on_exit: dict[object, Callable[[], None]] | None = None
+    origin: Any = None
+    had_switched: bool = False
 
 
 _OUTSIDE = _Block()
@@ -48,15 +64,42 @@ def tenant(key: Key | Callable[[], Key | None] | None) -> Iterator[None]:
     """Enqueue jobs for this tenant inside the block, unless they have a ``partition_key``.
 
     ``key`` can be None for no tenant, or a function that is called whenever the key is needed.
+    The ``on_commit()`` callbacks that the block registers have its tenant too.
 
     Raises:
         ValidationError: The key is invalid.
     """
-    token = _current.set(_Block(key if callable(key) else _checked(key), True, _mark()))
+    yield from _run_block(key if callable(key) else _checked(key))
+
+
+def _run_block(key: Any, origin: Any = None, had_switched: bool = False) -> Iterator[None]:
+    on_exit: dict[object, Callable[[], None]] = {}
+    token = _current.set(_Block(key, True, _mark(), on_exit, origin, had_switched))
     try:
         yield
     finally:
+        while on_exit:
+            on_exit.popitem()[1]()
         _current.reset(token)
+
+
+def when_block_ends(name: object, call: Callable[[Reentry], None]) -> None:
+    """Once the enclosing ``tenant()`` block ends, call a function with a way to return here.
+
+    This replaces an earlier function of that name, and does nothing outside a block.
+    """
+    if (block := _current.get()).on_exit is not None:
+        reentry = partial(_reenter, block.key, callback_origin() or _mark(), has_switched())
+        block.on_exit[name] = partial(call, reentry)
+
+
+_reenter = contextmanager(_run_block)
+
+
+def callback_origin() -> Any:
+    """In a callback that hasn't switched tenants itself, return the mark of its registration."""
+    block = _current.get()
+    return None if _switches is None or _switches.has_switched(block.mark) else block.origin
 
 
 def current_tenant() -> str | None:
@@ -73,7 +116,8 @@ def new_job_tenant() -> str | None:
 
 def has_switched() -> bool:
     """Return whether a library has switched tenants since the ``tenant()`` block or job began."""
-    return _switches is not None and _switches.has_switched(_current.get().mark)
+    block = _current.get()
+    return block.had_switched or (_switches is not None and _switches.has_switched(block.mark))
 
 
 def follow(switches: Switches) -> None:

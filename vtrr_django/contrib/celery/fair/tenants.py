@@ -14,7 +14,12 @@ from vtrr_django.connections import schemas
 from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.db.transactions import Callback, wrapping_callbacks
-from vtrr_django.domain.context.current_tenant import has_switched, new_job_tenant, tenant
+from vtrr_django.domain.context.current_tenant import (
+    callback_origin,
+    has_switched,
+    new_job_tenant,
+    tenant,
+)
 from vtrr_django.domain.values import check_partition_key
 
 
@@ -26,6 +31,8 @@ def take_tenant(
     kwargs: Mapping[str, Any],
 ) -> str:
     """Return a message's tenant, and remove our header from it."""
+    if callback_origin() and headers.get(schemas.HEADER) == schemas.selected():
+        headers[schemas.HEADER] = schemas.of_new_jobs()  # The add-on chose that of the commit.
     if (given := headers.pop(TENANT, None)) is not None:
         return _checked(given)
     key = new_job_tenant()
@@ -35,13 +42,13 @@ def take_tenant(
         return key or ""
     if schema == schemas.public():
         # That is also the default, in which a tenant() block still selects its TENANT_SCOPE.
-        is_given = schema != schemas.selected() and not headers.get("retries")
+        is_given = schema != schemas.of_new_jobs() and not headers.get("retries")
         return "" if is_given or has_switched() else key or ""
     has_scope = get_settings().tenant_scope is not None
     if not key:
         return "" if has_scope and not schemas.is_scope_key(schema) else _checked(schema)
     found = _checked(schemas.tenant_in(schema, key))
-    if has_scope and found != key and schema == schemas.selected():
+    if has_scope and found != key and schema == schemas.of_new_jobs():
         message = "Task %s runs in the schema %r in which it was sent, not as the tenant %r."
         logger.warning(message, name, schema, key)
     return found
