@@ -150,3 +150,30 @@ def test_a_step_that_the_last_release_saved_inside_another_does_not_run_again(st
     assert JobStep.objects.update(name="card", state=state) == 1
     queue.requeue(job_id)
     assert (run_jobs(queue).succeeded, paid) == (1, [1])
+
+
+@pytest.mark.parametrize("place", ["item", "step"])
+def test_a_step_does_not_encode_the_finished_ones_beside_it_again(queue, monkeypatch, place):
+    encoded, encode = [], json.JSONEncoder.encode
+
+    def count(encoder, value):
+        encoded.append(len(text := encode(encoder, value)))
+        return text
+
+    def task(self, steps):
+        def work():
+            for number in range(steps):
+                self.step(f"step {number}", int, number)
+
+        for _ in self.iterate("items", [0]):
+            self.step("outer", work) if place == "step" else work()
+
+    def characters(steps):
+        task.enqueue(steps, partition_key="a")
+        encoded.clear()
+        assert run_jobs(queue).succeeded == 1
+        return sum(encoded)
+
+    task = queue.task(task)
+    monkeypatch.setattr(json.JSONEncoder, "encode", count)
+    assert characters(80) < 2.2 * characters(40)

@@ -72,6 +72,7 @@ class Saved:
         error: The exception that ended the call or loop, as its ``value`` and ``states``.
         is_legacy: Whether 0.2.0 saved it, without ``details``, ``states`` and ``error``.
         size: The bytes of the values, and of the names in ``inner``.
+        entry: A finished inner record's name and JSON, which each later step saves again.
     """
 
     value: str = "null"
@@ -86,11 +87,12 @@ class Saved:
     error: Saved | None = None
     is_legacy: bool = False
     size: int = field(init=False, default=0)
+    entry: str = field(init=False, default="", repr=False)
 
     def __post_init__(self) -> None:
         self.size = len(self.value.encode())
-        for name, one in self.inner.items():
-            self.size += len(name) + one.size
+        if inner := self.inner:
+            self.size += sum(map(len, inner)) + sum([one.size for one in inner.values()])
 
     @property
     def has_progress(self) -> bool:
@@ -101,15 +103,29 @@ _FIELDS: Final = ("value", "finished", "done", "total", "end", "item", "inner")
 
 
 def dump_saved(saved: Saved) -> str:
-    """Return the record of a step or loop as JSON text."""
+    """Return the record of a step or loop as JSON text. Encode each finished inner one once."""
+    own = {name: value for name, value in _fields_of(saved).items() if name != "inner"}
+    entries = [one.entry or _dump_entry(name, one) for name, one in saved.inner.items()]
+    return "".join([_to_json(own).removesuffix("}"), ',"inner":{', ",".join(entries), "}}"])
 
+
+def _dump_entry(name: str, saved: Saved) -> str:
+    entry = f"{_to_json(name)}:{dump_saved(saved)}"
+    if saved.finished:
+        saved.entry = entry
+    return entry
+
+
+def _to_json(value: object) -> str:
     def dump(one: Saved | Snapshot) -> object:
-        if isinstance(one, Snapshot):
-            return [one.version, one.text]
-        names = _FIELDS if one.is_legacy else (*_FIELDS, "details", "states", "error")
-        return {name: getattr(one, name) for name in names}
+        return [one.version, one.text] if isinstance(one, Snapshot) else _fields_of(one)
 
-    return json.dumps(saved, default=dump, ensure_ascii=False, separators=(",", ":"))
+    return json.dumps(value, default=dump, ensure_ascii=False, separators=(",", ":"))
+
+
+def _fields_of(saved: Saved) -> dict[str, Any]:
+    names = _FIELDS if saved.is_legacy else (*_FIELDS, "details", "states", "error")
+    return {name: getattr(saved, name) for name in names}
 
 
 def load_saved(text: str) -> Saved:
