@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import math
 import random
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
@@ -14,6 +15,8 @@ from typing import NamedTuple, TextIO
 from benchmarks.results import BenchmarkFailed
 
 LONE, LIGHT, HEAVY = "light tenants' lone jobs", "all light tenants' jobs", "heavy tenants' jobs"
+
+_THOUSANDS = re.compile(r"[-+]?[1-9]\d{0,2}\.\d{3}")
 
 
 class Job(NamedTuple):
@@ -61,10 +64,25 @@ def _read_jobs(file: TextIO, path: Path) -> Iterator[Job]:
         raise BenchmarkFailed(f"{path} must start with the header arrival,tenant,seconds.")
     for cells in reader:
         row = dict.fromkeys(columns, "") | dict(zip(columns, map(str.strip, cells), strict=False))
+        where = f"{path}, line {reader.line_num}"
+        if any(map(str.strip, cells[len(columns) :])):
+            raise BenchmarkFailed(
+                f"{where}: The row has more values than the header has columns. Put quotes around "
+                f"a value that contains {delimiter!r}."
+            )
         if delimiter == ";":  # Spreadsheets use it where the decimal separator is a comma.
-            row |= {name: row[name].replace(",", ".") for name in ("arrival", "seconds")}
+            row |= {name: _with_point(row[name], where) for name in ("arrival", "seconds")}
         if any(row.values()):  # They also save empty rows.
-            yield _parse(row, f"{path}, line {reader.line_num}")
+            yield _parse(row, where)
+
+
+def _with_point(number: str, where: str) -> str:
+    if _THOUSANDS.fullmatch(number):
+        raise BenchmarkFailed(
+            f"{where}: {number!r} is ambiguous in a file with semicolons. Write "
+            f"{number.replace('.', '')} or {number.replace('.', ',')}."
+        )
+    return number.replace(",", ".")
 
 
 def _parse(row: dict[str, str], where: str) -> Job:
