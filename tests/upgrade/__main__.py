@@ -17,7 +17,7 @@ from tests.upgrade.audit import audit
 from tests.upgrade.rollout import Rollout, jobs_run_by
 from tests.upgrade.site import Site
 
-PREVIOUS_RELEASE = "c65dff52"
+PREVIOUS_RELEASE = "f99d2312"
 STORES = ("postgres", "redis")
 COSTS = ("weight", "runtime")
 
