@@ -28,7 +28,7 @@ class Event(blocks.StructBlock):
 class Article(Page):
     body = StreamField([
         ("heading", blocks.CharBlock()),
-        ("link", blocks.PageChooserBlock()),
+        ("link", blocks.PageChooserBlock("shop.Article")),
         ("banner", SnippetChooserBlock(Banner)),
         ("event", Event()),
     ])
