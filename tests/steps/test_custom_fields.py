@@ -123,6 +123,51 @@ def test_a_stream_that_a_loop_has_saved_and_then_read_changes_once(queue, pages)
     assert pages.get().body[0].text == "old+"
 
 
+def test_a_stream_that_a_step_has_saved_and_then_read_changes_once(queue, pages):
+    def save_first(rows):
+        rows[0].save()
+        return [len(row.body) for row in rows]
+
+    def task(self):
+        changed, _ = rows = pages.order_by("pk")
+        changed.body = stream(f"{changed.body[0].text}+")
+        self.step("save", save_first, rows)
+        save_in_loop(self, rows)
+
+    assert not run(queue, task).reason
+    assert [row.body[0].text for row in pages.order_by("pk")] == ["old+", "old"]
+
+
+def test_a_change_to_an_object_after_a_skipped_step_has_saved_it_is_kept(queue, pages):
+    def task(self):
+        for row in (rows := pages.all()):
+            row.body[0].text = "saved"
+        self.step("save", pages.bulk_update, rows, ["body"])
+        for row in rows:
+            row.body[0].text = "unsaved"
+        save_in_loop(self, rows)
+
+    assert not run(queue, task).reason
+    assert [row.body[0].text for row in pages.all()] == ["unsaved"] * 2
+
+
+def test_a_step_that_saves_another_instance_of_a_row_leaves_the_jobs_change(queue, make_rows):
+    products = make_rows("price", MoneyField(), 100)
+
+    def touch(rows):
+        for row in rows:
+            products.get(pk=row.pk).save()
+
+    def task(self):
+        for row in (rows := products.all()):
+            row.price = Money(1)
+        self.step("touch", touch, rows)
+        save_in_loop(self, rows)
+
+    assert not run(queue, task).reason
+    assert list(products.values_list("price", flat=True)) == [1, 1]
+
+
 class Labels(list):
     """A container that stores more than its items."""
 
@@ -159,6 +204,11 @@ def first(value):
 KINDS = {
     "list": (lambda number: [number], first, set_first),
     "OrderedDict": (lambda number: OrderedDict({0: number}), first, set_first),
+    "order of an OrderedDict": (
+        lambda number: OrderedDict.fromkeys([number, -2]),
+        lambda keys: next(iter(keys)),
+        lambda keys, number: keys.move_to_end(number, last=False),
+    ),
     "deque": (lambda number: deque([number]), first, set_first),
     "array": (lambda number: array("i", [number]), first, set_first),
     "namespace": (lambda number: nested(3, number), first, set_first),

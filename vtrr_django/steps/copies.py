@@ -26,10 +26,18 @@ IMMUTABLE: Final = frozenset(
     (str, int, float, bool, bytes, type(None), Decimal, UUID, date, datetime, time, timedelta)
 )
 
+
+def _ordered_items(value: Any) -> list[Any]:
+    """Only an ``OrderedDict``'s own iterator knows its order, but that hashes the keys."""
+    is_safe = IMMUTABLE.issuperset(map(type, dict.keys(value)))
+    return list(OrderedDict.items(value) if is_safe else dict.items(value))
+
+
 _CONTENTS: Final[dict[type, Callable[[Any], Sequence[Any]]]] = {
     **dict.fromkeys((object, SimpleNamespace), lambda value: []),
-    **dict.fromkeys((dict, OrderedDict), lambda value: [list(dict.items(value))]),
     **{base: vars(base)["__getnewargs__"] for base in (str, bytes, int, float, tuple)},
+    dict: lambda value: [list(dict.items(value))],
+    OrderedDict: lambda value: [_ordered_items(value)],
     list: lambda value: [list.copy(value)],
     set: lambda value: [list(set.__iter__(value))],
     deque: lambda value: [list(deque.__iter__(value))],
@@ -83,6 +91,11 @@ class Copy:
         return Restorer(io.BytesIO(self.data)).load()
 
 
+def is_object(value: object) -> bool:
+    """Return whether a recorded value is a copy of more than plain data."""
+    return type(value) is Copy and not value.is_plain
+
+
 class _Copier(pickle.Pickler):
     """Pickles built-in containers and scalars as usual, and other objects by their attributes."""
 
@@ -111,7 +124,8 @@ class _Copier(pickle.Pickler):
         with suppress(TypeError):
             reference = weakref.ref(value)
         with suppress(TypeError, ValueError, BufferError):  # An array can change in place.
-            checksum, reference = crc32(memoryview(value).tobytes()), lambda: None
+            view = memoryview(value)
+            checksum, reference = crc32(f"{view.shape}".encode() + view.tobytes()), lambda: None
         self.references.append(reference)
         return _part, (len(self.references) - 1, checksum)
 

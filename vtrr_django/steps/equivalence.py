@@ -10,7 +10,7 @@ from typing import Any
 
 from django.db import DatabaseError
 
-from vtrr_django.steps.copies import Copy
+from vtrr_django.steps.copies import Copy, is_object
 from vtrr_django.steps.errors import ends_the_run
 
 
@@ -18,11 +18,11 @@ def are_equivalent(field: Any, before: object, after: object) -> bool:
     """Return whether two different values or copies mean the same. False is what Django assumes."""
     try:
         old, new = _restored(before), _restored(after)
-        if type(old) is type(new) and _is_plain(before) and _is_plain(after):
+        if type(old) is type(new) and not (is_object(before) or is_object(after)):
             return False
         if field.get_prep_value(old) == field.get_prep_value(new):
             return True
-        is_lazy = isinstance(new, (Mapping, Sequence)) and not _is_plain(after)
+        is_lazy = isinstance(new, (Mapping, Sequence)) and is_object(after)
         return is_lazy and _are_equal_once_read(field, before, after)
     except Exception as error:
         if isinstance(error, DatabaseError) or ends_the_run(error):
@@ -46,10 +46,6 @@ def _are_equal_once_read(field: Any, before: object, after: object) -> bool:
 
 def _restored(value: object) -> Any:
     return value.restore() if type(value) is Copy else value
-
-
-def _is_plain(value: object) -> bool:
-    return type(value) is not Copy or value.is_plain
 
 
 def _contents(value: Any) -> object:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar, Token
 from functools import cache, wraps
@@ -23,11 +23,11 @@ from django.db.models.fields.files import FieldFile
 from django.db.models.query_utils import DeferredAttribute
 from django.db.models.signals import post_save
 
-from vtrr_django.steps.copies import IMMUTABLE, Copy
+from vtrr_django.steps.copies import IMMUTABLE, Copy, is_object
 from vtrr_django.steps.equivalence import are_equivalent
 from vtrr_django.steps.identity import digest
 from vtrr_django.steps.rows import cached_rows, has_instances
-from vtrr_django.steps.scopes import entered_scope
+from vtrr_django.steps.scopes import Scope, entered_scope
 from vtrr_django.steps.source import may_loop
 
 IS_RECORDING: Final = ContextVar("vtrr_is_recording", default=False)
@@ -60,12 +60,13 @@ def changed_attributes(instance: Model, current: Model) -> set[str] | None:
     """Return the attributes that differ from both the record and the ``current`` row, if known."""
     if (record := _read(instance)) is None:
         return None
-    stored, reloaded = _snapshot(current), _reloaded.get(instance._state, {})
+    values = _snapshot(instance, record.keys() | _field_attributes(type(instance)))
+    values = {name: value for name, value in values.items() if value != record.get(name, ...)}
+    stored, reloaded = _snapshot(current, values), _reloaded.get(instance._state, {})
     return {
         name
-        for name, value in _snapshot(instance).items()
-        if name in record or name in _field_attributes(type(instance))
-        if value not in (record.get(name, ...), stored.get(name, ...), reloaded.get(name, ...))
+        for name, value in values.items()
+        if value not in (stored.get(name, ...), reloaded.get(name, ...))
         if not any(_was_only_read(instance, name, one, value) for one in (record, reloaded))
     }
 
@@ -73,10 +74,9 @@ def changed_attributes(instance: Model, current: Model) -> set[str] | None:
 def _was_only_read(instance: Model, name: str, record: dict[str, object], value: object) -> bool:
     if name not in record or name not in _field_attributes(type(instance)):
         return False
-    is_object = type(before := record[name]) is Copy and not before.is_plain
-    if not is_object and name not in _converted_attributes(type(instance)):
+    if not is_object(record[name]) and name not in _converted_attributes(type(instance)):
         return False
-    return are_equivalent(instance._meta.get_field(name), before, value)
+    return are_equivalent(instance._meta.get_field(name), record[name], value)
 
 
 def unchanged_among(instance: Model, names: Iterable[str], *, in_loop: bool) -> set[str]:
@@ -102,8 +102,11 @@ def mark_unchanged(instance: Model, names: Iterable[str] | None) -> None:
 
 def stamp_of(instance: Model, name: str) -> int:
     """Identify the value of one row's attribute, in any process."""
-    value = _text_of(vars(instance).get(name), repr)
-    return digest(f"{instance._meta.label} {_key_of(instance)} {name} {value}")
+    return digest(f"{_label_of(instance)} {name} {_text_of(vars(instance).get(name), repr)}")
+
+
+def _label_of(instance: Model) -> str:
+    return f"{instance._meta.label} {_key_of(instance)}"
 
 
 def _key_of(instance: Any) -> str:
@@ -131,10 +134,24 @@ def saved_fields(inputs: Iterable[Any], stored: Collection[int]) -> list[str]:
     return sorted(saved - unsaved)
 
 
-def mark_saved(inputs: Iterable[Any], names: Collection[str]) -> None:
+def saved_objects(inputs: Iterable[Any], step: Scope) -> dict[str, list[str]]:
+    """Return, for each of a step's rows, the fields with an object that the step has saved.
+
+    :func:`saved_fields` can miss those, because reading an object can look like changing it.
+    """
+    names = step.saved_objects
+    rows = _rows_among(inputs, most=_ROWS_PER_STORED * len(names))
+    return {str(digest(_label_of(row))): sorted(names[id(row)]) for row in rows if id(row) in names}
+
+
+def mark_saved(
+    inputs: Sequence[Any], names: Collection[str], objects: Mapping[str, list[str]]
+) -> None:
     """Skip a step that has saved these fields. Code such as ``+=`` has given them new values."""
     for row in _rows_among(inputs) if names else ():
         mark_unchanged(row, names)
+    for row in _rows_among(inputs, most=_ROWS_PER_STORED * len(objects)) if objects else ():
+        mark_unchanged(row, objects.get(str(digest(_label_of(row))), ()))
 
 
 def _rows_among(inputs: Iterable[Any], most: int = sys.maxsize) -> Iterator[Model]:
@@ -162,8 +179,11 @@ def _mark_stored(instance: Model, update_fields: Collection[str] | None) -> None
         fields = _field_attributes(type(instance))
         values = _snapshot(instance, fields)
         names = update_fields or [one for one in fields if values.get(one) != record.get(one)]
+        objects = [one for one in names if is_object(values.get(one))]
         for step in (one for one in scope.chain if one.step_name and len(one.stored) < MAX_STORED):
             step.stored.update(stamp_of(instance, fields.get(one, one)) for one in names)
+            if objects:
+                step.saved_objects.setdefault(id(instance), set()).update(objects)
     mark_unchanged(instance, update_fields)
 
 

@@ -34,6 +34,7 @@ class Scope:
         outer: The scopes around it, innermost first.
         names: The steps and loops that this run has reached.
         stored: The stamps of the values that its step has saved, or the job's skipped steps.
+        saved_objects: The fields with an object that its step has saved, by each instance's id.
         failures: The calls of each step that have raised an exception.
         step_name: The step whose function this is, if any.
         older_threads: The threads that existed before that function was called.
@@ -63,6 +64,7 @@ class Scope:
         self.saved = dict(saved)
         self.names: set[str] = set()
         self.stored: set[int] = set()
+        self.saved_objects: dict[int, set[str]] = {}
         self.failures: dict[str, list[Any]] = {}
         self.variables: dict[str, StateVariable] = {}
         self._on_change = on_change

@@ -17,7 +17,7 @@ from vtrr_django.steps.errors import Raised, load_error
 from vtrr_django.steps.exits import CodePosition
 from vtrr_django.steps.identity import contents, digest, identity
 from vtrr_django.steps.instances import dump_instances, load_instances
-from vtrr_django.steps.loaded import mark_saved, saved_fields
+from vtrr_django.steps.loaded import mark_saved, saved_fields, saved_objects
 from vtrr_django.steps.readers.page_refresh import records_among
 from vtrr_django.steps.records import (
     CALL_PREFIX,
@@ -106,7 +106,7 @@ class Step:
         self._scope.restore_states(self._saved.states)
         self._arguments.apply(details.get("changes", {}))
         self._steps.state.stored.update(details.get("stored", ()))
-        mark_saved(self._inputs, details.get("saved", ()))
+        mark_saved(self._inputs, details.get("saved", ()), details.get("objects", {}))
 
     def _replay(self, saved: Saved) -> Exception:
         self._scope.restore_states(saved.states)
@@ -167,6 +167,8 @@ class Step:
             if inner.stored:
                 details["stored"] = list(inner.stored)
                 details["saved"] = saved_fields(self._inputs, inner.stored)
+            if inner.saved_objects:
+                details["objects"] = saved_objects(self._inputs, inner)
             states = inner.end_states(self._states, is_finished=True, is_last=True)
         self._saved = saved = Saved(text, finished=True, details=details, states=states)
         self._inner, inner.is_finished = None, True
