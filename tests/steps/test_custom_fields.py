@@ -20,7 +20,7 @@ from tests.steps.custom_fields import Limits, Money, MoneyField, ObjectField, Pl
 from tests.steps.helpers import run
 from vtrr_django import SoftTimeLimitExceeded
 from vtrr_django.steps.identity import digest
-from vtrr_django.steps.loaded import stamp_of
+from vtrr_django.steps.stamps import stamp_of
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 

@@ -11,24 +11,23 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from contextvars import ContextVar, Token
 from functools import cache, wraps
 from types import FunctionType
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from django.db.models import Choices, FileField, Model, QuerySet
+from django.db.models import FileField, Model, QuerySet
 from django.db.models.fields.files import FieldFile
 from django.db.models.query_utils import DeferredAttribute
 from django.db.models.signals import post_save
 
 from vtrr_django.steps.copies import IMMUTABLE, Copy, is_object
 from vtrr_django.steps.equivalence import are_equivalent
-from vtrr_django.steps.identity import digest
 from vtrr_django.steps.rows import cached_rows, has_instances
 from vtrr_django.steps.scopes import Scope, entered_scope
 from vtrr_django.steps.source import may_loop
+from vtrr_django.steps.stamps import key_text, row_stamp_of, stamp_of
 
 IS_RECORDING: Final = ContextVar("vtrr_is_recording", default=False)
 
@@ -100,30 +99,6 @@ def mark_unchanged(instance: Model, names: Iterable[str] | None) -> None:
                 reloaded.pop(name, None)
 
 
-def stamp_of(instance: Model, name: str) -> int:
-    """Identify the value of one row's attribute, in any process."""
-    return digest(f"{_label_of(instance)} {name} {_text_of(vars(instance).get(name), repr)}")
-
-
-def _label_of(instance: Model) -> str:
-    return f"{instance._meta.label} {_key_of(instance)}"
-
-
-def _key_of(instance: Any) -> str:
-    parts = tuple(vars(instance).get(field.attname) for field in instance._meta.pk_fields)
-    return _text_of(parts if instance._meta.is_composite_pk else parts[0], str)
-
-
-def _text_of(value: Any, convert: Callable[[object], str]) -> str:
-    """Return the text of plain data, or else the pickle of a copy."""
-    if issubclass(type(value), FieldFile):
-        value = value.name
-    if type(value) in IMMUTABLE or issubclass(type(value), Choices) or Copy(value).is_plain:
-        with suppress(ValueError, RecursionError):  # It has too many digits or levels.
-            return convert(value)
-    return str(Copy(value).data)
-
-
 def saved_fields(inputs: Iterable[Any], stored: Collection[int]) -> list[str]:
     """Return the fields that a step has saved, unless they are still changed in one of its rows."""
     saved, unsaved = set[str](), set[str]()
@@ -141,7 +116,7 @@ def saved_objects(inputs: Iterable[Any], step: Scope) -> dict[str, list[str]]:
     """
     names = step.saved_objects
     rows = _rows_among(inputs, most=_ROWS_PER_STORED * len(names))
-    return {str(digest(_label_of(row))): sorted(names[id(row)]) for row in rows if id(row) in names}
+    return {row_stamp_of(row): sorted(names[id(row)]) for row in rows if id(row) in names}
 
 
 def mark_saved(
@@ -151,7 +126,7 @@ def mark_saved(
     for row in _rows_among(inputs) if names else ():
         mark_unchanged(row, names)
     for row in _rows_among(inputs, most=_ROWS_PER_STORED * len(objects)) if objects else ():
-        mark_unchanged(row, objects.get(str(digest(_label_of(row))), ()))
+        mark_unchanged(row, objects.get(row_stamp_of(row), ()))
 
 
 def _rows_among(inputs: Iterable[Any], most: int = sys.maxsize) -> Iterator[Model]:
@@ -258,7 +233,7 @@ def _is_same_row(row: Any, other: Any) -> bool:
         _is_recorded(row)
         and _is_recorded(other)
         and row._meta.concrete_model is other._meta.concrete_model
-        and _key_of(row) == _key_of(other)
+        and key_text(row) == key_text(other)
     )
 
 

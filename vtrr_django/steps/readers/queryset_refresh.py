@@ -14,9 +14,10 @@ from typing import Any
 from django.db.models import Model
 from django.utils.functional import cached_property
 
-from vtrr_django.steps.loaded import changed_attributes, mark_unchanged, stamp_of, unchanged_among
+from vtrr_django.steps.loaded import changed_attributes, mark_unchanged, unchanged_among
 from vtrr_django.steps.readers.base import LoopCall
 from vtrr_django.steps.rows import Rows, prefetched, set_prefetched
+from vtrr_django.steps.stamps import stamp_of
 
 _CACHED = (cached_property, functools.cached_property)
 
