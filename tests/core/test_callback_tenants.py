@@ -1,7 +1,8 @@
 """``on_commit()`` callbacks keep the tenant of the block that registered them."""
 
 import asyncio
-from contextlib import ExitStack, suppress
+from contextlib import suppress
+from contextvars import copy_context
 from functools import partial
 
 import pytest
@@ -71,14 +72,14 @@ def test_a_savepoint_can_roll_back_inside_or_around_a_block(calls):
     assert calls == [("before", None), ("kept", "a"), ("in its place", "a"), ("after", None)]
 
 
-def test_a_block_leaves_the_next_transactions_callbacks_to_their_own_blocks(calls):
-    with ExitStack() as second, tenant("a"):
-        with atomic():
-            calls.register("first")
-        second.enter_context(atomic())
-        with tenant("b"):
-            calls.register("second")
-    assert calls == [("first", "a"), ("second", "b")]
+def test_a_block_leaves_alone_another_contexts_callback_after_a_rollback(calls):
+    outside = copy_context()
+    with atomic(), tenant("a"):
+        with suppress(KeyError), atomic():
+            calls.register("undone")
+            raise KeyError
+        outside.run(calls.register, "in its place")
+    assert calls == [("in its place", None)]
 
 
 def test_concurrent_coroutines_share_a_transaction(calls):
