@@ -42,7 +42,8 @@ EXPECTED = {
             "from django.core.management import call_command\ncall_command('test')\n"
             "sync_contacts()\n"
             "with open('users.csv', 'w') as file:\n"
-            "    csv.writer(file).writerows([('name', 'email'), *enumerate(range(501))])\n"
+            "    rows = [(number, f'{number}@example.com') for number in range(501)]\n"
+            "    csv.writer(file).writerows([('name', 'email'), *rows])\n"
             "import_users('users.csv')"
         ),
         [
