@@ -66,8 +66,9 @@ def _wait_for(paths):
 
 @default.task
 def record(self, path, after=()):
-    """Add a line to a file, then wait for other files."""
+    """Add a line to a file, create PATH.written, and wait for other files."""
     _record(path, self.request.id, os.getpid(), self.request.vtrr_timeouts)
+    Path(f"{path}.written").touch()
     _wait_for(after)
 
 

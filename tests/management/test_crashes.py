@@ -39,6 +39,7 @@ class Site:
     def __init__(self, store, folder, settings):
         self.store, self.folder, self.settings = store, folder, settings
         self.log, self.bad_log, self.go = folder / "log", folder / "bad", folder / "go"
+        self.logged = folder / "log.written"  # The log itself exists before it has its line.
         self.configure()
 
     def configure(self, **config):
@@ -117,7 +118,7 @@ def test_a_crash_fails_only_the_guilty_job(site, how, processes):
 def test_jobs_run_alone_if_the_guilty_one_is_unknown(site, how):
     site.configure(MAX_TIMEOUTS=1)
     [innocent] = site.good(after=[site.go])
-    guilty = site.bad(how, after=[site.log])
+    guilty = site.bad(how, after=[site.logged])
     with site.worker("--concurrency=2", "--burst") as worker:
         until(lambda: site.ended(FailedJob), lambda: worker.err)
         site.go.touch()
@@ -178,7 +179,7 @@ def test_without_max_timeouts_a_job_that_crashes_waits_for_its_lease_to_expire(s
 def test_other_jobs_start_and_finish_while_a_job_is_stuck(site):
     site.configure(MAX_TIMEOUTS=1)
     [running] = site.good(after=[site.go])
-    guilty = site.bad("block", after=[site.log])
+    guilty = site.bad("block", after=[site.logged])
     with site.worker("--concurrency=2") as worker:
         worker.wait_for("hard time limit")
         [new] = site.good()
@@ -233,7 +234,9 @@ def test_a_job_that_holds_the_gil_long_before_its_limit_moves_to_its_own_process
     services.need_proc()
     site.configure(LEASE_SECONDS=4, RECLAIM_INTERVAL=0.1, MAX_TIMEOUTS=5)
     [innocent] = site.good(after=[site.go])
-    guilty = tasks.crash.enqueue("regex", str(site.bad_log), [str(site.log)], partition_key="bad")
+    guilty = tasks.crash.enqueue(
+        "regex", str(site.bad_log), [str(site.logged)], partition_key="bad"
+    )
     with site.worker("--concurrency=2") as worker:
         until(lambda: len(site.runs(site.bad_log)) == 2, lambda: worker.err)
         site.go.touch()
