@@ -48,6 +48,7 @@ class Relay:
     """Forwards connections from ``port`` to a server.
 
     Attributes:
+        connections: How often a client has connected.
         round_trips: How often a server has answered a client.
         delay: Seconds that each piece of a request is held back.
         environment: The variables that make a test's process use the relay.
@@ -60,7 +61,7 @@ class Relay:
         self.port = self._listener.getsockname()[1]
         self.round_trips, self.delay, self.environment = 0, 0.0, {}
         self._links, self._traps, self._threads = set(), [], []
-        self._on_connect = None
+        self._on_connect, self.connections = None, 0
         self._lock, self._closed = threading.Lock(), threading.Event()
         self._flowing = threading.Event()
         self._flowing.set()
@@ -143,6 +144,7 @@ class Relay:
             client, _ = self._listener.accept()
             if self._closed.is_set():
                 return client.close()
+            self.connections += 1
             try:
                 link = Link(client, socket.create_connection(self._target))
             except OSError:  # The server is down, so the client is disconnected too.

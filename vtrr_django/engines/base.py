@@ -577,6 +577,9 @@ class Engine(ABC):
         """Return the ids of waiting or running jobs. Override it to avoid one query for each."""
         return {job_id for job_id in ids if self.job(job_id) is not None}
 
+    def request_database_check(self, requested: bool) -> None:  # noqa: B027 - it is optional
+        """Set whether requests with ``checks_database`` get no jobs, but a request to check it."""
+
     def inventory(self) -> Inventory:
         """Return the job counts, and the settings that operators have made in this store."""
         self._unsupported("an inventory")

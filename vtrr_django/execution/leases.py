@@ -18,6 +18,7 @@ from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.batch_status import owners
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait, new_prefix
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
+from vtrr_django.execution.database_wait import DatabaseDown, DatabaseWait
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.logs import Outage, job_extra, label, logger
 from vtrr_django.execution.monitor import Monitor
@@ -71,6 +72,7 @@ class Lease:
         dropped_as: Why the worker stopped renewing it without an outcome, such as "died".
         prefetch: A marker object shared by the jobs that one slot runs one after another.
         in_transaction: ``TENANT_SCOPE`` has opened a transaction around the job.
+        may_show_outage: The job raised an error that a database outage would cause.
         steps: Set once the job has called ``step()``, ``iterate()`` or ``state()``.
     """
 
@@ -91,6 +93,7 @@ class Lease:
     prefetch: object = None
     save_attempts: int = 0
     in_transaction: bool = False
+    may_show_outage: bool = False
     steps: Steps | None = None
     received_at: float = field(init=False)
 
@@ -138,6 +141,7 @@ class LeaseTracker:
         end_process: Ends the process for a job's forced stop. It is None if the runner cannot.
         ending: Overdue leases that are renewed until the process ends, so they keep their locks.
         grants_grace: Whether other workers get time to reconnect after a possible outage.
+        database: Holds leases back while a Redis queue's database is down, or is None.
         takes_jobs: Whether to lease. Otherwise, the worker only maintains the queue, and doesn't
             count as one of its workers, until it finds that it has a task for it.
         slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
@@ -164,6 +168,7 @@ class LeaseTracker:
         self.end_process: Callable[[Lease], object] | None = None
         self.ending: set[Lease] = set()
         self.grants_grace = False
+        self.database: DatabaseWait | None = None
         self.takes_jobs = True
         self.slots = 0
         self.is_stopping: Callable[[], bool] = lambda: False
@@ -172,6 +177,7 @@ class LeaseTracker:
         self.is_costly = False
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
+        self.outage.lasts = lambda: self.waits_for_database
         self.monitor = Monitor(source, hooks, worker_id, self.log_extra)
         self._lock = threading.Lock()
         self._held: set[Lease] = set()
@@ -205,13 +211,28 @@ class LeaseTracker:
                     self._save_problems()
                 return self._save(finished, prefetches)
         except StoreUnavailable:
-            for lease in finished:
+            for lease in (one for one in finished if not one.saved):
                 is_large = lease.outcome and len(lease.outcome.result or "") > LARGE_RESULT
                 (self._problems if is_large else self._pending).append(lease)
             raise
         except BaseException:
             self._problems.extend(finished)
             raise
+
+    @property
+    def waits_for_database(self) -> bool:
+        return self.database is not None and self.database.is_down
+
+    def check_database(self) -> None:
+        """Find out whether a job's error was caused by an outage. Its transaction must be over."""
+        if self.database is None:
+            return
+        try:
+            with untraced(), repeatable(), self.store_connections():
+                self.hooks.before_store()
+                self.database.after_error()
+        except Exception as error:  # noqa: BLE001 - it must not change the job's outcome
+            self.outage.failed(error)
 
     def recover(self) -> None:
         """Renew leases whose renewal is late, and release jobs whose lease reply never arrived.
@@ -260,16 +281,35 @@ class LeaseTracker:
         )
 
     def _send(self, finished: Sequence[Lease], prefetches: Sequence[int] = ()) -> list[Lease]:
-        count = sum(prefetches)
+        """Save outcomes and lease jobs. Raise DatabaseDown instead of leasing during an outage."""
+        if (database := self.database) is None or not any(prefetches):
+            return self._exchange(finished, prefetches)[0]
+        problem = database.problem
+        leases, needs_check = self._exchange(finished, () if problem else prefetches)
+        if not (problem or needs_check):
+            return leases
+        for lease in finished:
+            lease.saved = True
+        if problem:
+            raise DatabaseDown(f"Jobs need the database, so this worker waits for it. {problem}")
+        self.hooks.before_store()
+        database.verify()
+        return self._send([], prefetches)
+
+    def _exchange(
+        self, finished: Sequence[Lease], prefetches: Sequence[int]
+    ) -> tuple[list[Lease], bool]:
+        """Make one call. Return the new leases, and whether the database must be checked first."""
+        count, checks_database = sum(prefetches), self.database is not None
         if not finished and not count:
-            return []
+            return [], False
         outcomes = [lease.outcome or lease.release_outcome() for lease in finished]
         sizes, prefix = tuple(filter(None, prefetches)), self.prefix + new_prefix()
         lease_for = self.worker_id, self.config.lease_seconds
 
         def send(deadline: float = math.inf) -> LeaseReply:
-            request = LeaseRequest(outcomes, count, *lease_for, sizes, self.slots, prefix, deadline)
-            return self.source.exchange(request)
+            fields = outcomes, count, *lease_for, sizes, self.slots, prefix, deadline
+            return self.source.exchange(LeaseRequest(*fields, checks_database=checks_database))
 
         try:
             reply = self.source.with_grace(send) if count and self.grants_grace else send()
@@ -287,7 +327,7 @@ class LeaseTracker:
         self.is_costly = reply.is_costly
         if reply.wait:
             self.on_wait(reply.wait)
-        return leases
+        return leases, reply.needs_database_check
 
     def _release_later(self, prefix: str) -> None:
         if len(self._unanswered_prefixes) < MAX_UNANSWERED:

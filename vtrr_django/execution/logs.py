@@ -6,6 +6,7 @@ import logging
 import random
 import threading
 import time
+from collections.abc import Callable
 
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.values import pluralize
@@ -68,7 +69,8 @@ def job_extra(job: LeasedJob, worker_id: str) -> dict[str, str]:
 class Outage:
     """Logs once when an activity, such as "renewing leases", fails, and once when it recovers.
 
-    It also computes the backoff. Several threads can share one.
+    It also computes the backoff. Several threads can share one. While ``lasts()`` is true, a
+    successful call doesn't end the outage.
     """
 
     def __init__(self, activity: str, extra: dict[str, str], level: int = logging.ERROR) -> None:
@@ -80,6 +82,7 @@ class Outage:
         self._pauses = 0
         self._paused_until = 0.0
         self.failures = 0
+        self.lasts: Callable[[], bool] = lambda: False
 
     def failed(self, exc: BaseException) -> float:
         """Record a failure and return the seconds to wait, using exponential backoff with jitter.
@@ -115,7 +118,7 @@ class Outage:
         return pause
 
     def recovered(self) -> None:
-        if not self.failures:
+        if not self.failures or self.lasts():
             return
         with self._lock:
             failures, self.failures = self.failures, 0

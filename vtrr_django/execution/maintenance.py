@@ -31,6 +31,7 @@ STEPS: Final = {
     "recover": "recovering leases",
     "slots": "reporting worker slots",
     "reclaim": "reclaiming leases",
+    "reconnect": "checking the database",
     "fire": "firing schedules",
     "archive": "saving history",
     "stop": "reading stop requests",
@@ -41,7 +42,7 @@ STEPS: Final = {
     "prune": "pruning history",
 }
 """The steps in order. Only a queue with schedules has "fire", and only a worker has "recover" and
-"stop", or "slots" if the queue has a ``RESERVE``."""
+"stop", "slots" if the queue has a ``RESERVE``, and "reconnect" if it is in Redis."""
 
 OPTIONAL_STEPS: Final = {"fire", "unlock", "finish", "measure", "inventory"}
 """Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
@@ -159,11 +160,13 @@ def create_steps(
         finish(changed_only=True)  # This makes no query unless members have ended.
 
     now, interval = time.monotonic(), source.config.reclaim_interval
+    database = source.database_wait if tracker else None
     reserving = tracker if source.config.reserve else None
     actions: dict[str, tuple[Callable[[], object] | None, float, float]] = {
         "recover": (tracker.recover if tracker else None, 0.0, source.config.lease_seconds / 6),
         "slots": (reserving.report_slots if reserving else None, 0.0, REPORT_SECONDS),
         "reclaim": (reclaim_with_grace, 0.0, interval),
+        "reconnect": (database.poll if database else None, 0.0, ARCHIVE_INTERVAL),
         "fire": (fire if queue.scheduler.schedules else None, 0.0, RETRY_SECONDS),
         "archive": (archive, 0.0, ARCHIVE_INTERVAL),
         "stop": (

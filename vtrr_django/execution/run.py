@@ -35,6 +35,7 @@ from vtrr_django.exceptions import (
 from vtrr_django.execution import error_text
 from vtrr_django.execution.celery_exceptions import is_celery
 from vtrr_django.execution.context import MaxRetriesExceeded, Runnable, TaskContext, seconds_until
+from vtrr_django.execution.database_wait import may_be_outage
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.job_options import RestoredContext, check_expiry
 from vtrr_django.execution.leases import Lease
@@ -107,6 +108,8 @@ class Runner:
                 restored.leave()
             call_hook(tracker.hooks.after_job, tracker.worker_id, job)
             try:
+                if lease.may_show_outage:
+                    tracker.check_database()
                 if monitor.watches:
                     token = None if lease.saved and not lease.lost else job.token
                     monitor.end(job, token, tracker.store_connections)
@@ -135,6 +138,8 @@ class Runner:
             lease.runtime = max(time.monotonic() - started_at, 1e-6) if has_started else 0.0
             if restored is not None:
                 restored.raised = exc
+            if lease.tracker.database is not None:
+                lease.may_show_outage = may_be_outage(exc, context.pending_retry)
             if lease.saved:
                 message = "Job %s raised an exception after its transaction had ended."
                 logger.exception(message, label(job), extra=lease.log_extra)

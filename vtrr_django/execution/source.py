@@ -19,6 +19,7 @@ from vtrr_django.domain.leasing.outage_grace import Contact
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable
+from vtrr_django.execution.database_wait import DatabaseWait
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.steps.saving import StepStore
 
@@ -108,6 +109,11 @@ class JobSource(ABC):
     def find_tasks(self) -> bool:
         """Like ``has_tasks``, but also check the queue's ready jobs."""
         return self.has_tasks
+
+    @property
+    def database_wait(self) -> DatabaseWait | None:
+        """What workers wait for during a database outage, unless leasing needs it anyway."""
+        return None
 
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         """Save outcomes and lease more jobs. The default calls :meth:`finish_and_lease`."""

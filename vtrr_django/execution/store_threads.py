@@ -53,6 +53,7 @@ class StoreThreads:
         """Pass each thread to ``start``. A tracker's monitor starts when a job first needs it."""
         for tracker in self.trackers:
             tracker.monitor.enabled = tracker.grants_grace = True
+            tracker.database = tracker.source.database_wait  # Only maintenance ends such a wait.
         for thread in (*self.background, *self.listeners):
             start(thread)
 

@@ -38,6 +38,7 @@ from vtrr_django.domain.payloads.payload import read_metadata
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration
 from vtrr_django.exceptions import Snooze, StoreUnavailable, is_yield
+from vtrr_django.execution.database_wait import DatabaseWait
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.source import JobSource, Maintained, QueueGroup
 from vtrr_django.limits.reserve import Reserve
@@ -63,6 +64,7 @@ class LocalSource(JobSource):
         self.queue, self.name, self.maintained = queue, queue.name, maintained
         self.contact = Contact(self._grant_grace, lambda: last_expiry(self.config.database))
         self.reserve = Reserve()
+        self._database_wait: tuple[QueueConfig, DatabaseWait | None] | None = None
 
     def _grant_grace(self, seconds: float, gap: float) -> None:
         self.queue.engine.grant_grace(seconds, gap)
@@ -82,6 +84,16 @@ class LocalSource(JobSource):
     @property
     def has_tasks(self) -> bool:
         return self.queue.has_tasks
+
+    @property
+    def database_wait(self) -> DatabaseWait | None:
+        config = self.config
+        if self._database_wait is None or self._database_wait[0] is not config:
+            wait = None
+            if config.engine == "redis" and Store(config.database).connection.vendor != "sqlite":
+                wait = DatabaseWait(config.database, self.queue.engine.request_database_check)
+            self._database_wait = config, wait
+        return self._database_wait[1]
 
     def find_tasks(self) -> bool:
         """Django's tasks can still run after their queue was removed from ``settings.TASKS``."""

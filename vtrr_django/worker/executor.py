@@ -171,7 +171,7 @@ class Executor(threading.Thread):
 
     def _run_prefetch(self, leases: list[Lease], turn: Turn) -> None:
         self._state.ran_jobs = True
-        self.tracker = turn.queue.tracker
+        self.tracker = tracker = turn.queue.tracker
         self.waiting.extend(leases)
         started_at = now = time.monotonic()
         if len(leases) > 1:
@@ -184,6 +184,8 @@ class Executor(threading.Thread):
                 break
             self._run_job(lease)
             now = time.monotonic()
+            if tracker.waits_for_database:
+                break
         self.running = None
         self.deadline = math.inf
         self._release_waiting()

@@ -27,6 +27,7 @@ from functools import partial
 from vtrr_django.domain.leasing.queue_shares import level
 from vtrr_django.domain.leasing.request import Wait
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.execution.database_wait import DatabaseDown
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.worker.poll_state import ExecutorState, PollState, Turn
 
@@ -144,7 +145,7 @@ class Fetcher:
             self._budget += turn.count
             queue.wake_at = math.inf
             queue.is_down = False  # After any other error, a lease may still work.
-            if isinstance(exc, StoreUnavailable):
+            if isinstance(exc, StoreUnavailable) and not isinstance(exc, DatabaseDown):
                 for other in queue.fails_with:
                     other.is_down = True
             # A late call, or one that only saved outcomes, doesn't lengthen the backoff.

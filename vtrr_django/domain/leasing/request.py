@@ -40,6 +40,7 @@ class LeaseRequest:
         lease_only: It comes from ``Queue.lease()`` or an HTTP claim, which never save outcomes.
         passes_lock: It is one of two requests, between which a lock's next job becomes ready. The
             engine may wait for the second, which leases, to decide whether the queue is idle.
+        checks_database: The worker can answer a reply's ``needs_database_check``.
     """
 
     outcomes: Sequence[Outcome] = ()
@@ -52,6 +53,7 @@ class LeaseRequest:
     reclaim_deadline: float = math.inf
     lease_only: bool = False
     passes_lock: bool = False
+    checks_database: bool = False
 
     def unreserved(self, config: QueueConfig) -> int | None:
         """Return how many slots may be busy before ``RESERVE`` applies. None means all."""
@@ -82,6 +84,7 @@ class LeaseReply:
         busy_slots: The slots in use by all workers, if the engine counted them for ``RESERVE``.
         is_costly: Each request slows down the later ones, so fewer and larger ones are better.
         is_partial: The outcomes were saved, but a second request, for the jobs, got no reply.
+        needs_database_check: No job was leased, because another worker found the database down.
     """
 
     accepted: list[bool] = field(default_factory=list)
@@ -90,6 +93,7 @@ class LeaseReply:
     busy_slots: int = 0
     is_costly: bool = False
     is_partial: bool = False
+    needs_database_check: bool = False
 
 
 def assign_slots(prefetches: Sequence[int], n: int) -> list[int]:

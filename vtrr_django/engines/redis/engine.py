@@ -127,11 +127,12 @@ class RedisEngine(BuiltinEngine):
         lease = n, request.lease_seconds, request.new_token() + "-" if n else "", request.worker_id
         reclaim = _RECLAIMS_PER_SCRIPT, self._redis_time(request.reclaim_deadline)
         slots = codec.encode_slots(request, n, self.config)
-        done, now, leased, reclaimed, busy, *limited = self.commands.run(
-            "lease", len(outcomes), *lease, *reclaim, slots, *args
+        done, now, leased, reclaimed, busy, needs_check, *limited = self.commands.run(
+            "lease", len(outcomes), *lease, *reclaim, slots, int(request.checks_database), *args
         )
         self._clock_offset = int(now) / SECOND - time.monotonic()
         reply = LeaseReply([flag == "1" for flag in codec.text(done)], busy_slots=int(busy or 0))
+        reply.needs_database_check = bool(needs_check)
         if reclaimed:
             self.on_reclaimed(codec.decode_reclaimed(reclaimed))
         if leased:
@@ -172,6 +173,9 @@ class RedisEngine(BuiltinEngine):
     @classmethod
     def archived_queues(cls, engines: Sequence[Engine]) -> set[str]:
         return idle.archived_queues(_commands_of(engines))
+
+    def request_database_check(self, requested: bool) -> None:
+        self.commands.run("database_flag", int(requested))
 
     def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
         return bool(int(self.commands.run("take_msg_id", job_id, token, msg_id, spare)))

@@ -6,6 +6,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cache, partial
@@ -27,7 +28,8 @@ from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.domain.job.progress import LISTENERS, ProgressReceiver
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import StoreUnavailable, ValidationError
+from vtrr_django.execution.database_wait import may_be_outage
 from vtrr_django.execution.logs import job_extra, label, logger, omit_discard_traceback
 from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.queue import get_queue
@@ -110,7 +112,10 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
                 queue = get_queue(run.job.queue)
                 watch_health_checks(connections[queue.config.database])
                 queue.source.job_started(run.job, run.worker_id)
-            return tracer(name, *args)
+            result = tracer(name, *args)
+        if run.job is not None and isinstance(result, tuple) and result[0]:
+            _check_database(run.job, internals.exception_of(result[1]))
+        return result
     except Exception:
         if is_prefork():
             raise
@@ -124,11 +129,24 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
             apply_deferred_throttles(run.job)
 
 
+def _check_database(job: LeasedJob, raised: BaseException) -> None:
+    """Find out whether a task's error was caused by an outage, so that the worker then waits."""
+    database = get_queue(job.queue).source.database_wait
+    if database is not None and may_be_outage(raised):
+        with untraced(), repeatable(), suppress(StoreUnavailable):  # The feeder reports an outage.
+            call_apart(database.after_error)
+
+
 def _claim(run: Run, job: LeasedJob) -> bool:
     """Record the start in the store. Return False if that fails, or the lease was lost."""
+    queue = get_queue(job.queue)
+    if (database := queue.source.database_wait) is not None and database.is_down:
+        with untraced(), repeatable(), suppress(StoreUnavailable):  # The feeder reports an outage.
+            call_apart(database.poll)  # A pool process has no maintenance thread to do this.
+        if database.is_down:
+            return False
     if run.started_count is None and time.monotonic() < run.valid_until:
         return True
-    queue = get_queue(job.queue)
     renewal = Renewal(job_id=job.id, token=job.token, runtime=0, delivery_count=run.started_count)
     renew = partial(queue.engine.renew, [renewal], lease_seconds=queue.config.lease_seconds)
     problem: object = "Its lease has ended."

@@ -120,6 +120,7 @@ class Consumer:
             [self.tracker], maintenance=self.maintenance, is_shutting_down=is_shutting_down
         )
         self.renewer = self._threads.renewer
+        self._postponed_until: list[float] = []
         # Threads of one kind take turns, so that a process doesn't need connections for each queue.
         self._turns = []
         for thread in (self.maintenance, self.renewer, self.tracker.monitor):
@@ -135,6 +136,18 @@ class Consumer:
             if self.renewer.ident is None:
                 self.tracker.slots = _slots
                 self._threads.start()
+
+    def may_postpone(self, pause: float) -> bool:
+        """Count a trigger that waits for the database, or return False if enough already do.
+
+        Reclaiming keeps sending triggers during the outage, because it cannot see postponed ones.
+        """
+        now = time.monotonic()
+        with _lock:
+            self._postponed_until = [due for due in self._postponed_until if due > now]
+            if has_room := len(self._postponed_until) < self.tracker.config.max_concurrency:
+                self._postponed_until.append(now + pause)
+        return has_room
 
     def stop(self) -> None:
         """Save what is pending and stop the threads."""

@@ -3,7 +3,8 @@
 The job keeps its lease, and a delayed Celery message resumes it. The retry is scheduled in the
 queue instead if the tenant has a concurrency limit, the queue has several tasks, the delay
 approaches the broker's visibility timeout, the broker is unavailable, the job reports progress, is
-in a batch, has a lock or is unique until it starts, or it is a suspect that shares its process.
+in a batch, has a lock or is unique until it starts, it is a suspect that shares its process, or it
+must wait for the database.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import ConfigurationError, Retry, StoreUnavailable
 from vtrr_django.execution import error_text
 from vtrr_django.execution.context import check_same_arguments, retry_after, seconds_until
+from vtrr_django.execution.database_wait import may_be_outage
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.execution.run import log_retry
@@ -179,6 +181,7 @@ def _send(
         or str(attempt.job.msg_id).startswith(RUNNING_KEY)
         # It must free its lock, unless it is ordered.
         or lock_of(attempt.job.options) is not None
+        or _waits_for_database(attempt)
         or _has_limit(attempt)
     )
     if not attempt.retry_in_queue:
@@ -202,6 +205,14 @@ def _send(
     retry.sig = sent.sig
     log_retry(attempt.lease, retry.exc, delay, error_text.reason(retry.exc))
     return cast("BaseException", retry)
+
+
+def _waits_for_database(attempt: CeleryAttempt) -> bool:
+    """Return whether the database is down. A message could reach a process that doesn't know."""
+    tracker = attempt.lease.tracker
+    if may_be_outage(attempt.retry_cause):
+        tracker.check_database()
+    return tracker.waits_for_database
 
 
 def _has_limit(attempt: CeleryAttempt) -> bool:

@@ -32,7 +32,9 @@ from vtrr_django.domain import integrations
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution import error_text
+from vtrr_django.execution.database_wait import DatabaseDown
 from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.logs import LONGEST_PAUSE
 from vtrr_django.execution.shutdown_marks import ShutdownMarks
 
 GATE_SECONDS: Final = 1.0
@@ -176,6 +178,9 @@ class _Trigger:
             if is_wakeup and lease is not None:  # This job may take long.
                 self._sender.pass_on_wakeup()
             return lease
+        if self._tracker.waits_for_database:
+            postpone_message(self._task, self._tracker, retried, LONGEST_PAUSE)
+            return None
         self._drain_until = 0.0  # Other jobs must not see this message's headers.
         return resume_lease(self._task, self._tracker, retried)
 
@@ -205,6 +210,8 @@ class _Trigger:
             leases = self._tracker.finish_and_lease([], 1, stale=True)
         except Exception as error:  # noqa: BLE001 - a later trigger tries again
             pause = self._tracker.outage.failed(error)
+            if isinstance(error, DatabaseDown) and not self._consumer.may_postpone(pause):
+                return None
             # An eager trigger would ignore the pause and loop forever.
             if not (self._eager or self._sender.send_later(pause)):
                 self._consumer.maintenance.resend_trigger()

@@ -9,11 +9,12 @@
 -- ARGV     2 number of outcomes, 3 number of jobs to lease, 4 lease seconds, 5 unique token prefix,
 --          6 worker id, 7 chunk size to promote and to reclaim, 8 deadline to reclaim,
 --          9 LeaseRequest.unreserved() or -1, then the slot of each job unless each has its
---          own, all separated by spaces, 10... outcomes (see finish.lua)
+--          own, all separated by spaces, 10 "1" if the caller checks the database on request,
+--          11... outcomes (see finish.lua)
 -- RETURNS  1 "1" or "0" for each outcome, 2 the time in microseconds, 3 the leased jobs (see
---          scheduler.lua), 4 the reclaimed jobs (see expiry.lua), 5 busy slots or "". If a rate or
---          throttle holds jobs back: 6 when to lease again, 7 "1" for the queue's throttle, 8 keys
---          with unknown plans
+--          scheduler.lua), 4 the reclaimed jobs (see expiry.lua), 5 busy slots or "", 6 "1" to
+--          request that check. If a rate or throttle holds jobs back: 7 when to lease again, 8 "1"
+--          for the queue's throttle, 9 keys with unknown plans
 
 local queue_limit = tonumber(rule_queue_limit)
 local function room()
@@ -21,8 +22,9 @@ local function room()
 end
 
 local was_full = room() <= 0
-local done = finish_all(10, tonumber(ARGV[2]))
+local done = finish_all(11, tonumber(ARGV[2]))
 local reclaimed, leased, busy, again_at, throttled, unknown = {}, {}, nil, nil, false, {}
+local needs_check = false
 if ARGV[3] ~= '0' then
   local timestamp = text(now / 1e6)
   if #call('ZRANGEBYSCORE', key.scheduled, '-inf', timestamp, 'LIMIT', 0, 1) > 0 then
@@ -31,12 +33,13 @@ if ARGV[3] ~= '0' then
   if #call('ZRANGEBYSCORE', key.inflight, '-inf', timestamp, 'LIMIT', 0, 1) > 0 then
     reclaimed = expiry().reclaim(tonumber(ARGV[7]), ARGV[8])
   end
-  local state = call('HMGET', key.state, 'paused', 'throttled_until')
+  local state = call('HMGET', key.state, 'paused', 'throttled_until', 'check_database')
   local paused, throttled_until = state[1], state[2]
   throttled = (tonumber(throttled_until or '') or 0) > now
+  needs_check = state[3] and ARGV[10] == '1'
   if throttled then
     again_at = tonumber(throttled_until)
-  elseif not paused then
+  elseif not (paused or needs_check) then
     again_at = next_unblock()
     if again_at and again_at <= now then unblock() end
     local n = math.min(tonumber(ARGV[3]), room())
@@ -51,6 +54,6 @@ if ARGV[3] ~= '0' then
 end
 if was_full and room() > 0 then was_empty = true end -- Wake the other workers.
 save()
-local reply = { done, text(now), leased, reclaimed, busy and text(busy) or '' }
-if again_at then reply[6], reply[7], reply[8] = text(again_at), throttled and '1' or '0', unknown end
+local reply = { done, text(now), leased, reclaimed, busy and text(busy) or '', needs_check and '1' or '' }
+if again_at then reply[7], reply[8], reply[9] = text(again_at), throttled and '1' or '0', unknown end
 return reply

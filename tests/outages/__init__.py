@@ -1,0 +1,1 @@
+"""Redis queues and Celery workers, while one of their parts is failing."""

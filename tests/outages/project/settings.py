@@ -1,0 +1,13 @@
+"""The settings that a test has put in the environment."""
+
+import json
+import os
+
+from tests import services
+
+globals().update(json.loads(os.environ["VTRR_TEST_OUTAGE"]))
+services.install_mysql_driver()
+SECRET_KEY = "not a secret"
+INSTALLED_APPS = ["vtrr_django", "tests.outages.project"]
+USE_TZ = True
+CELERY_WORKER_PREFETCH_MULTIPLIER = 1
