@@ -130,6 +130,21 @@ def capture_pushes(channel: Any) -> list[tuple[str, str]]:
     return pushes
 
 
+def before_cold_shutdown(worker: Any, callback: Callable[[], object]) -> None:
+    """Call ``callback`` when a soft or cold shutdown begins.
+
+    Since 5.5, Celery only sends ``worker_shutting_down`` after it has ended the running tasks.
+    """
+    if (wait := getattr(worker, "wait_for_soft_shutdown", None)) is None:
+        return
+
+    def announce_and_wait() -> None:
+        callback()
+        wait()
+
+    worker.wait_for_soft_shutdown = announce_and_wait
+
+
 def is_terminating() -> bool:
     """Return whether a signal has made this pool process raise SystemExit."""
     return bool(common._should_have_exited[0])

@@ -8,6 +8,7 @@ import math
 import mmap
 import os
 import signal
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -25,7 +26,7 @@ from kombu.utils.compat import detect_environment
 
 from vtrr_django import exceptions
 from vtrr_django.connections.running_queries import cancel_query
-from vtrr_django.contrib.celery.internals import current_app
+from vtrr_django.contrib.celery.internals import before_cold_shutdown, current_app
 from vtrr_django.domain.forks import anonymous_file
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.context import Runnable
@@ -47,7 +48,9 @@ class SoftTimeLimitExceeded(
 
 
 _shutting_down = mmap.mmap(-1, 1)
-"""One byte that the pool's processes share with their worker."""
+"""One byte that the pool's processes share with their worker. It is 0, or one of the following."""
+
+_WARM, _COLD = 1, 2
 
 shared_file: int | None = None
 """A file that the pool's processes share. In a spawned pool, it starts with that byte."""
@@ -62,6 +65,7 @@ def _on_worker_init(sender: Any = None, **kwargs: Any) -> None:
     global _worker_limits, _shutting_down, shared_file  # noqa: PLW0603 - a process has one worker
     _worker_limits = (getattr(sender, "time_limit", None), getattr(sender, "soft_time_limit", None))
     _shutting_down[0] = 0
+    before_cold_shutdown(sender, _on_cold_shutdown)
     methods = {getattr(sender, "pool_start_method", "fork"), get_start_method()}
     if methods != {"fork"} and os.name == "posix":
         # A spawned process inherits nothing but the app's settings.
@@ -85,7 +89,11 @@ def _on_process_init(**kwargs: Any) -> None:
 
 
 def _on_shutting_down(**kwargs: Any) -> None:
-    _shutting_down[0] = 1
+    _shutting_down[0] = _shutting_down[0] or _WARM
+
+
+def _on_cold_shutdown() -> None:
+    _shutting_down[0] = _COLD
 
 
 signals.worker_init.connect(_on_worker_init, weak=False)
@@ -96,6 +104,16 @@ signals.worker_shutting_down.connect(_on_shutting_down, weak=False)
 def is_shutting_down() -> bool:
     """Return whether the worker is stopping."""
     return _shutting_down[0] != 0
+
+
+def is_cancellation(exc: BaseException) -> bool:
+    """Return whether a cold shutdown has raised this in a task that runs in the main process.
+
+    The solo pool cannot cancel a task, and Celery's signal handler raises that error in the task.
+    """
+    greenlet_exit = getattr(sys.modules.get("greenlet"), "GreenletExit", ())
+    kinds = greenlet_exit if is_green() else NotImplementedError
+    return _shutting_down[0] == _COLD and not is_prefork() and isinstance(exc, kinds)
 
 
 def was_signaled_with_worker(task: Any, runtime: float) -> bool:

@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Protocol
 from weakref import WeakValueDictionary
 
-from billiard.exceptions import TimeLimitExceeded, WorkerLostError
+from billiard.exceptions import Terminated, TimeLimitExceeded, WorkerLostError
 from celery.exceptions import Ignore, NotRegistered, Reject, Retry, TaskRevokedError
 
 from vtrr_django.contrib.celery import internals
@@ -19,7 +19,7 @@ from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import FairOptions
 from vtrr_django.contrib.celery.fair.running import NOT_STARTED, Run, run_task, submit
 from vtrr_django.contrib.celery.gate import Slot, gate, longest_wait
-from vtrr_django.contrib.celery.pool import has_processes, is_shutting_down
+from vtrr_django.contrib.celery.pool import has_processes, is_cancellation, is_shutting_down
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
@@ -155,7 +155,20 @@ class Delivery:
         ):
             return NOT_STARTED
         lease.started_at = time.monotonic()
-        return run_task(*args)
+        try:
+            return run_task(*args)
+        except BaseException as exc:
+            # The gevent pool would report a success for a task that it has killed.
+            if is_cancellation(exc) and not self._repeat_after_shutdown():
+                self._fail(exc)
+            raise
+
+    def _repeat_after_shutdown(self) -> bool:
+        """Return an interrupted task to its queue, if it may run again. Return whether it may."""
+        if may_repeat := self._fair.may_repeat(self.lease.job.task_name):
+            internals.forget_request(self._request)
+            self._finish(OutcomeKind.SNOOZE, log_attempt=True)
+        return may_repeat
 
     def _on_accepted(self, celery_callback: Callable[..., Any], *args: Any) -> None:
         self.lease.started_at = time.monotonic()
@@ -179,10 +192,11 @@ class Delivery:
                 self._finish(OutcomeKind.ACK)
 
     def _on_error(self, celery_callback: Callable[..., Any], info: Any) -> None:
-        crashed = isinstance(internals.exception_of(info), (WorkerLostError, SystemExit))
-        if crashed and is_shutting_down() and self._fair.may_repeat(self.lease.job.task_name):
-            internals.forget_request(self._request)  # The supervisor has also signaled the pool.
-            self._finish(OutcomeKind.SNOOZE, log_attempt=True)
+        exc = internals.exception_of(info)
+        crashed = isinstance(exc, (WorkerLostError, SystemExit))
+        # The supervisor has also signaled the pool, or the shutdown is a cold one.
+        was_stopped = is_shutting_down() and (crashed or isinstance(exc, Terminated))
+        if was_stopped and self._repeat_after_shutdown():
             return
         try:
             if crashed and self._fair.rerun_after_crash and self.lease.outcome is None:

@@ -14,6 +14,7 @@ from vtrr_django.contrib.celery.internals import is_terminating
 from vtrr_django.contrib.celery.pool import (
     get_time_limits,
     green_limits,
+    is_cancellation,
     is_green,
     is_prefork,
     soft_limit,
@@ -214,6 +215,8 @@ class CeleryRunner(Runner):
         attempt.raised = exc
         if attempt.reclaimed or attempt.retry_sent:
             return None  # This process no longer holds the lease.
+        if is_cancellation(exc):
+            return lease.release_outcome()
         if isinstance(exc, SystemExit) and is_terminating():
             attempt.given_up = None  # The pool raised this, not the task.
         outcome = super().handle_exception(exc, lease, runnable, context)
