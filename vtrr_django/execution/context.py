@@ -101,6 +101,7 @@ class TaskContext(StepMethods):
         "_request",
         "_runnable",
         "_worker_id",
+        "ended_by",
         "given_up",
         "job",
         "pending_retry",
@@ -118,6 +119,8 @@ class TaskContext(StepMethods):
         """An exception that fails the job without a retry, as when no retry is left."""
         self.pending_retry: BaseException | None = None
         """The first retry that was requested. As in Celery, catching it doesn't cancel it."""
+        self.ended_by: BaseException | None = None
+        """The exception that ended the attempt, for the runner."""
 
     @property
     def stopping(self) -> bool:

@@ -11,16 +11,16 @@ own network therefore stops no other.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from django.db import DataError, Error, IntegrityError, ProgrammingError
 
 from vtrr_django.db.failover import error_code
 from vtrr_django.db.store import Store, is_contention
-from vtrr_django.exceptions import Retry, StoreUnavailable
-from vtrr_django.execution.celery_exceptions import is_celery
+from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.execution.causes import with_causes
 
 _STATEMENT_TIMEOUTS: Final = ("57014", 1969, 3024)  # PostgreSQL, MariaDB and MySQL.
 
@@ -83,7 +83,7 @@ class DatabaseWait:
 
 def may_be_outage(*raised: BaseException | None) -> bool:
     """Return whether a job's exceptions include an error that an unavailable database causes."""
-    return any(isinstance(one, Error) and not _is_answer(one) for one in _with_causes(raised))
+    return any(isinstance(one, Error) and not _is_answer(one) for one in with_causes(*raised))
 
 
 def _is_answer(error: Error) -> bool:
@@ -93,19 +93,3 @@ def _is_answer(error: Error) -> bool:
         or is_contention(error)
         or error_code(error) in _STATEMENT_TIMEOUTS
     )
-
-
-def _with_causes(raised: tuple[BaseException | None, ...]) -> Iterator[BaseException]:
-    """Yield the exceptions and all that they wrap, even with ``raise ... from None``."""
-    pending: list[Any] = list(raised)
-    seen = set()
-    while pending:
-        if not isinstance(error := pending.pop(), BaseException) or id(error) in seen:
-            continue
-        seen.add(id(error))
-        yield error
-        pending += [error.__cause__, error.__context__]
-        if isinstance(error, BaseExceptionGroup):
-            pending += error.exceptions
-        elif isinstance(error, Retry) or is_celery(error, "Retry"):
-            pending.append(getattr(error, "exc", None))

@@ -72,7 +72,6 @@ class Lease:
         dropped_as: Why the worker stopped renewing it without an outcome, such as "died".
         prefetch: A marker object shared by the jobs that one slot runs one after another.
         in_transaction: ``TENANT_SCOPE`` has opened a transaction around the job.
-        may_show_outage: The job raised an error that a database outage would cause.
         steps: Set once the job has called ``step()``, ``iterate()`` or ``state()``.
     """
 
@@ -93,7 +92,6 @@ class Lease:
     prefetch: object = None
     save_attempts: int = 0
     in_transaction: bool = False
-    may_show_outage: bool = False
     steps: Steps | None = None
     received_at: float = field(init=False)
 

@@ -33,6 +33,7 @@ from vtrr_django.exceptions import (
     is_yield,
 )
 from vtrr_django.execution import error_text
+from vtrr_django.execution.causes import drop_tracebacks
 from vtrr_django.execution.celery_exceptions import is_celery
 from vtrr_django.execution.context import MaxRetriesExceeded, Runnable, TaskContext, seconds_until
 from vtrr_django.execution.database_wait import may_be_outage
@@ -73,6 +74,7 @@ class Runner:
                 context = self.make_context(runnable, lease)
                 # Context variables, such as Django's active language, must not reach the next job.
                 lease.outcome = copy_context().run(self._attempt, lease, runnable, context)
+                self.free_locals(context)
         finally:
             if lease.outcome is None:
                 lease.tracker.drop(lease, "died")
@@ -108,7 +110,7 @@ class Runner:
                 restored.leave()
             call_hook(tracker.hooks.after_job, tracker.worker_id, job)
             try:
-                if lease.may_show_outage:
+                if tracker.database and may_be_outage(context.ended_by, context.pending_retry):
                     tracker.check_database()
                 if monitor.watches:
                     token = None if lease.saved and not lease.lost else job.token
@@ -138,8 +140,7 @@ class Runner:
             lease.runtime = max(time.monotonic() - started_at, 1e-6) if has_started else 0.0
             if restored is not None:
                 restored.raised = exc
-            if lease.tracker.database is not None:
-                lease.may_show_outage = may_be_outage(exc, context.pending_retry)
+            context.ended_by = exc
             if lease.saved:
                 message = "Job %s raised an exception after its transaction had ended."
                 logger.exception(message, label(job), extra=lease.log_extra)
@@ -159,6 +160,11 @@ class Runner:
 
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
         return TaskContext(runnable, lease.job, lease.tracker.worker_id)
+
+    def free_locals(self, context: TaskContext) -> None:
+        """Let go of the variables that an ended attempt's exceptions refer to."""
+        if context.ended_by is not None:
+            drop_tracebacks(context.ended_by, context.pending_retry, context.given_up)
 
     def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> Outcome | None:
         """Run the task in ``TENANT_SCOPE``. Return its outcome, or None past the hard limit."""

@@ -1,14 +1,20 @@
 """Each queue has one task, whose first argument names what it does."""
 
+import asyncio
+import gc
+import traceback
+import weakref
 from pathlib import Path
 
+from asgiref.sync import sync_to_async
+from celery import signals
 from django.conf import settings
 from django.db import OperationalError, connections
 
 from tests.outages.project.celery import app
 from tests.races.journal import Journal
 from tests.races.waiting import until
-from vtrr_django import get_queue
+from vtrr_django import Discard, Snooze, get_queue
 
 FOLDER = Path(settings.FOLDER)
 say = Journal(FOLDER / "journal").say
@@ -37,7 +43,48 @@ def wait(task):
     until((FOLDER / "go").exists, "the test")
 
 
-ACTIONS = {one.__name__: one for one in (query, wrap_error, retry, wait)} | {"pass": id}
+class Document:
+    in_memory = weakref.WeakSet()
+
+    def __init__(self):
+        gc.disable()  # A few large objects don't cause a collection.
+        self.in_memory.add(self)
+
+
+def load(task, ending):
+    document = Document()  # noqa: F841 - the test checks that it is freed
+    say("loaded")
+    try:
+        raise ConnectionError("Another service is down.")
+    except ConnectionError as error:
+        match ending:
+            case "retry":
+                raise task.retry(exc=error, countdown=600) from error
+            case "snooze":
+                raise Snooze(600) from error
+            case "fail":
+                raise Discard("It will not come back.") from error
+        raise
+
+
+async def load_async(self, action, label, ending):
+    document = Document()  # noqa: F841 - the test checks that it is freed
+    await asyncio.sleep(0)
+    await sync_to_async(load)(self, ending)
+
+
+def count_documents(task):
+    say("documents", len(Document.in_memory))
+
+
+@signals.task_retry.connect
+def track_error(reason, **kwargs):
+    frames = traceback.walk_tb(getattr(reason.exc, "__traceback__", None))
+    say("tracked", any("document" in frame.f_locals for frame, _ in frames))
+
+
+ACTIONS = {one.__name__: one for one in (query, wrap_error, retry, wait, load, count_documents)}
+ACTIONS["pass"] = id
 
 
 def act(self, action, label, *arguments):
@@ -50,7 +97,9 @@ TASKS = {
     name: (
         app.task(name=name, bind=True, acks_late=True)(act)
         if name == "fair"
-        else get_queue(name).task(name=name)(act)
+        else get_queue(name).task(name=name)(load_async if name == "async" else act)
     )
     for name in settings.VTRR["QUEUES"]
 }
+if "shared" in TASKS:
+    get_queue("shared").task(name="second")(act)

@@ -21,6 +21,7 @@ from vtrr_django.contrib.celery.pool import (
 )
 from vtrr_django.domain.job import Cause, LeasedJob, Outcome, OutcomeKind
 from vtrr_django.exceptions import JobStopped, Retry
+from vtrr_django.execution.causes import drop_tracebacks
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.error_text import describe_exception
 from vtrr_django.execution.hooks import call_hook
@@ -65,6 +66,12 @@ class CeleryAttempt(TaskContext):
         self.celery_request = task.request
         self.lease = lease
         self._arguments = pickle.dumps((lease.job.args, lease.job.kwargs))
+
+    def free_locals(self, reported: object = None) -> None:
+        """Drop the tracebacks of the job's exceptions, and of the one that Celery got for them."""
+        if self.ended_by is not None:
+            retry = self.pending_retry, self.retry_cause
+            drop_tracebacks(self.ended_by, self.given_up, *retry, reported)
 
     def original_job(self) -> LeasedJob:
         """Return the job as it was enqueued, even if the task has mutated its arguments."""
@@ -147,6 +154,9 @@ class CeleryRunner(Runner):
         request.vtrr_job, request.vtrr_timeouts = job, job.timeouts
         RUNNING.set(attempt)
         return attempt
+
+    def free_locals(self, context: TaskContext) -> None:
+        """Leave that to the trigger, because Celery's hooks haven't seen the exception yet."""
 
     def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> Outcome | None:
         """Call the task, then send the retry it requested, even if it caught the ``Retry``.

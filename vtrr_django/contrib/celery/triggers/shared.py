@@ -102,8 +102,9 @@ def call_hooks(
     except Exception as error:  # noqa: BLE001 - the trigger reports it to Celery as well
         state, value, info = states.FAILURE, error, ExceptionInfo()
         call("on_failure", error, *message, info)
-        failure = {"exception": error, "traceback": error.__traceback__, "einfo": info}
-        send_for(signals.task_failure, task, **failure, **details)
+        # A variable with the traceback would make a cycle, which keeps the job's locals alive.
+        failure = {"exception": error, "einfo": info}
+        send_for(signals.task_failure, task, traceback=error.__traceback__, **failure, **details)
     else:
         state = states.SUCCESS
         call("on_success", value, *message)

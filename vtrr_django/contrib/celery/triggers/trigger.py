@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Any, Final, NoReturn
 
+from celery import signals
 from celery.exceptions import Ignore
 from celery.exceptions import Retry as CeleryRetry
 
@@ -117,6 +118,7 @@ class _Trigger:
                         call_hooks(attempt, outcome, _report_to_celery)
                 if lease is None and wants_more and self._eager:
                     lease = self._lease()  # An immediate retry has only just become ready.
+                self._free_locals(attempt, is_last=lease is None)
             queue_is_empty = wants_more
         except BaseException:
             if lease is not None:  # Otherwise it would be renewed until the process exits.
@@ -127,6 +129,15 @@ class _Trigger:
             if not (queue_is_empty or self._eager):
                 self._send_next()
         _report_to_celery(attempt, outcome)
+
+    def _free_locals(self, attempt: CeleryAttempt | None, *, is_last: bool) -> None:
+        """Free a job's variables. Those of the last job must first reach Celery's hooks."""
+        if attempt is None or self._eager:  # An eager job's exception may reach a debugger.
+            return
+        if is_last:
+            self._task.request.vtrr_free_locals = attempt.free_locals
+        else:
+            attempt.free_locals()
 
     def _handle_crashes(self) -> None:
         """End a crashed process's leases, and make it possible to find this one's."""
@@ -267,6 +278,14 @@ class _Trigger:
         elif outcome.kind in (OutcomeKind.SNOOZE, OutcomeKind.RETRY):
             self._sender.wake(outcome.delay)
         return self._prepare_request(leases)
+
+
+def _on_postrun(task: Any, retval: object = None, **kwargs: object) -> None:
+    if free_locals := vars(task.request).pop("vtrr_free_locals", None):
+        free_locals(retval)
+
+
+signals.task_postrun.connect(_on_postrun, weak=False)
 
 
 def _copy_request(attributes: Mapping[str, Any]) -> dict[str, Any]:
