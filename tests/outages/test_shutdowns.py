@@ -40,7 +40,7 @@ def test_a_cold_shutdown_is_not_a_crash(make_site, queue, pool, soft_seconds):
     worker = site.worker("-P", pool, env={"REMAP_SIGTERM": "SIGQUIT"}, fresh=True)
     job_id = running_job(site)
     worker.terminate()
-    worker.end()
+    assert "worker crash" not in worker.end().err
     assert after_its_lease(site, job_id) == ("waiting", 0, 0)
 
 

@@ -17,6 +17,7 @@ from vtrr_django.contrib.celery.pool import (
     is_cancellation,
     is_green,
     is_prefork,
+    is_shutting_down,
     soft_limit,
 )
 from vtrr_django.domain.job import Cause, LeasedJob, Outcome, OutcomeKind
@@ -26,6 +27,7 @@ from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.error_text import describe_exception
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner, is_fatal
 from vtrr_django.execution.time_limits import Watchdog
 
@@ -229,6 +231,14 @@ class CeleryRunner(Runner):
             return lease.release_outcome()
         if isinstance(exc, SystemExit) and is_terminating():
             attempt.given_up = None  # The pool raised this, not the task.
+            if is_shutting_down():
+                logger.warning(
+                    "Job %s was interrupted while its worker was shutting down. It will be "
+                    "reclaimed when its lease expires.",
+                    label(lease.job),
+                    extra=lease.log_extra,
+                )
+                return None
         outcome = super().handle_exception(exc, lease, runnable, context)
         if outcome and outcome.cause is Cause.STOPPED and not isinstance(exc, JobStopped):
             attempt.raised = JobStopped()  # Celery must not record a retry.
