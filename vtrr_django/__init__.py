@@ -107,6 +107,13 @@ def _celery_dispatcher(queue: Any) -> Any:
     return CeleryDispatcher(queue)
 
 
+def _redis_broker() -> tuple[str, int | None] | None:
+    from vtrr_django.contrib.celery.inspect import redis_broker  # noqa: PLC0415 - it needs Celery
+
+    return redis_broker()
+
+
 _integrations.steps = _steps
 _integrations.django_tasks = _django_tasks
 _integrations.celery_dispatcher = _celery_dispatcher
+_integrations.redis_broker = _redis_broker

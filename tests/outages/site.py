@@ -71,10 +71,13 @@ class Site:
         worker.wait_for(" ready.")
         return worker
 
+    def start_code(self, code):
+        """Run code in the project, with all the names of its ``tasks`` module."""
+        start = f"import django; django.setup(); from {PROJECT}.tasks import *\n"
+        return self.start("-c", start + code)
+
     def shell(self, code):
-        """Run code in the project, where ``TASKS`` has each queue's task. Return its output."""
-        start = f"import django; django.setup(); from {PROJECT}.tasks import TASKS\n"
-        ended = self.start("-c", start + code).end()
+        ended = self.start_code(code).end()
         assert ended.status == 0, ended.err
         return ended.out + ended.err
 

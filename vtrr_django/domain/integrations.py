@@ -16,3 +16,6 @@ django_tasks: Callable[[], Any]
 
 celery_dispatcher: Callable[[Any], Any]
 """Returns a new ``Dispatcher`` for a queue."""
+
+redis_broker: Callable[[], tuple[str, int | None] | None]
+"""Returns the host and port of Celery's broker, or None unless it is Redis."""

@@ -494,6 +494,10 @@ class Engine(ABC):
         """Return the fraction of the store's memory limit in use. It is 1 only if enqueues fail."""
         return 0.0
 
+    def memory_advice(self) -> str:
+        """Return what else stops if the store's memory is full, and what to do then, or ""."""
+        return ""
+
     def stuck_partitions(self, partition_keys: Sequence[str]) -> list[str]:
         """Return the given partitions that get no turn because a transaction keeps them locked."""
         return []

@@ -103,11 +103,12 @@ def _store_state(probe: Probe) -> tuple[Status, str]:
         return "critical", f"Jobs cannot be enqueued. {problem}"
     store = {"orm": "The database", "redis": "Redis"}.get(probe.queue.config.engine, "The store")
     memory = probe.query_store(engine.memory_use, "measuring memory") or 0.0
+    if memory < MAX_MEMORY_USE:
+        return "ok", f"{store} is available."
+    advice = f" {engine.memory_advice()}".rstrip()
     if memory >= 1:
-        return "critical", f"Jobs cannot be enqueued. {store} has reached its maxmemory."
-    if memory >= MAX_MEMORY_USE:
-        return "warning", f"{store} is using {memory:.0%} of its maxmemory."
-    return "ok", f"{store} is available."
+        return "critical", f"Jobs cannot be enqueued. {store} has reached its maxmemory.{advice}"
+    return "warning", f"{store} is using {memory:.0%} of its maxmemory.{advice}"
 
 
 def _store(probe: Probe) -> Finding:

@@ -1,8 +1,8 @@
 """The Celery app. If a queue is named "fair", it holds the app's own tasks."""
 
 from celery import Celery
-from django.conf import settings
 
+from tests.outages.project import settings
 from vtrr_django.contrib.celery import make_fair
 
 app = Celery("outages")

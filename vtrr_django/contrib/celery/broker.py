@@ -12,6 +12,7 @@ from typing import Any, Final
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu.exceptions import ChannelError
 
+from vtrr_django.contrib.celery.hangs import BrokerHung, raise_if_hung
 from vtrr_django.contrib.celery.internals import is_redis_channel, priority_list
 
 logger = logging.getLogger("vtrr_django.celery")
@@ -43,11 +44,12 @@ RETRIED: Final = "vtrr_job"
 OLD_RETRIED: Final = "task_payload"
 """The keyword argument of a retry from vtrr-queue 0.1. It holds the only copy of the job."""
 
-RETRY_POLICY: Final = {
+RETRY_POLICY: Final[Mapping[str, Any]] = {
     "max_retries": 2,
     "interval_start": 0,
     "interval_step": 0.2,
     "interval_max": 0.4,
+    "errback": raise_if_hung,
 }
 """With this policy, an unavailable broker delays a web request by about half a second."""
 
@@ -68,10 +70,14 @@ MAX_EXAMINED: Final = 200
 def acquire_producer(app: Any) -> Iterator[Any]:
     """Borrow a connected producer from the app's pool."""
     with app.producer_pool.acquire(block=True) as producer:
-        if not producer.connection.connected:
-            # Accessing the channel first would retry forever.
-            producer.connection.ensure_connection(**RETRY_POLICY)
-        yield producer
+        try:
+            if not producer.connection.connected:
+                # Accessing the channel first would retry forever.
+                producer.connection.ensure_connection(**RETRY_POLICY)
+            yield producer
+        except BrokerHung:
+            producer.connection.collect()  # Its next user must not wait for it again.
+            raise
 
 
 def count_triggers(producer: Any, app: Any, celery_queue: str) -> int:

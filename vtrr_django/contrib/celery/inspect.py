@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
 from vtrr_django.tasks.task import Runnable
+
+_TIMEOUT_OPTIONS: Final = {
+    "redis": ("socket_timeout", "socket_connect_timeout"),
+    "amqp": ("read_timeout", "write_timeout"),
+}
+"""The transport options without which each kind of broker is waited for forever."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -26,6 +33,32 @@ def app_info() -> AppInfo:
         default_queue=app.conf.task_default_queue,
         visibility_timeout=visibility_timeout(app),
     )
+
+
+def missing_timeouts() -> list[str]:
+    """Return the timeouts that the current app's broker needs, and that aren't set."""
+    app = current_app()
+    if is_fallback_app(app) or app.conf.task_always_eager:
+        return []
+    with app.connection_for_write() as connection:
+        names = _TIMEOUT_OPTIONS.get(connection.transport.driver_type, ())
+        return [name for name in names if not connection.transport_options.get(name)]
+
+
+def redis_broker() -> tuple[str, int | None] | None:
+    """Return the broker's host and port, or None unless it is Redis.
+
+    With a socket or Sentinel, or without an app, the server is unknown, and so the port is None.
+    """
+    app = current_app()
+    if is_fallback_app(app):
+        return "", None
+    with app.connection_for_write() as connection:
+        if connection.transport.driver_type != "redis":
+            return None
+        is_direct = connection.transport_cls in ("redis", "rediss") and not connection.alt
+        host = connection.hostname or "localhost"
+        return host, int(connection.port or 6379) if is_direct and "/" not in host else None
 
 
 def limits(task: Runnable) -> tuple[float | None, float | None]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import socket
 from collections.abc import Mapping
 from typing import Any, cast
 
@@ -10,6 +12,8 @@ from django.conf import settings
 
 from vtrr_django.domain.job.stores import MAX_STORE_ID_LENGTH
 from vtrr_django.engines.redis.client import Client
+
+_LOOPBACK = re.compile(r"localhost(\.localdomain)?|127(\.\d+){1,3}|::1?|0\.0\.0\.0")
 
 
 def store_id(client: Client | None, options: Mapping[str, Any], *, hash_tag: bool) -> str:
@@ -23,6 +27,29 @@ def store_id(client: Client | None, options: Mapping[str, Any], *, hash_tag: boo
     else:
         address = _database(client.connection_pool)
     return (f"{address} with a hash tag" if hash_tag else address)[-MAX_STORE_ID_LENGTH:]
+
+
+def comparable_address(pool: Any) -> object:
+    """Return a pool's host and port, its socket's path, or its name in Sentinel."""
+    options = pool.connection_kwargs
+    host = _comparable_host(options.get("host", "localhost"))
+    address = options.get("path") or (host, int(options.get("port", 6379)))
+    return getattr(pool, "service_name", address)
+
+
+def is_at(client: Client | None, host: str, port: int | None) -> bool | None:
+    """Return whether a client uses the server at an address, or None if that isn't certain."""
+    pool = getattr(client, "connection_pool", None)
+    own = None if pool is None else comparable_address(pool)
+    if port is None or not isinstance(own, tuple) or own[0] != _comparable_host(host):
+        return None  # One server can have several names.
+    return bool(own[1] == port)
+
+
+def _comparable_host(host: str) -> str:
+    host = host.lower().rstrip(".")
+    is_local = _LOOPBACK.fullmatch(host) or host == socket.gethostname().lower()
+    return "localhost" if is_local else host
 
 
 def _database(pool: Any) -> str:

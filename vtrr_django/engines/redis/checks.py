@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import re
-import socket
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -14,6 +12,7 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 
 from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.engines.redis.address import comparable_address
 from vtrr_django.engines.redis.client import REDIS_ERRORS, Client, connect
 from vtrr_django.engines.redis.commands import explain, missing_replicas, server_info
 from vtrr_django.engines.redis.keys import key_names
@@ -21,8 +20,6 @@ from vtrr_django.engines.redis.routing import Router
 from vtrr_django.exceptions import ConfigurationError
 
 _MIN_VERSION: Final = (6, 2)
-
-_LOOPBACK = re.compile(r"localhost(\.localdomain)?|127(\.\d+){1,3}|::1?|0\.0\.0\.0")
 
 
 def check_connection(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
@@ -55,7 +52,7 @@ def check_connection(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
             obj=where,
             id="vtrr.W007",
         )
-    if alias := _shared_cache(config, client, _address):
+    if alias := _shared_cache(config, client, comparable_address):
         yield _shared_cache_warning(alias, where)
 
 
@@ -91,15 +88,6 @@ def _shared_cache(
 
 def _database(pool: Any) -> int:
     return int(pool.connection_kwargs.get("db") or 0)
-
-
-def _address(pool: Any) -> object:
-    options = pool.connection_kwargs
-    host = options.get("host", "localhost").lower().rstrip(".")
-    if _LOOPBACK.fullmatch(host) or host == socket.gethostname().lower():
-        host = "localhost"
-    address = options.get("path") or (host, int(options.get("port", 6379)))
-    return getattr(pool, "service_name", address)
 
 
 def _run_id(pool: Any) -> object:
@@ -146,7 +134,7 @@ def check_server(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
         )
         return
     # Host names, Unix sockets and Sentinel can hide that two addresses are the same server.
-    already_reported = _shared_cache(config, connect(config.options, name), _address)
+    already_reported = _shared_cache(config, connect(config.options, name), comparable_address)
     if not already_reported and (alias := _shared_cache(config, node, _run_id)):
         yield _shared_cache_warning(alias, where)
 

@@ -446,6 +446,9 @@ class RedisEngine(BuiltinEngine):
     def memory_use(self) -> float:
         return self.commands.memory_use()
 
+    def memory_advice(self) -> str:
+        return self.commands.shared_broker_advice()
+
     def is_limited(self, partition_key: str) -> bool:
         return inspect.is_limited(self.commands, self.config, partition_key)
 

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import math
+import threading
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from celery.exceptions import CeleryError
@@ -21,6 +25,7 @@ from vtrr_django.contrib.celery.broker import (
     count_triggers,
     logger,
 )
+from vtrr_django.contrib.celery.hangs import BrokerHung, one_timeout, raise_if_hung
 from vtrr_django.contrib.celery.internals import current_app
 from vtrr_django.contrib.celery.pool import get_time_limits
 from vtrr_django.contrib.celery.triggers import redis_triggers
@@ -31,6 +36,9 @@ from vtrr_django.queues.queue import Queue
 
 COUNT_INTERVAL: Final = 1.0
 ERROR_LOG_INTERVAL: Final = 10.0
+
+HUNG_SECONDS: Final = 10.0
+"""How long enqueues leave a broker alone after a timeout, unless it answers again."""
 
 KILL_MARGIN: Final = 5.0
 """For a forced stop, how much longer than ``RECLAIM_INTERVAL`` a process gets to kill itself."""
@@ -53,6 +61,7 @@ class TriggerSender(ABC):
         self._wakeups: dict[int, None] = {}
         self._next_error_log = 0.0
         self._suppressed_errors = 0
+        self._hung_until = 0.0
         self._lock = fork_safe_lock()
 
     @property
@@ -70,26 +79,68 @@ class TriggerSender(ABC):
 
     def dispatch(self, count: int | None) -> int:
         """Send up to ``count`` triggers, or one for each ready job. Return the number sent."""
-        sent = 0
         if self.app.conf.task_always_eager:
             self._apply(self.task(), None)  # This may propagate the job's exception.
             return 1
         try:
-            task = self.task()
-            sent_directly = self._send_directly(task, count)
-            if sent_directly is not None:
-                return sent_directly
-            with acquire_producer(task.app) as producer:
-                capacity = self._capacity(producer, task.app)
-                if count is None:
-                    count = self._queue.engine.waiting() if capacity > 0 else 0
-                for _ in range(min(count, capacity)):
-                    self._apply(task, producer)
-                    sent += 1
-            redis_triggers.prepare(task.app)
+            if count is None:
+                return self._send(self.task(), None)
+            return self._unless_hung(partial(self._send, count=count)) or 0
         except Exception as error:  # noqa: BLE001 - the jobs are already stored
             self._log_error(error)
+            return 0
+
+    def _send(self, task: Any, count: int | None) -> int:
+        if (sent := self._send_directly(task, count)) is not None:
+            return sent
+        with acquire_producer(task.app) as producer:
+            capacity = self._capacity(producer, task.app)
+            if count is None:
+                count = self._queue.engine.waiting() if capacity > 0 else 0
+            for _ in range(sent := max(0, min(count, capacity))):
+                self._apply(task, producer)
+        redis_triggers.prepare(task.app)
         return sent
+
+    def _unless_hung(self, send: Callable[[Any], int]) -> int | None:
+        """Call ``send(task)`` for an enqueue. Return None if the broker hangs, or has just hung.
+
+        Even a view that enqueues in a loop therefore only waits for one timeout.
+        """
+        if time.monotonic() < self._hung_until:
+            return None
+        task = self.task()
+        try:
+            with one_timeout():
+                return send(task)
+        except BrokerHung as error:
+            self._on_hang(task, error)
+            return None
+
+    def _on_hang(self, task: Any, error: BrokerHung) -> None:
+        with self._lock:
+            if (now := time.monotonic()) < self._hung_until:
+                return  # Another thread was waiting too.
+            self._hung_until = now + HUNG_SECONDS
+        logger.warning(
+            "The Celery broker did not answer in time (%s). The jobs of queue %s are saved, and "
+            "their triggers will be sent later.",
+            error,
+            self._queue.name,
+            extra={"queue": self._queue.name},
+        )
+        with suppress(RuntimeError):  # Python is exiting, so the next reclaim sends them.
+            name = f"vtrr-triggers-{self._queue.name}"
+            threading.Thread(target=self._catch_up, args=[task], name=name, daemon=True).start()
+
+    def _catch_up(self, task: Any) -> None:
+        """Send the missing triggers, in case only an idle connection had been dropped."""
+        try:
+            self._send(task, 1)
+            self._hung_until = 0.0
+            self._send(task, self._queue.config.max_concurrency)
+        except Exception as error:  # noqa: BLE001 - the next reclaim sends them
+            self._log_error(error)
 
     def dispatch_waiting(self) -> int:
         """Send triggers for all ready jobs and return the number sent."""
@@ -110,9 +161,19 @@ class TriggerSender(ABC):
             self._wakeups[second] = None
             while len(self._wakeups) > 2 * MAX_WAKE_DELAY:
                 del self._wakeups[next(iter(self._wakeups))]
-        if not self.send_later(max(0.0, second - time.time())):
+        sent = None
+        try:
+            sent = self._unless_hung(partial(self._send_at, second=second))
+        except Exception as error:  # noqa: BLE001 - the job is already stored
+            self._log_error(error)
+        if not sent:
             with self._lock:
                 self._wakeups.pop(second, None)
+
+    def _send_at(self, task: Any, second: int) -> int:
+        with acquire_producer(task.app) as producer:
+            self._apply(task, producer, countdown=max(0.0, second - time.time()))
+        return 1
 
     def send_next(self) -> bool:
         """Send a trigger's successor. Return False if that failed.
@@ -237,6 +298,7 @@ class TriggerSender(ABC):
         try:
             return config.max_concurrency - count_triggers(producer, app, str(config.celery_queue))
         except Exception as error:  # noqa: BLE001 - extra triggers are harmless
+            raise_if_hung(error)
             if self._throttle_errors() is not None:
                 logger.warning(
                     "Could not count the triggers for queue %s in the Celery broker (%s: %s). "

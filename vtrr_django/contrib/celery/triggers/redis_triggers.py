@@ -25,6 +25,7 @@ from vtrr_django.contrib.celery.broker import (
     redis_connection,
     trigger_lists,
 )
+from vtrr_django.contrib.celery.hangs import raise_if_hung
 from vtrr_django.contrib.celery.internals import capture_pushes
 
 T = TypeVar("T")
@@ -151,6 +152,7 @@ def _with_publisher(app: Any, work: Callable[[_Publisher], T]) -> T | None:
         publisher.close()
         if not isinstance(error, Exception):
             raise
+        raise_if_hung(error)
         logger.debug(
             "The direct broker connection failed. Using Celery's producer instead.", exc_info=True
         )
