@@ -11,6 +11,7 @@ import tempfile
 import time
 import traceback
 from concurrent.futures import ProcessPoolExecutor
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -21,6 +22,7 @@ os.environ["VTRR_TEST_DATABASES"] = '{"default": ":memory:"}'
 import tests.races.child  # noqa: F401 - It calls django.setup().
 from tests.chaos.celery_run import CeleryRun
 from tests.chaos.conftest import choose_seed
+from tests.chaos.guide_run import GuideRun
 from tests.chaos.locks_run import LocksRun
 from tests.chaos.network_run import NetworkRun
 from tests.chaos.pooler_run import PoolerRun
@@ -46,6 +48,7 @@ def parse_arguments():
     parser.add_argument("--jobs", type=count, help="minimum jobs to accept")
     parser.add_argument("--kills", type=count, help="workers to kill in each scenario")
     parser.add_argument("--faults", type=count, help="store or broker faults in each scenario")
+    parser.add_argument("--outage", type=count, help="seconds without the database, for guide")
     arguments = parser.parse_args()
     for name in arguments.scenarios:
         if name not in SCENARIOS:
@@ -58,11 +61,14 @@ def parse_arguments():
 def run_scenario(name, arguments, seed):
     """Return the scenario's table row, or None if it didn't finish, and whether it passed."""
     scenario, started = SCENARIOS[name], time.monotonic()
+    if arguments.outage is not None:
+        scenario = replace(scenario, outage_seconds=arguments.outage)
     folder = Path(tempfile.mkdtemp(prefix=f"vtrr-chaos-{name}-"))
     run_class = CeleryRun if scenario.celery else NetworkRun if scenario.network else Run
     run_class = ResumeRun if scenario.resumes else run_class
     run_class = LocksRun if scenario.locks else run_class
     run_class = PoolerRun if scenario.pooled else run_class
+    run_class = GuideRun if scenario.guide else run_class
     try:
         row, problems = run_class(scenario, folder, f"{seed}-{name}").execute(
             jobs=scenario.jobs if arguments.jobs is None else arguments.jobs,

@@ -9,7 +9,7 @@ from tests.chaos import workload
 from tests.chaos.ledger import Ledger
 from tests.chaos.scenarios import QUEUE
 from tests.races.processes import ProcessGroup
-from tests.races.waiting import until
+from tests.races.waiting import WAIT_TIMEOUT, until
 
 JOBS_PER_SECOND = 300
 MAX_LAG = 200
@@ -85,12 +85,12 @@ class Run:
         self.group.check()
         self.ledger.update(self.group.journal.entries())
 
-    def _wait(self, condition, what):
+    def _wait(self, condition, what, seconds=WAIT_TIMEOUT):
         def check():
             self._update()
             return condition()
 
-        return until(check, what)
+        return until(check, what, seconds)
 
     def _wait_for_more(self, count, what):
         self._update()

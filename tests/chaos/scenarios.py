@@ -39,7 +39,8 @@ class Scenario:
     and the faults affect the broker instead of the store. With ``network``, they affect the
     workers' connections, and each kill is a deployment. With ``resumes``, there is one long job.
     With ``pooled``, the network's faults include pauses of a pooler. With ``locks``, the jobs are
-    ordered, and only workers are killed.
+    ordered, and only workers are killed. With ``guide``, the project is the one of the guide "Redis
+    and Celery", and its database is away for ``outage_seconds``.
     """
 
     title: str
@@ -55,6 +56,8 @@ class Scenario:
     pooled: bool = False
     resumes: bool = False
     locks: bool = False
+    guide: bool = False
+    outage_seconds: int = 60
 
     def missing_programs(self):
         return [name for name in self.programs if find_program(name) is None]
@@ -167,3 +170,12 @@ SCENARIOS |= {
     f"locks-{name}": replace(SCENARIOS[name], locks=True, kills=30, jobs=3000)
     for name in ("postgres", "mariadb", "redis")
 }
+SCENARIOS["guide"] = replace(
+    SCENARIOS["celery-postgres"],
+    title="Redis and Celery guide",
+    fault_name="outages",
+    guide=True,
+    faults=1,
+    kills=8,
+    jobs=1000,
+)

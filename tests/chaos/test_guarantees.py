@@ -6,6 +6,8 @@ from tests import launcher, services
 from tests.chaos.scenarios import SCENARIOS
 
 QUICK = ("redis", "resume-sqlite")
+OPTIONS = ("--jobs=600", "--kills=5", "--faults=1")
+GUIDE_OPTIONS = ("--jobs=100", "--kills=4", "--faults=1", "--outage=5")
 
 
 @pytest.mark.extended
@@ -15,7 +17,8 @@ QUICK = ("redis", "resume-sqlite")
 def test_no_accepted_job_is_lost(name):
     for program in SCENARIOS[name].missing_programs():
         services.need_program(program)
-    with launcher.start("-m", "tests.chaos", name, "--jobs=600", "--kills=5", "--faults=1") as run:
+    options = GUIDE_OPTIONS if SCENARIOS[name].guide else OPTIONS
+    with launcher.start("-m", "tests.chaos", name, *options) as run:
         try:
             ended = run.end(seconds=280)
         finally:

@@ -1,0 +1,297 @@
+"""A ``make chaos`` scenario for the setup of the guide "Redis and Celery", with its defaults."""
+
+import itertools
+import os
+import signal
+import time
+from collections import Counter
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+
+from tests.chaos import guide_workload
+from tests.chaos.databases import parent_pids
+from tests.chaos.guide_site import BACKLOG, Site, Uploader, build_project
+from tests.chaos.run import Run
+from tests.own_redis import OwnRedis
+from tests.races.journal import Journal
+from tests.races.waiting import WAIT_TIMEOUT
+
+WORKERS = 2
+RESTART_SECONDS = 5
+JOBS_CONFIG = {"appendonly": "yes", "maxmemory-policy": "noeviction"}
+
+RECOVERY_JOBS = 5
+"""A worker has recovered after this many jobs, which is more than it had running or prefetched."""
+
+HISTORY_INTERVAL = 300
+"""The history is read after this many jobs, because by default it only keeps the last 1,000."""
+
+
+@dataclass
+class Attempt:
+    """One start of a job, in a pool process of a worker."""
+
+    job_id: str
+    pid: int
+    worker: int
+    ended: bool = False
+
+
+class GuideLedger:
+    """What the users, the jobs and cron recorded, and what the database listed."""
+
+    def __init__(self):
+        self.uploads = Counter()
+        self.accepted = {}  # Maps a job's id to its file's name and digest.
+        self.waiting = set()  # The accepted jobs that have never started.
+        self.attempts = []
+        self.retries = {}  # Maps each job that has started to the retries that it has used.
+        self.ended = set()
+        self.ended_by_worker = Counter()
+        self.completed = set()
+        self.failed = {}
+        self.cron_runs = Counter()
+        self._last_attempts = {}
+        self._is_outage = self._cron_met_outage = False
+        self._problems = []
+        self._position = 0
+
+    def update(self, entries):
+        for entry in entries[self._position :]:
+            self._update_jobs(entry)
+            self._update_faults(entry)
+        self._position = len(entries)
+
+    def _update_jobs(self, entry):
+        match entry.what, *entry.words:
+            case "accepted", jobs, _:
+                self.uploads["accepted"] += 1
+                self.accepted |= jobs
+                self.waiting |= jobs.keys() - self.retries.keys()
+            case "refused", _, _:
+                self.uploads["refused"] += 1
+            case "started", job_id, retries, worker, _:
+                self.attempts.append(Attempt(job_id, entry.pid, worker))
+                self._last_attempts[entry.pid] = self.attempts[-1]
+                self.retries[job_id] = retries
+                self.waiting.discard(job_id)
+            case "ended", job_id:
+                attempt = self._last_attempts[entry.pid]
+                attempt.ended = True
+                self.ended.add(job_id)
+                self.ended_by_worker[attempt.worker] += 1
+            case "history", completed, failed:
+                self.completed.update(completed)
+                self.failed |= failed
+
+    def _update_faults(self, entry):
+        match entry.what, *entry.words:
+            case "fault", name, _ if not self.waiting:
+                self._problems.append(f"There was no backlog for this fault: {name}.")
+            case "outage began", _:
+                self._is_outage = self._cron_met_outage = True
+            case "outage ended", _:
+                self._is_outage = False
+            case "cron began", _:
+                self._cron_met_outage = self._is_outage
+            case "cron ended", status, output:
+                self.cron_runs["failed" if status else "succeeded"] += 1
+                if status and not self._cron_met_outage:
+                    self._problems.append(f"Cron's command failed without an outage. {output}")
+
+    def evaluate(self, rows, left):
+        """Return the columns of the results table and a list of problems."""
+        problems = [*self._problems]
+        if left:
+            problems.append(f"Jobs left in the queue: {left}.")
+        lost = 0
+        for job_id, (name, digest) in self.accepted.items():
+            if job_id in self.failed:
+                continue
+            evidence = {
+                "the journal": job_id in self.ended,
+                "the task's rows": rows.get(name) == digest,
+                "the history": job_id in self.completed,
+            }
+            if missing := [place for place, is_there in evidence.items() if not is_there]:
+                lost += 1
+                problems.append(f"Job {job_id} is missing from {' and '.join(missing)}.")
+        problems += [f"Job {job_id} failed. {reason}" for job_id, reason in self.failed.items()]
+
+        starts = Counter(attempt.job_id for attempt in self.attempts)
+        retries = self.retries.values()
+        uploads, cron = self.uploads, self.cron_runs
+        columns = {
+            "Cron runs, succeeded / failed": f"{cron['succeeded']} / {cron['failed']}",
+            "Uploads, accepted / refused": f"{uploads['accepted']:,} / {uploads['refused']:,}",
+            "Accepted jobs": f"{len(self.accepted):,}",
+            "Lost": f"{lost:,}",
+            "Failed": f"{len(self.failed):,}",
+            "Ran more than once": f"{sum(count > 1 for count in starts.values()):,}",
+            "Retries, total / most of one job": f"{sum(retries):,} / {max(retries, default=0)}",
+        }
+        return columns, problems
+
+
+class GuideRun(Run):
+    """``faults`` counts rounds of the outages, and ``kills`` counts the workers' faults."""
+
+    def execute(self, *, jobs, kills, faults):
+        outages = [self._stop_database, self._restart_redis, self._restart_broker]
+        worker_faults = [
+            self._kill_pool_process,
+            self._kill_worker,
+            self._deploy_with_warm_shutdown,
+            self._deploy_with_cold_shutdown,
+        ]
+        steps = [*outages * faults, *itertools.islice(itertools.cycle(worker_faults), kills)]
+
+        self.ledger, self.deployments = GuideLedger(), 0
+        with ExitStack() as stack:
+            self._start_site(stack)
+            for step in steps:
+                self._wait(lambda: len(self.ledger.waiting) >= BACKLOG / 2, "a backlog")
+                step()
+                self._wait_for_every_worker()
+                self._wait_for_more(lambda: self.ledger.uploads["accepted"], "an accepted upload")
+                self._call(guide_workload.export_history)
+            while (accepted := len(self.ledger.accepted)) < jobs:
+                self._wait_for_jobs(min(jobs, accepted + HISTORY_INTERVAL))
+                self._call(guide_workload.export_history)
+            self.uploader.close()
+            self._call(guide_workload.export_when_empty, seconds=float("inf"))
+            [(rows, left)] = self.journal.said("exported")
+        columns, problems = self.ledger.evaluate(rows, left)
+        row = {
+            "Setup": self.scenario.title,
+            "Outages": f"{self.faults}",
+            "Kills / deployments": f"{self.kills} / {self.deployments}",
+        }
+        return row | columns, problems
+
+    def _start_site(self, stack):
+        self.store = stack.enter_context(self.scenario.setup(self.folder))
+        self.redis = stack.enter_context(closing(OwnRedis(JOBS_CONFIG)))
+        self.broker = stack.enter_context(closing(OwnRedis()))
+        self.journal = stack.enter_context(closing(Journal(self.folder / "journal")))
+        project = build_project(self.folder, self.store.database, self.redis, self.broker)
+        self.site = stack.enter_context(closing(Site(project, self.journal)))
+        ended = self.site.start_function(guide_workload.create_users).end()
+        assert ended.status == 0, ended.err
+        self.web_server, url = self.site.start_web_server()
+        for _ in range(WORKERS):
+            self._start_worker()
+        uploader = Uploader(url, self.journal, lambda: len(self.ledger.waiting), self.seed)
+        self.uploader = stack.enter_context(closing(uploader))
+        self._wait_for_every_worker()
+
+    def _start_worker(self):
+        worker = self.site.start_worker()
+        self._workers[worker.pid] = worker
+
+    def _update(self):
+        """Every wait calls this, so it also keeps cron running."""
+        self.uploader.check()
+        for process in (self.web_server, *self._workers.values()):
+            assert process.running, f"A process exited by itself. {process.err[-3000:]}"
+        self.site.tick_cron()
+        self.ledger.update(self.journal.entries())
+
+    def _call(self, function, seconds=WAIT_TIMEOUT):
+        process = self.site.start_function(function)
+        self._wait(lambda: not process.running, function.__name__, seconds)
+        assert process.exitcode == 0, process.err
+        self._update()
+
+    def _sleep(self, seconds):
+        end = time.monotonic() + seconds
+        self._wait(lambda: time.monotonic() >= end, "the outage to end", float("inf"))
+
+    def _wait_for_every_worker(self):
+        self._update()
+        ended, before = self.ledger.ended_by_worker, self.ledger.ended_by_worker.copy()
+        self._wait(
+            lambda: all(ended[pid] >= before[pid] + RECOVERY_JOBS for pid in self._workers),
+            "every worker to run jobs",
+        )
+
+    def _begin_fault(self, name):
+        """Wait until a job starts, record the fault, and return that job's attempt."""
+        self._wait_for_more(lambda: len(self.ledger.attempts), "a job to start")
+        self.journal.say("fault", name, time.time())
+        return self.ledger.attempts[-1]
+
+    @contextmanager
+    def _outage(self, name):
+        self._begin_fault(name)
+        self.journal.say("outage began", time.time())
+        yield
+        self.journal.say("outage ended", time.time())
+        self.faults += 1
+
+    def _stop_database(self):
+        with self._outage("database outage"):
+            self.store.disrupt(lambda: self._sleep(self.scenario.outage_seconds))
+
+    def _restart_redis(self):
+        with self._outage("Redis restart"):
+            # With the guide's settings, a crash could lose a second of writes.
+            self.redis.stop()
+            self._wait_for_more(lambda: self.ledger.uploads["refused"], "a refused upload")
+            self._sleep(RESTART_SECONDS)
+            self.redis.start()
+
+    def _restart_broker(self):
+        with ExitStack() as stack:
+            with self._outage("broker restart"):
+                self.broker.kill()
+                self._wait_for_more(self.ledger.uploads.total, "an upload")
+                self._sleep(RESTART_SECONDS)
+                # Pause the uploads, whose new triggers would hide the loss of the old ones.
+                stack.enter_context(self.uploader.lock)
+                self.broker.start()
+            self._wait_for_every_worker()
+
+    def _interrupt_job(self, name, interrupt):
+        """Call ``interrupt(attempt)`` for new attempts, until one of them doesn't end."""
+        for _ in range(10):
+            attempt = self._begin_fault(name)
+            interrupt(attempt)
+            self._wait(lambda: attempt.pid not in parent_pids(), "the pool process to exit")
+            self._update()
+            if not attempt.ended:
+                return
+        raise AssertionError(f"This fault never interrupted a job: {name}.")
+
+    def _replace_worker(self, pid, signal_number):
+        worker = self._workers.pop(pid)
+        try:
+            if signal_number != signal.SIGKILL:
+                worker.signal(signal_number)
+                self._wait(lambda: not worker.running, "the worker to shut down")
+        finally:
+            self.site.stop_worker(worker)
+        self._start_worker()
+
+    def _kill_pool_process(self):
+        self._interrupt_job("killed process", lambda attempt: os.kill(attempt.pid, signal.SIGKILL))
+        self.kills += 1
+
+    def _kill_worker(self):
+        self._interrupt_job(
+            "killed worker", lambda attempt: self._replace_worker(attempt.worker, signal.SIGKILL)
+        )
+        self.kills += 1
+
+    def _deploy_with_warm_shutdown(self):
+        attempt = self._begin_fault("warm shutdown")
+        self._replace_worker(attempt.worker, signal.SIGTERM)
+        self._update()
+        assert attempt.ended, f"A warm shutdown interrupted job {attempt.job_id}."
+        self.deployments += 1
+
+    def _deploy_with_cold_shutdown(self):
+        self._interrupt_job(
+            "cold shutdown", lambda attempt: self._replace_worker(attempt.worker, signal.SIGQUIT)
+        )
+        self.deployments += 1

@@ -1,0 +1,203 @@
+"""Build the project of the guide "Redis and Celery", and run its processes and its users."""
+
+import hashlib
+import itertools
+import os
+import random
+import re
+import signal
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+
+from tests.chaos.guide_workload import PASSWORD, USERS
+from tests.docs.pages import blocks
+from tests.docs.project import add_files, python, shell, start
+from tests.races.waiting import WAIT_TIMEOUT
+
+GUIDE = "guides/redis-and-celery"
+CRON_SECONDS = 60
+BACKLOG = 100
+
+MODEL = """
+class Document(models.Model):
+    name = models.CharField(max_length=100, primary_key=True)
+    digest = models.CharField(max_length=64)
+"""
+TUTORIAL_TASK_BODY = 'print(f"Processing {filename} for {current_tenant()}")'
+TASK_BODY = "from tests.chaos.guide_workload import process_file\n    process_file(filename)"
+
+
+def build_project(folder, database, jobs_redis, broker):
+    """Follow the tutorial and the guide. Only the addresses and the task's body differ."""
+    _install, create, *_ = blocks("tutorial/first-project", "console")
+    shell(folder, create)
+    project = folder / "mysite"
+    add_files(project, "tutorial/first-project")
+    add_files(project, "tutorial/views-and-admin")
+    add_files(project, GUIDE, without="django_celery_beat")
+    (project / ".venv").symlink_to(sys.prefix)
+
+    settings = project / "mysite/settings.py"
+    _replace(settings, "redis://127.0.0.1:6379/3", jobs_redis.url(3))
+    _replace(settings, "redis://127.0.0.1:6379/0", broker.url(0))
+    assert ":6379/" not in settings.read_text(), "The guide has a new Redis address."
+    _append(settings, f'DATABASES["default"] = {database!r}\n')
+    _replace(project / "uploads/tasks.py", TUTORIAL_TASK_BODY, TASK_BODY)
+    _append(project / "uploads/models.py", MODEL)
+    # Otherwise, gunicorn creates a socket in the home folder.
+    _append(project / "gunicorn.conf.py", "control_socket_disable = True\n")
+
+    python(project, "manage.py", "makemigrations", "uploads")
+    python(project, "manage.py", "migrate")
+    return project
+
+
+def _replace(path, old, new):
+    text = path.read_text()
+    assert old in text, f"The manual no longer puts {old} in {path.name}."
+    path.write_text(text.replace(old, new))
+
+
+def _append(path, code):
+    with path.open("a") as file:
+        file.write(code)
+
+
+class Site:
+    """The project's processes. Closing it kills them, and saves their output in ``logs``."""
+
+    def __init__(self, project, journal):
+        self._project = project
+        self._journal = journal
+        self._logs = project.parent / "logs"
+        self._logs.mkdir()
+        self._stack = ExitStack()
+        self._worker_numbers = itertools.count(1)
+        self._cron = None
+        self._cron_due_at = time.monotonic()
+
+    def close(self):
+        self._stack.close()
+
+    def _start(self, name, *arguments):
+        process = start(self._project, *arguments, fresh=True)
+        self._stack.callback(self._save_log, name, process)
+        return self._stack.enter_context(process)
+
+    def _save_log(self, name, process):
+        (self._logs / f"{name}-{process.pid}.log").write_text(process.out + process.err)
+
+    def start_web_server(self):
+        """Return gunicorn's process and its URL."""
+        options = ("--bind", "127.0.0.1:0", "--workers", "2")
+        server = self._start("gunicorn", "-m", "gunicorn", *options, "mysite.wsgi")
+        server.wait_for("Booting worker")
+        return server, re.search(r"Listening at: (\S+)", server.err)[1]
+
+    def start_worker(self):
+        """Start the command of the guide's systemd service."""
+        [unit] = [one for one in blocks(GUIDE, "ini") if "mysite-celery.service" in one]
+        command = re.search(r"ExecStart=/srv/mysite/.venv/bin/(.*)", unit)[1].split()
+        name = f"worker-{next(self._worker_numbers)}"
+        return self._start(name, "-m", *command, "--hostname", f"{name}@chaos", "-l", "INFO")
+
+    @staticmethod
+    def stop_worker(worker):
+        """SIGKILL whatever is left of a worker, as systemd does when its main process exits."""
+        worker.kill()
+        with suppress(ProcessLookupError):  # No process was left.
+            os.killpg(worker.pid, signal.SIGKILL)
+
+    def start_function(self, function):
+        """Call a function of ``guide_workload`` in the project's shell."""
+        code = f"import {function.__module__} as workload; workload.{function.__name__}()"
+        return self._start(function.__name__, "manage.py", "shell", "-v0", "-c", code)
+
+    def tick_cron(self):
+        """Record the end of the crontab's command, and start it again once a minute."""
+        if self._cron and not self._cron.running:
+            self._journal.say("cron ended", self._cron.exitcode, self._cron.out + self._cron.err)
+            self._cron = None
+        if not self._cron and time.monotonic() >= self._cron_due_at:
+            [line] = blocks(GUIDE, "text")
+            command = line.split(maxsplit=5)[-1].replace("/srv/mysite", str(self._project))
+            self._journal.say("cron began", time.time())
+            self._cron = self._start("cron", os.execv, "/bin/sh", ["sh", "-c", command])
+            self._cron_due_at += CRON_SECONDS
+
+
+class Uploader:
+    """A thread in which logged-in users upload files. It pauses while ``lock`` is held.
+
+    They send many files while ``backlog()`` is short. Otherwise they send single files, more slowly
+    than the workers run them, so that uploads meet every outage.
+    """
+
+    def __init__(self, url, journal, backlog, seed):
+        self.lock = threading.Lock()
+        self._url = url
+        self._journal = journal
+        self._backlog = backlog
+        self._rng = random.Random(seed)
+        self._file_numbers = itertools.count()
+        self._stopped = threading.Event()
+        self._executor = ThreadPoolExecutor(1)
+        self._future = self._executor.submit(self._run)
+
+    def check(self):
+        """Raise the thread's exception, if it has failed."""
+        if self._future.done():
+            self._future.result()
+
+    def close(self):
+        self._stopped.set()
+        self._executor.shutdown()
+        self.check()
+
+    def _run(self):
+        import httpx
+
+        with ExitStack() as stack:
+            clients = []
+            for user in USERS:
+                client = httpx.Client(base_url=self._url, timeout=WAIT_TIMEOUT, trust_env=False)
+                clients.append(stack.enter_context(client))
+                _log_in(client, user)
+            while not self._stopped.wait(0.5):
+                count = self._rng.randint(5, 30) if self._backlog() < BACKLOG else 1
+                with self.lock:
+                    self._upload(self._rng.choice(clients), count)
+
+    def _upload(self, client, count):
+        import httpx
+
+        contents = {
+            f"{next(self._file_numbers)}.pdf": b"%PDF" + self._rng.randbytes(2000)
+            for _ in range(count)
+        }
+        files = [("files", (name, content)) for name, content in contents.items()]
+        try:
+            response = client.post("/upload/", files=files)
+        except httpx.TransportError as error:
+            self._journal.say("refused", repr(error), time.time())
+            return
+        if response.status_code != 200:
+            self._journal.say("refused", response.status_code, time.time())
+            return
+        jobs = {
+            job_id: [name, hashlib.sha256(contents[name]).hexdigest()]
+            for job_id, name in zip(response.json()["jobs"], contents, strict=True)
+        }
+        self._journal.say("accepted", jobs, time.time())
+
+
+def _log_in(client, user):
+    client.get("/admin/login/").raise_for_status()
+    form = {"username": user, "password": PASSWORD}
+    headers = {"X-CSRFToken": client.cookies["csrftoken"]}
+    response = client.post("/admin/login/", data=form, headers=headers)
+    assert response.status_code == 302, response.text
+    client.headers["X-CSRFToken"] = client.cookies["csrftoken"]  # Logging in changes the token.

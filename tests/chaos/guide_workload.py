@@ -1,0 +1,73 @@
+"""The code that the ``guide`` scenario runs inside the manual's project."""
+
+import hashlib
+import os
+import time
+from contextlib import closing
+
+from django.apps import apps
+from django.conf import settings
+from django.contrib.auth import get_user_model
+from django.core.files.storage import default_storage
+
+from tests.races.journal import Journal
+from vtrr_django import current_job, get_queue
+from vtrr_django.models import CompletedJob, FailedJob
+
+USERS = ("ann", "bob", "cat", "dan", "eve")
+PASSWORD = "chaos"
+JOB_SECONDS = 0.5
+
+STALLED_SECONDS = 120
+"""This is longer than the default lease and reclaim interval, which a killed job waits for."""
+
+
+def record(what, *words):
+    with closing(Journal(settings.BASE_DIR.parent / "journal")) as journal:
+        journal.say(what, *words)
+
+
+def process_file(filename):
+    """Read an uploaded file and save its digest. This is the body of the guide's task."""
+    job = current_job()
+    record("started", job.id, job.delivery_count, os.getppid(), time.time())
+    try:
+        with default_storage.open(filename) as file:
+            digest = hashlib.sha256(file.read()).hexdigest()
+        time.sleep(JOB_SECONDS)
+        documents = apps.get_model("uploads.Document").objects
+        documents.update_or_create(name=filename, defaults={"digest": digest})
+    except BaseException as error:
+        record("raised", job.id, repr(error))
+        raise
+    record("ended", job.id)
+
+
+def create_users():
+    for name in USERS:
+        # The tutorial uses the admin's login page, which only admits staff.
+        get_user_model().objects.create_user(name, password=PASSWORD, is_staff=True)
+
+
+def export_history():
+    completed = [*CompletedJob.objects.values_list("id", flat=True)]
+    record("history", completed, dict(FailedJob.objects.values_list("id", "reason")))
+
+
+def export_when_empty():
+    """Record the results once the queue is empty or has stopped shrinking."""
+    queue = get_queue("default")
+    smallest = deadline = float("inf")
+    while True:
+        depth = queue.depth()
+        left = depth.ready + depth.scheduled + depth.leased
+        if left < smallest:
+            smallest, deadline = left, time.monotonic() + STALLED_SECONDS
+        if not left or time.monotonic() > deadline:
+            break
+        time.sleep(0.5)
+    while queue.archive():
+        pass
+    export_history()
+    documents = apps.get_model("uploads.Document").objects
+    record("exported", dict(documents.values_list("name", "digest")), left)
