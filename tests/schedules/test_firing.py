@@ -193,6 +193,7 @@ def test_health_warns_until_a_worker_has_fired_an_overdue_schedule(make_queue):
     assert health(queue) == ("ok", 0, 0)
     past = schedule.now() - timedelta(minutes=5)
     schedule.rows.update(handled_until=past, active_since=past)
+    queue.measure("a worker that cannot fire it")
     assert health(queue) == ("warning", 0, 1)
     tick(queue)
     assert health(queue) == ("ok", 0, 0)

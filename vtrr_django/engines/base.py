@@ -34,7 +34,7 @@ from vtrr_django.domain.job.locks import Place
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus, unfinished_status
-from vtrr_django.domain.job.stores import Inventory
+from vtrr_django.domain.job.stores import Census, Inventory
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
@@ -75,6 +75,9 @@ class Engine(ABC):
 
     store_id: str | None = None
     """Names the store in the rows of batches, locks and steps. Setting it needs ``inventory()``."""
+
+    can_lose_jobs: bool = False
+    """Whether the store can be emptied while the database is not, and has a :meth:`census`."""
 
     counts_together: bool = False
     """Whether :meth:`depths`, :meth:`dues` and :meth:`each_job` query many queues at once."""
@@ -587,6 +590,10 @@ class Engine(ABC):
     def inventory(self) -> Inventory:
         """Return the job counts, and the settings that operators have made in this store."""
         self._unsupported("an inventory")
+
+    def census(self, *, remember: bool) -> Census:
+        """Count the jobs and check for a loss. With ``remember``, the caller saves a change."""
+        self._unsupported("a census")
 
     def store_aliases(self) -> set[str]:
         """Return each :attr:`store_id` under which processes have reached this store."""

@@ -11,6 +11,7 @@ from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.beat import beat_finding
 from vtrr_django.health.locks import locks_finding
+from vtrr_django.health.losses import losses_finding
 from vtrr_django.health.orphans import orphans_finding
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.rates import rate_finding
@@ -90,6 +91,7 @@ def _run_checks(
             yield reclaim_finding(probe, depth, totals)
             yield tenants_finding(probe, depth, totals)
             yield orphans_finding(probe)
+            yield losses_finding(probe)
         yield _outbox(probe, depth)
     if totals is not None and not probe.queue.holds_for:
         yield beat_finding(probe, totals)

@@ -24,7 +24,7 @@ from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import depths, dues, store_key
 from vtrr_django.reports.activity import QueueActivity, load_activity
-from vtrr_django.stats.reader import SeenWorker, Totals, busy_workers, is_active
+from vtrr_django.stats.reader import SeenWorker, Totals, active_workers, busy_workers
 from vtrr_django.stats.unblocking import startable_seconds
 
 T = TypeVar("T")
@@ -183,6 +183,7 @@ class Probe:
         self.store_key = store_key(queue.config)
         self.error = self.history_error = ""
         self.activity: QueueActivity | None = None
+        self.unserved_schedules: list[str] | None = None
 
     def query_store(self, query: Callable[[], T], operation: str) -> T | None:
         """Run a query against the job store."""
@@ -255,7 +256,7 @@ class Probe:
         if self.totals is None:
             return []
         workers = self.query_database(self.queue.figures.workers, "listing workers") or []
-        return [worker for worker in workers if is_active(worker, self.totals.now)]
+        return active_workers(workers, self.totals.now)
 
     @property
     def worker_count(self) -> int | None:

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.reclaim import overdue_after
-from vtrr_django.health.report import Finding, finding
+from vtrr_django.health.report import Finding, Status, finding
+from vtrr_django.queues.explain.queue_reasons import how_to_start_worker
 from vtrr_django.queues.queue import Queue
 from vtrr_django.schedules.schedule import Schedule, schedule_rows
 from vtrr_django.tasks.discovery import load_tasks
@@ -20,11 +21,15 @@ if TYPE_CHECKING:
 
 @dataclass
 class ScheduleStatus:
-    """``state`` is "active", "paused", "failed", "overdue", or "no_workers" if none has seen it."""
+    """``state`` is "active", "paused", "failed", "overdue", or "no_workers" if none has seen it.
+
+    ``is_missed`` is whether it is overdue and not paused, even if its last run has failed.
+    """
 
     schedule: Schedule
     row: ScheduleState
     state: str
+    is_missed: bool = False
 
 
 def schedule_statuses(queue: Queue, now: datetime) -> list[ScheduleStatus]:
@@ -40,16 +45,34 @@ def schedule_statuses(queue: Queue, now: datetime) -> list[ScheduleStatus]:
     statuses = []
     for name, schedule in sorted(queue.schedules.items()):
         row = rows.get(name) or schedule.new_row(now)
+        is_late = (now - (schedule.next_work(row) or now)).total_seconds() > limit
         if name not in rows:
             state = "no_workers"
         elif row.error_class and (row.active_since or schedule.next_work(row)):
             state = "failed"
-        elif (now - (schedule.next_work(row) or now)).total_seconds() > limit:
+        elif is_late:
             state = "overdue"
         else:
             state = "active" if row.active_since else "paused"
-        statuses.append(ScheduleStatus(schedule, row, state))
+        statuses.append(ScheduleStatus(schedule, row, state, is_late and bool(row.active_since)))
     return statuses
+
+
+def unserved_schedules(probe: Probe) -> list[str]:
+    """Return the names of the schedules that are overdue because the queue has no worker."""
+    if probe.unserved_schedules is None:
+        statuses = None
+        if probe.worker_count == 0 and (figures := probe.activity or probe.totals):
+            query = partial(schedule_statuses, probe.queue, figures.now)
+            statuses = probe.query_database(query, "reading schedules")
+        probe.unserved_schedules = _unserved(probe, statuses or [])
+    return probe.unserved_schedules
+
+
+def _unserved(probe: Probe, statuses: list[ScheduleStatus]) -> list[str]:
+    missed = [one.schedule.name for one in statuses if one.is_missed]
+    needs_worker = missed and probe.stats is not None and not probe.stats.paused
+    return missed if needs_worker and probe.worker_count == 0 else []
 
 
 def schedules_finding(probe: Probe, now: datetime) -> Finding | None:
@@ -60,14 +83,21 @@ def schedules_finding(probe: Probe, now: datetime) -> Finding | None:
     failed = [one.schedule.name for one in statuses if one.state == "failed"]
     late = [one.schedule.name for one in statuses if one.state in ("overdue", "no_workers")]
     problems = [f"Failed: {', '.join(failed)}. See the admin or the log."] if failed else []
-    if late:
+    status: Status = "warning" if failed or late else "ok"
+    if unserved := _unserved(probe, statuses):
+        status = "critical"
+        problems.append(
+            f"Overdue without an active worker: {', '.join(unserved)}. "
+            + how_to_start_worker(probe.queue)
+        )
+    elif late:
         problems.append(
             f"Overdue or not started: {', '.join(late)}. Check that a worker or vtrr_reclaim is "
             "running, and that tenants functions return."
         )
     return finding(
         "schedules",
-        "warning" if problems else "ok",
+        status,
         " ".join([f"Schedules: {len(statuses):,}.", *(problems or ["None is overdue."])]),
         schedules=len(statuses),
         failed=len(failed),

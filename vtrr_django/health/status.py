@@ -13,6 +13,7 @@ from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.domain.values import pluralize
 from vtrr_django.health.probe import Probe, has_waiting_jobs
+from vtrr_django.health.schedules import unserved_schedules
 from vtrr_django.health.workers import (
     STALL_SECONDS,
     idle_seconds,
@@ -56,7 +57,7 @@ def queue_state(probe: Probe) -> str:
         return "unavailable"
     if stats.paused:
         return "paused"
-    if probe.worker_count == 0 and _needs_worker(probe, stats, due):
+    if probe.worker_count == 0 and (_needs_worker(probe, stats, due) or unserved_schedules(probe)):
         return "no_workers"
     if due.rate_limited:
         return "rate_limited"
@@ -109,6 +110,9 @@ def state_summary(probe: Probe) -> str:
     if state == "paused":
         return "Running jobs will finish. No new jobs will start."
     if state == "no_workers" and stats is not None:
+        if not _needs_worker(probe, probe.limits or stats, due):
+            schedules = pluralize(len(unserved_schedules(probe)), "overdue schedule")
+            return f"No active workers for {schedules}."
         jobs = _unserved_jobs(probe, probe.limits or stats, due) + stats.scheduled
         return f"No active workers for {pluralize(jobs, 'job')}."
     if stats is not None and (end := stats.throttled_until):
@@ -172,18 +176,24 @@ def queue_notes(probe: Probe) -> list[str]:
 def _no_worker_notes(
     probe: Probe, stats: QueueStats, activity: QueueActivity, due: Due
 ) -> list[str]:
-    queue, jobs = probe.queue, _unserved_jobs(probe, stats, due) + stats.scheduled
-    if not jobs:
-        return []
+    queue, count = probe.queue, _unserved_jobs(probe, stats, due) + stats.scheduled
     if _needs_worker(probe, stats, due):
-        need = ngettext("%(count)s job needs a worker.", "%(count)s jobs need a worker.", jobs)
-    else:
+        need = ngettext("%(count)s job needs a worker.", "%(count)s jobs need a worker.", count)
+    elif schedules := unserved_schedules(probe):
+        need = ngettext(
+            "%(count)s overdue schedule needs a worker.",
+            "%(count)s overdue schedules need a worker.",
+            count := len(schedules),
+        )
+    elif count:
         need = ngettext(
             "%(count)s scheduled job will need a worker.",
             "%(count)s scheduled jobs will need a worker.",
-            jobs,
+            count,
         )
-    note = need % {"count": f"{jobs:,}"}
+    else:
+        return []
+    note = need % {"count": f"{count:,}"}
     if activity.worker_seen_at is None:
         seen = gettext("No worker was seen in the last day.")
     else:

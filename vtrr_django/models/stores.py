@@ -22,6 +22,12 @@ class StoreSighting(models.Model):
     aliases = models.JSONField(help_text="All known addresses of the same store.")
     inventory = models.JSONField(null=True, help_text="Null until maintenance has run there.")
     seen_at = InstantField()
+    # engines.shared.losses has the rules for these.
+    jobs = models.BigIntegerField(null=True)
+    counted_at = InstantField(null=True)
+    lost_jobs = models.BigIntegerField(null=True)
+    lost_after = InstantField(null=True)
+    lost_at = InstantField(null=True)
 
     class Meta:
         default_permissions = ()

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
 
-from django.db.models import Count, Max, Q
+from django.db.models import Case, Max, When
 
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
+from vtrr_django.execution.worker_id import place_of
 from vtrr_django.models import CompletedJob, FailedJob, QueueSample, QueueTotals, WorkerSighting
 from vtrr_django.stats.reader import ALIVE, HOUR, Minute
 from vtrr_django.stats.writer import MINUTE, floor
@@ -85,12 +87,19 @@ def load_activity(store: Store, names: Sequence[str], completed: bool) -> dict[s
             done, failed = counts.get((name, at), (0, 0))
             activity.minutes.append(Minute(at=at, completed=done, failed=failed))
 
+    # Inactive workers are grouped under NULL, so that one query also finds the last of those.
     workers = (
         WorkerSighting.objects.using(store.alias)
         .filter(queue__in=names)
-        .values_list("queue")
-        .annotate(active=Count("pk", filter=Q(seen_at__gte=now - ALIVE)), last=Max("seen_at"))
+        .annotate(active_id=Case(When(seen_at__gte=now - ALIVE, then="worker_id")))
+        .values_list("queue", "active_id")
+        .annotate(last=Max("seen_at"))
     )
-    for name, active, seen_at in store.with_retries(lambda: list(workers)):
-        result[name].workers, result[name].worker_seen_at = active, seen_at
+    places = defaultdict[str, set[object]](set)
+    for name, worker_id, seen_at in store.with_retries(lambda: list(workers)):
+        activity = result[name]
+        activity.worker_seen_at = max(seen_at, activity.worker_seen_at or seen_at)
+        if worker_id is not None:
+            places[name].add(place_of(worker_id))
+            activity.workers = len(places[name])
     return result

@@ -18,6 +18,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.statistics.estimates import Finishes
 from vtrr_django.domain.statistics.histogram import Histogram
+from vtrr_django.execution.worker_id import place_of
 from vtrr_django.models import (
     FailedAttempt,
     PartitionSample,
@@ -241,6 +242,15 @@ class StatisticsReader:
 def is_active(worker: SeenWorker, now: datetime) -> bool:
     """Return whether a worker was seen in the last minute."""
     return now - worker.seen_at <= ALIVE
+
+
+def active_workers(workers: Sequence[SeenWorker], now: datetime) -> list[SeenWorker]:
+    """Return the active ones of ``StatisticsReader.workers()``, except replaced processes."""
+    newest: dict[object, SeenWorker] = {}
+    for worker in workers:
+        if is_active(worker, now):
+            newest.setdefault(place_of(worker.worker_id), worker)
+    return list(newest.values())
 
 
 def busy_workers(store: Store, queues: Sequence[str], since: datetime) -> set[str]:

@@ -44,6 +44,7 @@ class Assignment:
         may_taint: The parent accepts "tainted", which reports that a job's call was interrupted.
         max_jobs: What is left of ``--max-jobs``, if the process replaces a tainted one.
         exclusive: ``job`` waits until the worker's other jobs have ended.
+        place: A text that only the processes which replace each other share, for their ids.
     """
 
     prefix: str
@@ -59,6 +60,7 @@ class Assignment:
     may_taint: bool = False
     max_jobs: int | None = None
     exclusive: bool = False
+    place: str = ""
 
 
 class Channel:

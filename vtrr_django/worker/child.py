@@ -30,6 +30,7 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.threads import StoreThread
 from vtrr_django.execution.time_limits import Watchdog
+from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.execution.wakeups import has_interrupted_call
 from vtrr_django.worker.celery_bases import log_skipped_bases
 from vtrr_django.worker.channel import Assignment, Channel, Death
@@ -103,6 +104,7 @@ class ParentLink:
         if assignment.first:
             log_skipped_bases(worker.sources)
         worker.max_jobs = assignment.max_jobs or worker.max_jobs
+        worker.worker_id = worker.worker_id or new_worker_id(assignment.place)
         if assignment.job is not None:
             job, worker.worker_id = pickle.loads(assignment.job)  # noqa: S301 - from a sibling
             worker.sources = (recovery.adopt(job, self.prefix),)

@@ -186,7 +186,10 @@ class Parent:
             place.start_at, place.started_at = math.inf, time.monotonic()
             place.overlaps = len(self._places) == 1 and bool(self._processes)
             place.process = self._start(
-                number=place.number, first=not self._loaded, max_jobs=place.jobs_left
+                number=place.number,
+                first=not self._loaded,
+                max_jobs=place.jobs_left,
+                place=place.id,
             )
             place.jobs_left = None
             if place.process is None:

@@ -6,8 +6,9 @@ import contextlib
 import math
 import os
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from vtrr_django.domain.leasing.request import new_prefix
 from vtrr_django.worker.heartbeat_file import refresh
 from vtrr_django.worker.watched import WatchedProcess
 
@@ -38,6 +39,7 @@ class Place:
     crashes: int = 0
     overlaps: bool = False
     jobs_left: int | None = None
+    id: str = field(default_factory=new_prefix)
 
     @property
     def is_young(self) -> bool:

@@ -33,8 +33,9 @@ from vtrr_django.health.status import infer_due, stall_notes
 from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.reports.activity import count_history
+from vtrr_django.reports.losses import loss_warnings
 from vtrr_django.stats.counts import TenantCounts
-from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader, is_active
+from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader, active_workers
 
 MAX_WORKERS: Final = 50
 MAX_PAUSED_NAMES: Final = 3
@@ -86,6 +87,8 @@ class QueueDetailView(QueueView):
         if paused and stats and not (stats.paused or is_blocked):
             context["notes"].append(self._paused_note(paused, named))
         context["notes"] += stalls
+        if not (probe.error or probe.history_error):
+            context["notes"][:0] = loss_warnings([self.queue])
         starts = {key: tenant.leases for key, tenant in self.last_hour.items()}
         if stats and activity and jobs_without_tenant(self.tenants, starts):
             context["notes"].append(gettext(NO_TENANTS))
@@ -106,7 +109,10 @@ class QueueDetailView(QueueView):
             "schedules": self.schedules,
             "max_tenants": number(MAX_TENANTS) if self.truncated else "",
             "workers": activity
-            and [self._worker_row(w, activity.now) for w in self.workers[:MAX_WORKERS]],
+            and [
+                self._worker_row(one, activity.now, is_active=one in probe.workers)
+                for one in self.workers[:MAX_WORKERS]
+            ],
             "more_workers": max(0, len(self.workers) - MAX_WORKERS),
         }
         return self.render("queue.html", context)
@@ -143,7 +149,7 @@ class QueueDetailView(QueueView):
                 self.minutes, probe.stats.ready, probe.waiting
             )
         self.workers = reader.workers()
-        probe.workers = [worker for worker in self.workers if is_active(worker, activity.now)]
+        probe.workers = active_workers(self.workers, activity.now)
         activity.workers = len(probe.workers)
         activity.worker_seen_at = self.workers[0].seen_at if self.workers else None
         probe.activity = activity
@@ -160,15 +166,15 @@ class QueueDetailView(QueueView):
         jobs = ngettext("%s ready job is on hold.", "%s ready jobs are on hold.", n) % number(n)
         return format_html("{} {}", format_html(text, tenants=tenants), jobs)
 
-    def _worker_row(self, worker: SeenWorker, now: datetime) -> dict[str, Any]:
+    def _worker_row(self, worker: SeenWorker, now: datetime, *, is_active: bool) -> dict[str, Any]:
         return {
             "name": markup.name(worker.worker_id),
             "url": self.links.jobs(self.queue.name, "leased", worker=worker.worker_id),
-            "active": is_active(worker, now),
+            "active": is_active,
             "cells": [
                 markup.relative_time(worker.seen_at, now),
                 markup.relative_time(worker.leased_at, now),
-                number(worker.holding) if is_active(worker, now) else EMPTY,
+                number(worker.holding) if is_active else EMPTY,
                 number(worker.jobs),
                 markup.relative_time(worker.started_at, now),
             ],

@@ -20,6 +20,7 @@ from vtrr_django.health.status import queue_notes, queue_state
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.reports import orphans
+from vtrr_django.reports.losses import loss_warnings
 
 
 class Stat(NamedTuple):
@@ -36,7 +37,7 @@ def queue_list_context(links: Links) -> dict[str, Any]:
     try:
         results = overviews(list(declared_queues().values()))
         available = [item.queue for item in results if not (item.error or item.history_error)]
-        warnings = orphans.warnings(orphans.find(available))
+        warnings = loss_warnings(available) + orphans.warnings(orphans.find(available))
     except ConfigurationError as error:
         return {"title": gettext("Queues"), "error": str(error)}
     rows = []

@@ -7,7 +7,9 @@ import faulthandler
 import math
 import mmap
 import os
+import secrets
 import signal
+import struct
 import sys
 import threading
 import time
@@ -55,6 +57,11 @@ _WARM, _COLD = 1, 2
 shared_file: int | None = None
 """A file that the pool's processes share. In a spawned pool, it starts with that byte."""
 
+_last_turn = mmap.mmap(-1, struct.calcsize("d"))
+"""When :func:`take_turn` last returned True. Only forked processes share it."""
+
+_pool_id = ""
+
 _INHERITED: Final = "vtrr_inherited"
 
 _worker_limits: tuple[float | None, float | None] = (None, None)
@@ -62,7 +69,8 @@ _worker_limits: tuple[float | None, float | None] = (None, None)
 
 def _on_worker_init(sender: Any = None, **kwargs: Any) -> None:
     """Record the worker's default time limits before the pool is forked."""
-    global _worker_limits, _shutting_down, shared_file  # noqa: PLW0603 - a process has one worker
+    global _worker_limits, _shutting_down, shared_file, _pool_id  # noqa: PLW0603 - a process has one worker
+    _pool_id = secrets.token_hex(8)
     _worker_limits = (getattr(sender, "time_limit", None), getattr(sender, "soft_time_limit", None))
     _shutting_down[0] = 0
     before_cold_shutdown(sender, _on_cold_shutdown)
@@ -74,15 +82,15 @@ def _on_worker_init(sender: Any = None, **kwargs: Any) -> None:
         flag.truncate(1)
         _shutting_down = mmap.mmap(flag.fileno(), 1)
         queues = list(sender.app.amqp.queues.consume_from)
-        sender.app.conf[_INHERITED] = _worker_limits, queues, flag.name
+        sender.app.conf[_INHERITED] = _worker_limits, queues, flag.name, _pool_id
     elif shared_file is None and os.name == "posix":
         shared_file = anonymous_file("vtrr-pool")
 
 
 def _on_process_init(**kwargs: Any) -> None:
-    global _worker_limits, _shutting_down, shared_file  # noqa: PLW0603
+    global _worker_limits, _shutting_down, shared_file, _pool_id  # noqa: PLW0603
     if inherited := (app := current_app()).conf.get(_INHERITED):
-        _worker_limits, queues, path = inherited
+        _worker_limits, queues, path, _pool_id = inherited
         app.amqp.queues.select(queues)
         shared_file = os.open(path, os.O_RDWR)
         _shutting_down = mmap.mmap(shared_file, 1)
@@ -129,6 +137,19 @@ def was_signaled_with_worker(task: Any, runtime: float) -> bool:
 def is_prefork() -> bool:
     """Return whether this is a child of a prefork pool, where Celery enforces time limits."""
     return getattr(current_process(), "index", None) is not None
+
+
+def place() -> str:
+    """Name this process's place in a prefork pool, which its successor takes. Otherwise, ""."""
+    return f"{_pool_id} {current_process().index}" if _pool_id and is_prefork() else ""
+
+
+def take_turn(seconds: float) -> bool:
+    """Return True to about one of the pool's processes in each period of ``seconds``."""
+    now = time.monotonic()
+    if is_due := now >= struct.unpack("d", _last_turn)[0] + seconds:
+        _last_turn[:] = struct.pack("d", now)
+    return bool(is_due)
 
 
 def has_processes(pool: object) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 DATABASE_STORE: Final = "database"
 """The ``store_id`` of a queue whose jobs are in its ``DATABASE``."""
@@ -27,6 +27,17 @@ class Inventory:
     @property
     def jobs(self) -> int:
         return self.ready + self.scheduled + self.leased
+
+
+class Census(NamedTuple):
+    """A store's number of live jobs, and whether it has doubled or halved since it was saved.
+
+    Unless the store ``is_intact``, it is new or has lost data, and its jobs aren't counted.
+    """
+
+    jobs: int
+    is_intact: bool
+    has_changed: bool
 
 
 def tenant_settings(

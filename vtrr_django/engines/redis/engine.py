@@ -11,6 +11,8 @@ from functools import partial
 from itertools import chain
 from typing import Any
 
+from django.db import Error
+
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.chunks import chunked
@@ -33,7 +35,7 @@ from vtrr_django.domain.job.locks import Place
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
-from vtrr_django.domain.job.stores import Inventory
+from vtrr_django.domain.job.stores import Census, Inventory
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait
 from vtrr_django.domain.leasing.steps_turns import Standings
@@ -52,6 +54,7 @@ from vtrr_django.engines.redis.find import Finder
 from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.redis.rates import encode_rate
+from vtrr_django.engines.shared import losses
 from vtrr_django.engines.shared.history import History, requeue_in_chunks
 from vtrr_django.exceptions import StoreUnavailable, count_progress
 
@@ -71,6 +74,8 @@ _PURGE_PASSES = 40
 class RedisEngine(BuiltinEngine):
     """One queue in Redis, with its history in the database. ``client`` overrides CACHE and URL."""
 
+    can_lose_jobs = True
+
     def __init__(self, name: str, config: QueueConfig, client: Client | None = None) -> None:
         super().__init__(name, config)
         if client is None:
@@ -80,7 +85,7 @@ class RedisEngine(BuiltinEngine):
         self.is_fake = is_fake(self.commands.client)
         self.store = Store(config.database, slow())
         self._history = History(name, config, self.store, self.changed_batches)
-        self._outbox = Outbox(self.commands, self._history, self.store)
+        self._outbox = Outbox(self.commands, self._history, self.store, self._recount)
         self._enqueuer = Enqueuer(self.commands, self._outbox, rerun=config.rerun_finished_ids)
         self._browser = Browser(self.commands)
         self._finder = Finder(self.commands, self._outbox, self.store, config.result_ttl)
@@ -382,6 +387,8 @@ class RedisEngine(BuiltinEngine):
                     count += removed
                 if count == before:
                     break
+        if count:
+            self._recount()
         return count
 
     def erase(self, partition_key: str) -> Iterator[Mapping[str, int]]:
@@ -495,6 +502,19 @@ class RedisEngine(BuiltinEngine):
 
     def inventory(self) -> Inventory:
         return inspect.inventory(self.commands)
+
+    def census(self, *, remember: bool) -> Census:
+        jobs, is_intact, has_changed = self.commands.run("census", int(remember))
+        return Census(int(jobs), bool(is_intact), bool(has_changed))
+
+    def _recount(self) -> None:
+        """Tell the database that jobs have left Redis, so that they aren't reported as lost."""
+        if self.store.in_transaction:
+            return  # It would lock the row. The next inventory counts them.
+        try:
+            losses.recount(self)
+        except (StoreUnavailable, Error) as error:
+            self.on_left_undone(error)
 
     def store_aliases(self) -> set[str]:
         return {self.commands.store_id, *inspect.read_hash(self.commands, "addresses")}

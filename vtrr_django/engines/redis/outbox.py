@@ -42,7 +42,10 @@ _TABLES = (COMPLETED, FAILED)
 class Outbox:
     """The Redis streams that hold a queue's finished jobs until they move to the SQL history."""
 
-    def __init__(self, commands: Commands, history: History, store: Store) -> None:
+    def __init__(
+        self, commands: Commands, history: History, store: Store, on_archived: Callable[[], None]
+    ) -> None:
+        self._on_archived = on_archived
         self._commands = commands
         self._history = history
         self._store = store
@@ -56,7 +59,7 @@ class Outbox:
         """
         if self._store.in_transaction:
             return 0
-        moved = 0
+        moved = expired = 0
         more = any(self._commands.read(*(("XLEN", key) for key in self._streams.values())))
         while more and moved < limit:
             try:
@@ -64,12 +67,14 @@ class Outbox:
             except DataRejected:
                 copied = self._store.transact(partial(self._copy, reduce=True))
             for kind, entry_ids in copied.items():
-                self._commands.run("trim_outbox", kind, ID_RETENTION_SECONDS, *entry_ids)
+                expired = self._commands.run("trim_outbox", kind, ID_RETENTION_SECONDS, *entry_ids)
                 moved += len(entry_ids)
             # Stop after a partial chunk, or a busy queue would cost a transaction for each job.
             more = any(len(entry_ids) == ARCHIVE_CHUNK for entry_ids in copied.values())
-        if moved:
+        if int(expired) == _EXPIRE_CHUNK:
             self.expire_ids()
+        if moved:
+            self._on_archived()
         return moved
 
     def drain(self) -> Iterator[None]:

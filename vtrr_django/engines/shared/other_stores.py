@@ -19,6 +19,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
 from vtrr_django.engines.base import Engine
+from vtrr_django.engines.shared import losses
 from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import BatchMember, JobProgress, JobStep, LockRequest, StoreSighting
@@ -154,11 +155,14 @@ def _is_separate(engine: Engine) -> bool:
 def _save(engine: Engine, inventory: Inventory | None) -> None:
     store = Store(engine.config.database)
     known = sightings(store.alias, [engine.name])
+    census = losses.take_census(engine)
     engine.add_store_alias()
     aliases = sorted(own_ids(engine, known))
     own = next((one for one in known if one.store == engine.store_id), None)
-    if own is None or inventory is not None or own.aliases != aliases:
-        fields: dict[str, Any] = {"aliases": aliases, "seen_at": store.now()}
+    has_changed = inventory is not None or (census is not None and census.has_changed)
+    if own is None or has_changed or own.aliases != aliases:
+        fields: dict[str, Any] = {"aliases": aliases, "seen_at": (now := store.now())}
+        fields |= {} if census is None else {"jobs": census.jobs, "counted_at": now}
         fields |= {} if inventory is None else {"inventory": asdict(inventory)}
         rows: QuerySet[StoreSighting] = StoreSighting.objects.using(store.alias)
         if own is None:

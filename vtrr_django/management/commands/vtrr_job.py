@@ -24,6 +24,7 @@ from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.run_now import has_delay
 from vtrr_django.redact import visible_arguments
 from vtrr_django.reports.job_search import find_celery_task
+from vtrr_django.reports.losses import loss_warnings
 
 _FIELDS = {
     "id": "Job",
@@ -117,11 +118,13 @@ class Command(QueueCommand):
         runner.raise_errors()
         if not found:
             _report_unreachable(queues, job_id)
+            lost = "".join(f" It may also have been lost: {one}" for one in loss_warnings(queues))
             raise CommandError(
                 f"Job {job_id!r} was not found in these queues: "
                 f"{', '.join(queue.name for queue in queues)}. It may have been cancelled or "
                 "pruned, or the transaction that enqueued it has not been committed."
                 + (_CELERY_ADVICE if any(queue.holds_for for queue in queues) else "")
+                + lost
             )
 
 

@@ -30,6 +30,8 @@ from vtrr_django.contrib.celery.pool import (
     has_processes,
     is_prefork,
     is_shutting_down,
+    place,
+    take_turn,
 )
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.forced_stops import kill_own_process
@@ -40,7 +42,7 @@ from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.execution import shared_loop
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.maintenance import STOP_SECONDS, MaintenanceThread
+from vtrr_django.execution.maintenance import STEPS, STOP_SECONDS, MaintenanceThread
 from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import RETRY_SECONDS
 from vtrr_django.execution.time_limits import Watchdog
@@ -50,6 +52,9 @@ from vtrr_django.steps.source import may_loop
 
 MAINTENANCE_SECONDS: Final = 5.0
 """How long a process that is exiting waits for the maintenance steps that are running."""
+
+CATCH_UP_SECONDS: Final = 5.0
+"""How often a pool runs the maintenance steps for which its processes are too short-lived."""
 
 
 class CeleryMaintenanceThread(MaintenanceThread):
@@ -64,6 +69,16 @@ class CeleryMaintenanceThread(MaintenanceThread):
         # Pool processes can be short-lived, so these steps first wait for a full interval.
         for step in self.steps(("reclaim", "archive", "stop", "unlock", "finish", "measure")):
             step.due = time.monotonic() + step.interval
+        self._first_due = {name: step.due for name in STEPS for step in self.steps([name])}
+
+    def catch_up(self, *names: str) -> None:
+        """Run those of these steps that have never run in this process, which is exiting."""
+        if any(step.outage.failures for step in self.steps(["measure"])):
+            return  # Each would wait for the database again.
+        for name in names:
+            for step in self.steps([name]):
+                if step.due == self._first_due[name]:
+                    step.try_run()
 
     def resend_trigger(self) -> None:
         """Send a trigger as soon as the broker is available."""
@@ -108,7 +123,7 @@ class Consumer:
     """The state that all triggers of one queue share in a process."""
 
     def __init__(self, queue: Queue) -> None:
-        worker_id, hooks = new_worker_id(), _CeleryHooks()
+        worker_id, hooks = new_worker_id(place() and f"{place()} {queue.name}"), _CeleryHooks()
         self.tracker = LeaseTracker(queue.source, worker_id, hooks)
         self.tracker.on_wait = WakeupTriggers(queue).on_wait
         watchdog = partial(Watchdog, _on_overdue, hooks, worker_id, SoftTimeLimitExceeded)
@@ -265,10 +280,16 @@ def _on_shutdown(**kwargs: object) -> None:
     consumers = list(_consumers.values())
     for consumer in consumers:
         consumer.flush(deadline)
+    # A process that is being replaced does more, because its successor may live no longer.
+    replaced = is_prefork() and not is_shutting_down()
+    if replaced and take_turn(CATCH_UP_SECONDS):
+        for consumer in consumers:
+            with consumer.maintenance.paused(deadline):
+                consumer.maintenance.catch_up(
+                    "reclaim", "archive", "unlock", "finish", "inventory", "prune"
+                )
     for consumer in consumers:
         consumer.maintenance.withdraw_slots()
-        # A process that is being replaced waits longer, because its successor may live no longer.
-        replaced = is_prefork() and not is_shutting_down()
         consumer.maintenance.stop_firing(
             consumer.tracker.config.lease_seconds if replaced else STOP_SECONDS
         )
