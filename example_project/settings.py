@@ -54,6 +54,7 @@ _UPLOADS: dict[str, Any] = {
 if _UPLOADS["ENGINE"] == "redis":
     _UPLOADS |= {"URL": environment.redis_url(), "CELERY_QUEUE": "vtrr_uploads"}
     CELERY_BROKER_URL = environment.redis_url()
+    CELERY_BROKER_TRANSPORT_OPTIONS = {"socket_timeout": 3, "socket_connect_timeout": 3}
     CELERY_BROKER_CONNECTION_RETRY_ON_STARTUP = True
     CELERY_WORKER_HIJACK_ROOT_LOGGER = False  # LOGGING below is meant for workers, too
 VTRR = {

@@ -165,8 +165,24 @@ def test_the_tests_and_the_first_job(project, own_redis):
     assert "NotIsolatedWarning" not in output
     assert server.client().info("keyspace") == {}, "The documented tests must not use Redis."
 
+    assert "vtrr.W035" not in python(project, "manage.py", "check", "--deploy", "--tag", "vtrr")
+
     [block] = blocks(GUIDE, "console")
     enqueue, _, command = block.partition("celery -A")
     run_commands(project, enqueue)
     with start(project, "-m", "celery", "-A", *command.split(), preload="celery.bin.celery") as one:
         one.wait_for("Processing e.pdf for acme")
+
+
+@pytest.mark.extended
+def test_an_upload_beyond_the_backlog_limit_leaves_no_files(project, own_redis):
+    add_files(project, GUIDE, without="django_celery_beat")
+    use_server(project, own_redis())
+    code = """
+from django.core.files.uploadedfile import SimpleUploadedFile
+client.force_login(user := User.objects.create_user("ann"))
+process_upload.queue(user.pk, [{"args": ["earlier.pdf"]}] * 10_000)
+assert client.post("/upload/", {"files": [SimpleUploadedFile("a.pdf", b"%PDF")]}).status_code == 429
+assert not list(settings.MEDIA_ROOT.iterdir())
+"""
+    run_code(project, code)

@@ -1,12 +1,12 @@
 """The tutorial does what it says, and the README repeats examples that are run."""
 
 import re
-from textwrap import indent
 
 import pytest
 
 from tests.docs.pages import blocks, example, read
 from tests.docs.project import run_code
+from vtrr_django.conf import parse
 
 
 @pytest.mark.extended
@@ -43,10 +43,16 @@ def test_the_readme_repeats_examples_that_are_run():
     assert '"COST": "runtime"' in example("tutorial/first-project", "VTRR =")
     assert task in blocks("tutorial/first-project", "python")
     assert enqueue in blocks("guides/tenants", "python")
-    caches, _, queue = redis.partition('VTRR["QUEUES"]["default"] |= ')
-    assert caches in example("guides/redis-and-celery", "django_redis.cache")
-    for setting in queue.strip("{}\n").split(", "):
-        assert setting in read("guides/redis-and-celery")
-    assert indent(upload, "    ") in example("guides/redis-and-celery", "def upload")
+    for line in redis.splitlines():
+        assert line.strip(" ,") in read("guides/redis-and-celery")
+    for line in upload.splitlines():
+        assert line in example("guides/redis-and-celery", "def upload")
     assert backend in blocks("guides/django-tasks", "python")
     assert celery in blocks("guides/existing-celery", "python")
+
+
+def test_the_readmes_settings_for_celery_keep_retries():
+    first, *_, redis = blocks("README", "python")[:4]
+    names = {"INSTALLED_APPS": []}
+    exec(first + redis, names)  # noqa: S102 - our own example
+    assert parse(names["VTRR"]).queues["default"].retry.max_retries == 3

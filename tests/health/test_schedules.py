@@ -50,8 +50,17 @@ def test_an_overdue_schedule_needs_a_worker(queue, admin_client, settings):
         lambda queue, schedule: add_worker(queue, "busy"),
         lambda queue, schedule: schedule.rows.update(handled_until=schedule.now()),
         lambda queue, schedule: schedule.rows.delete(),
+        lambda queue, schedule: schedule.rows.update(error_class="Error", retry_at=schedule.now()),
     ],
-    ids=["paused", "paused during a run", "queue paused", "worker", "not due", "just deployed"],
+    ids=[
+        "paused",
+        "paused during a run",
+        "queue paused",
+        "worker",
+        "not due",
+        "new",
+        "cron retries",
+    ],
 )
 def test_a_schedule_that_needs_no_worker_now(queue, excuse):
     excuse(queue, schedule_since(queue, days=1))

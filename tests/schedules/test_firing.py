@@ -172,6 +172,7 @@ def test_a_failing_function_is_reported_and_retried(queue, clock, caplog):
     results = [[("a", "UTC"), ("b", "Mars/Olympus"), None], ["a"]]
     schedule = queue.schedule("s", Note(), every=3600, tenants=lambda: 1 / len(results))
     tick(queue)
+    queue.measure("worker")
     clock.advance(hours=1)
     assert (fired(queue), health(queue)) == ([], ("warning", 1, 0))
     assert "Must return tenant keys" in caplog.text

@@ -53,7 +53,7 @@ GAUGES: Final = {
     "vtrr_oldest_wait_seconds": "Age of the oldest ready job, or 0 if there is none.",
     "vtrr_outbox_jobs": "Finished jobs in Redis that have not been written to the history yet.",
     "vtrr_outbox_oldest_seconds": "Age of the oldest job in the outbox, or 0 if it is empty.",
-    "vtrr_workers_alive": "Workers seen in the last minute.",
+    "vtrr_workers_alive": "Workers seen in the last minute, except replaced processes.",
 }
 
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 class ScheduleStatus:
     """``state`` is "active", "paused", "failed", "overdue", or "no_workers" if none has seen it.
 
-    ``is_missed`` is whether it is overdue and not paused, even if its last run has failed.
+    ``is_missed`` is whether it isn't paused, and is overdue or so is its retry after a failure.
     """
 
     schedule: Schedule
@@ -45,7 +45,8 @@ def schedule_statuses(queue: Queue, now: datetime) -> list[ScheduleStatus]:
     statuses = []
     for name, schedule in sorted(queue.schedules.items()):
         row = rows.get(name) or schedule.new_row(now)
-        is_late = (now - (schedule.next_work(row) or now)).total_seconds() > limit
+        due_at = schedule.next_work(row) or now
+        is_late = (now - max(due_at, row.retry_at or due_at)).total_seconds() > limit
         if name not in rows:
             state = "no_workers"
         elif row.error_class and (row.active_since or schedule.next_work(row)):

@@ -110,11 +110,7 @@ def state_summary(probe: Probe) -> str:
     if state == "paused":
         return "Running jobs will finish. No new jobs will start."
     if state == "no_workers" and stats is not None:
-        if not _needs_worker(probe, probe.limits or stats, due):
-            schedules = pluralize(len(unserved_schedules(probe)), "overdue schedule")
-            return f"No active workers for {schedules}."
-        jobs = _unserved_jobs(probe, probe.limits or stats, due) + stats.scheduled
-        return f"No active workers for {pluralize(jobs, 'job')}."
+        return f"No active workers for {_unserved_work(probe, probe.limits or stats, due)}."
     if stats is not None and (end := stats.throttled_until):
         return f"Throttled until {end:%Y-%m-%d %H:%M:%S} UTC. Resuming the queue ends the throttle."
     if state == "rate_limited":
@@ -125,6 +121,12 @@ def state_summary(probe: Probe) -> str:
     if limit := reached_limit(probe):
         return f"The queue has reached its LIMIT of {limit:,}."
     return "Waiting tenants are paused or at their limit." if state == "blocked" else ""
+
+
+def _unserved_work(probe: Probe, stats: QueueStats, due: Due) -> str:
+    if _needs_worker(probe, stats, due):
+        return pluralize(_unserved_jobs(probe, stats, due) + stats.scheduled, "job")
+    return pluralize(len(unserved_schedules(probe)), "overdue schedule")
 
 
 def _rate_summary(rate: Rate, stats: QueueStats | None) -> str:

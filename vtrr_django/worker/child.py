@@ -30,8 +30,8 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.threads import StoreThread
 from vtrr_django.execution.time_limits import Watchdog
-from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.execution.wakeups import has_interrupted_call
+from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.celery_bases import log_skipped_bases
 from vtrr_django.worker.channel import Assignment, Channel, Death
 from vtrr_django.worker.ledger import Ledger

@@ -68,7 +68,8 @@ def find(engines: Sequence[Engine]) -> list[Loss]:
 
 def recount(engine: Engine) -> None:
     """Update the count after jobs have left the store, if it has changed by much."""
-    if (census := take_census(engine)) and census.has_changed:
+    census = engine.census(remember=True)
+    if census.is_intact and census.has_changed:  # The next inventory records a loss.
         store = Store(engine.config.database)
         row = _rows(store).filter(queue=engine.name, store=engine.store_id)
         save = partial(row.update, jobs=census.jobs, counted_at=store.now())
