@@ -123,6 +123,7 @@ def test_a_second_loss_adds_to_the_first(site):
     assert findings(site.queue)["lost"].facts["jobs"] == 203
 
 
+@pytest.mark.stores("sqlite", "postgres", "mariadb")
 def test_an_upload_is_counted_once_its_first_job_ends(site):
     cron()
     put(site.queue.engine, *["a"] * 200)

@@ -71,9 +71,11 @@ def recount(engine: Engine) -> None:
     census = engine.census(remember=True)
     if census.is_intact and census.has_changed:  # The next inventory records a loss.
         store = Store(engine.config.database)
-        row = _rows(store).filter(queue=engine.name, store=engine.store_id)
-        save = partial(row.update, jobs=census.jobs, counted_at=store.now())
-        store.transact(lambda cursor: save(), durable=False)
+        store.write(
+            f"UPDATE {StoreSighting._meta.db_table} "
+            f"SET jobs = %s, counted_at = {store.dialect.clock} WHERE queue = %s AND store = %s",
+            [census.jobs, *store.dialect.clock_params(), engine.name, engine.store_id],
+        )
 
 
 def take_census(engine: Engine) -> Census | None:
