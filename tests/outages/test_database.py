@@ -2,7 +2,9 @@
 
 import pytest
 
+from tests.logins import new_login
 from tests.relay import Link
+from vtrr_django.models import StoreSighting
 
 pytestmark = pytest.mark.stores("postgres", slow=["mariadb"])
 both_runners = pytest.mark.parametrize("runner", ["celery", "vtrr_worker"])
@@ -56,6 +58,22 @@ def test_a_process_that_replaces_another_also_waits(make_site):
         site.until(lambda: site.log().count(WAITING) >= 3 or len(site.starts()) > 1)
         assert site.starts() == [0]
     site.wait_for_ends([1, 2])
+
+
+def test_open_connections_do_not_end_the_wait_while_new_ones_are_refused(make_site, store):
+    with new_login(store.alias) as login:
+        site = make_site("celery")
+        site.database |= login.settings
+        with site.worker():
+            site.until(
+                StoreSighting.objects.using(store.alias).exists
+            )  # Its maintenance has a connection.
+            login.execute(postgresql="ALTER ROLE {0} NOLOGIN", mysql="ALTER USER {0} ACCOUNT LOCK")
+            site.enqueue("query", range(10))
+            let_workers_try(site)
+            assert site.starts() == [0]
+            login.execute(postgresql="ALTER ROLE {0} LOGIN", mysql="ALTER USER {0} ACCOUNT UNLOCK")
+            site.wait_for_ends(range(1, 10))
 
 
 def test_celerys_own_tasks_wait_too(make_site):

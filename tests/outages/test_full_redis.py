@@ -52,3 +52,12 @@ def test_a_broker_that_is_or_may_be_elsewhere(make_site, own_redis, broker, advi
     error, health = fill(site)
     assert advice in error
     assert ("broker" in health) == ("broker" in advice)
+
+
+def test_celerys_own_tasks_have_another_way_out(make_site):
+    site = make_site("celery", fair={})
+    with site.redis.client() as client:
+        client.config_set("maxmemory", 1)
+    error = site.start_code("TASKS['fair'].delay('pass', 1)").end().err
+    assert "same server, so Celery workers cannot start" in error
+    assert "vtrr_purge --queue fair --tenant" in site.manage("vtrr_health").out

@@ -124,6 +124,7 @@ class BaseQueue(TaskRegistry):
         engine.on_left_undone = self._on_cleanup_failed
         engine.shares_of = self.limits.shares_of
         engine.on_unknown_plans = partial(look_up_plans, engine)
+        engine.holds_messages = lambda: self._holds_for is not None
         self._engine = engine
         return engine
 

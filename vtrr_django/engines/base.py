@@ -129,6 +129,9 @@ class Engine(ABC):
     batches_keeping_results: Callable[[Collection[str]], set[str]]
     """Given the ids of batches, returns those whose members' results must not be pruned yet."""
 
+    holds_messages: Callable[[], bool]
+    """Returns whether the jobs are the messages of Celery's own tasks, from ``make_fair()``."""
+
     def __init__(self, name: str, config: QueueConfig) -> None:
         self.name = name
         self.config = config
@@ -140,6 +143,7 @@ class Engine(ABC):
         self.shares_of = lambda partition_keys: NO_SHARES
         self.on_unknown_plans = lambda partition_keys: None
         self.batches_keeping_results = set
+        self.holds_messages = lambda: False
         if not self.limits_rates and (config.partition_rate or config.has_plans):
             self._unsupported("PARTITION_RATE or a PARTITION_LIMIT for each tenant")
         if not self.limits_queue and config.limit is not None:

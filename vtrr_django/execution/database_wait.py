@@ -63,6 +63,7 @@ class DatabaseWait:
     def poll(self) -> None:
         """End the wait if the database is back. This makes no query unless it was down."""
         if self.is_down:
+            self._store.connection.close()  # It may still work, although jobs get no new one.
             self.verify()
 
     def _find_problem(self) -> str:

@@ -32,21 +32,13 @@ def store_id(client: Client | None, options: Mapping[str, Any], *, hash_tag: boo
 def comparable_address(pool: Any) -> object:
     """Return a pool's host and port, its socket's path, or its name in Sentinel."""
     options = pool.connection_kwargs
-    host = _comparable_host(options.get("host", "localhost"))
+    host = comparable_host(options.get("host", "localhost"))
     address = options.get("path") or (host, int(options.get("port", 6379)))
     return getattr(pool, "service_name", address)
 
 
-def is_at(client: Client | None, host: str, port: int | None) -> bool | None:
-    """Return whether a client uses the server at an address, or None if that isn't certain."""
-    pool = getattr(client, "connection_pool", None)
-    own = None if pool is None else comparable_address(pool)
-    if port is None or not isinstance(own, tuple) or own[0] != _comparable_host(host):
-        return None  # One server can have several names.
-    return bool(own[1] == port)
-
-
-def _comparable_host(host: str) -> str:
+def comparable_host(host: str) -> str:
+    """Return one spelling of a host's name, which is "localhost" for this machine."""
     host = host.lower().rstrip(".")
     is_local = _LOOPBACK.fullmatch(host) or host == socket.gethostname().lower()
     return "localhost" if is_local else host

@@ -9,12 +9,11 @@ from typing import Any, Final
 
 from redis import exceptions as errors
 
-from vtrr_django.domain import integrations
 from vtrr_django.domain.settings.config import PARTITION_RETENTION_SECONDS, QueueConfig
 from vtrr_django.domain.settings.per_tenant import varies
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.values import pluralize
-from vtrr_django.engines.redis.address import is_at, store_id
+from vtrr_django.engines.redis.address import store_id
 from vtrr_django.engines.redis.client import REDIS_ERRORS, Client, is_fake
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS, key_names
@@ -68,8 +67,8 @@ class Commands:
         self.keys = key_names(queue, hash_tag=self._router.hash_tag)
         self.store_id = store_id(self.client, config.options, hash_tag=self._router.hash_tag)
         self.rules = _rules(config)
+        self.memory_advice: Callable[[], str] = lambda: ""
         self._min_replicas = config.options.get("MIN_REPLICAS", 0)
-        self._has_triggers = config.celery_queue is not None
         self._scripts: dict[str, tuple[PackedCommand, Command]] = {}
         self._verified = False
 
@@ -128,24 +127,6 @@ class Commands:
             return min(0.99, used / info["maxmemory"]) if info.get("maxmemory") else 0.0
 
         return float(self._execute(measure))
-
-    def shared_broker_advice(self) -> str:
-        """Explain that filling this server also stops Celery, or return "" if it doesn't."""
-        try:
-            broker = integrations.redis_broker() if self._has_triggers else None
-        except Exception:  # noqa: BLE001 - the system checks report Celery's settings
-            broker = "", None
-        if broker is None or (is_shared := is_at(self.client, *broker)) is False:
-            return ""
-        condition = (
-            "Celery's broker is on the same server, so"
-            if is_shared
-            else "If Celery's broker is on the same server,"
-        )
-        return (
-            f"{condition} Celery workers cannot take jobs while it is full. Increase maxmemory, or "
-            f'run the waiting jobs with "manage.py vtrr_worker --queue {self.queue}".'
-        )
 
     def _is_replicated(self, name: str) -> bool:
         return bool(self._min_replicas) and name in _REPLICATED_SCRIPTS
@@ -227,7 +208,7 @@ class Commands:
             except ConfigurationError as found:
                 return found
         if _is_out_of_memory(error):
-            advice = self.shared_broker_advice() or (
+            advice = self.memory_advice() or (
                 "Waiting jobs will still run. Increase maxmemory or wait for them to finish."
             )
             return StoreUnavailable(

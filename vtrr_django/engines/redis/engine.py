@@ -54,6 +54,7 @@ from vtrr_django.engines.redis.find import Finder
 from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.redis.rates import encode_rate
+from vtrr_django.engines.redis.shared_broker import shared_broker_advice
 from vtrr_django.engines.shared import losses
 from vtrr_django.engines.shared.history import History, requeue_in_chunks
 from vtrr_django.exceptions import StoreUnavailable, count_progress
@@ -81,6 +82,7 @@ class RedisEngine(BuiltinEngine):
         if client is None:
             client = config.options.get("CLIENT")  # from VTRRQueue
         self.commands = Commands(name, config, client)
+        self.commands.memory_advice = self.memory_advice
         self.store_id = self.commands.store_id
         self.is_fake = is_fake(self.commands.client)
         self.store = Store(config.database, slow())
@@ -454,7 +456,7 @@ class RedisEngine(BuiltinEngine):
         return self.commands.memory_use()
 
     def memory_advice(self) -> str:
-        return self.commands.shared_broker_advice()
+        return shared_broker_advice(self, self.commands.client)
 
     def is_limited(self, partition_key: str) -> bool:
         return inspect.is_limited(self.commands, self.config, partition_key)
