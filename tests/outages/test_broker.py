@@ -4,7 +4,7 @@ import pytest
 
 from tests.relay import Relay
 
-pytestmark = pytest.mark.stores("sqlite")
+pytestmark = [pytest.mark.oldest_celery, pytest.mark.stores("sqlite")]
 
 TIMEOUTS = {"socket_timeout": 1, "socket_connect_timeout": 1}
 

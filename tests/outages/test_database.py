@@ -45,7 +45,8 @@ def test_idle_processes_do_not_use_up_the_retries(make_site, runner, action):
     site.worker(processes=2)
     with site.database_down():
         site.enqueue(action, ["only"])
-        site.until(lambda: site.log().count(WAITING) >= 3 or len(site.starts()) > 1)
+        site.until(lambda: site.log().count(WAITING) >= 2 or len(site.starts()) > 1)
+        let_workers_try(site)
         assert site.starts() == ["only"]
     site.wait_for_ends(["only"])
 
@@ -55,8 +56,8 @@ def test_a_process_that_replaces_another_also_waits(make_site):
     site.enqueue("query", range(3))
     with site.database_down():
         site.worker("--max-tasks-per-child=1")
-        site.until(lambda: site.log().count(WAITING) >= 3 or len(site.starts()) > 1)
-        assert site.starts() == [0]
+        site.until(lambda: site.log().count("] ignored") >= 4 or len(site.starts()) > 1)
+        assert (site.starts(), site.log().count(WAITING)) == ([0], 1)
     site.wait_for_ends([1, 2])
 
 

@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-pytestmark = pytest.mark.stores("sqlite")
+pytestmark = [pytest.mark.oldest_celery, pytest.mark.stores("sqlite")]
 
 FILL = """
 from vtrr_django.exceptions import StoreUnavailable

@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = pytest.mark.stores("sqlite")
+pytestmark = [pytest.mark.oldest_celery, pytest.mark.stores("sqlite")]
 
 ENDINGS = ("raise", "retry", "snooze", "fail")
 RETRY = {"RETRY": {"base_delay": 300, "jitter": False}}

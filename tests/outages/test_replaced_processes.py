@@ -9,7 +9,7 @@ from tests.admin.helpers import add
 from vtrr_django.health.probe import Probe, ProbeSession, overviews
 from vtrr_django.models import CompletedJob
 
-pytestmark = pytest.mark.stores("sqlite")
+pytestmark = [pytest.mark.oldest_celery, pytest.mark.stores("sqlite")]
 
 
 def test_a_busy_celery_worker_saves_and_prunes_its_history(make_site):

@@ -84,10 +84,11 @@ class Outage:
         self.failures = 0
         self.lasts: Callable[[], bool] = lambda: False
 
-    def failed(self, exc: BaseException) -> float:
+    def failed(self, exc: BaseException, *, is_logged: bool = False) -> float:
         """Record a failure and return the seconds to wait, using exponential backoff with jitter.
 
-        Failures in other threads during the current pause don't lengthen the next one.
+        Failures in other threads during the current pause don't lengthen the next one. Pass
+        ``is_logged`` if another process has reported this outage.
         """
         with self._lock:
             now = time.monotonic()
@@ -102,7 +103,7 @@ class Outage:
             pause *= random.uniform(0.5, 1.0)  # noqa: S311 - jitter
             if pause_is_over:
                 self._paused_until = now + pause
-        if is_first:
+        if is_first and not is_logged:
             # Only an unexpected error needs a traceback.
             trace = None if isinstance(exc, StoreUnavailable) else exc
             logger.log(

@@ -9,7 +9,6 @@ import mmap
 import os
 import secrets
 import signal
-import struct
 import sys
 import threading
 import time
@@ -56,9 +55,6 @@ _WARM, _COLD = 1, 2
 
 shared_file: int | None = None
 """A file that the pool's processes share. In a spawned pool, it starts with that byte."""
-
-_last_turn = mmap.mmap(-1, struct.calcsize("d"))
-"""When :func:`take_turn` last returned True. Only forked processes share it."""
 
 _pool_id = ""
 
@@ -142,14 +138,6 @@ def is_prefork() -> bool:
 def place() -> str:
     """Name this process's place in a prefork pool, which its successor takes. Otherwise, ""."""
     return f"{_pool_id} {current_process().index}" if _pool_id and is_prefork() else ""
-
-
-def take_turn(seconds: float) -> bool:
-    """Return True to about one of the pool's processes in each period of ``seconds``."""
-    now = time.monotonic()
-    if is_due := now >= struct.unpack("d", _last_turn)[0] + seconds:
-        _last_turn[:] = struct.pack("d", now)
-    return bool(is_due)
 
 
 def has_processes(pool: object) -> bool:

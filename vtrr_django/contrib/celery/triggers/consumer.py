@@ -31,10 +31,11 @@ from vtrr_django.contrib.celery.pool import (
     is_prefork,
     is_shutting_down,
     place,
-    take_turn,
 )
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.forced_stops import kill_own_process
+from vtrr_django.contrib.celery.triggers.pool_times import take_turn
+from vtrr_django.contrib.celery.triggers.postponing import Postponing
 from vtrr_django.contrib.celery.triggers.runner import CeleryRunner
 from vtrr_django.contrib.celery.triggers.shared import SharedRunner
 from vtrr_django.contrib.celery.triggers.wakeups import WakeupTriggers
@@ -135,7 +136,7 @@ class Consumer:
             [self.tracker], maintenance=self.maintenance, is_shutting_down=is_shutting_down
         )
         self.renewer = self._threads.renewer
-        self._postponed_until: list[float] = []
+        self.postponing = Postponing(self.tracker)
         # Threads of one kind take turns, so that a process doesn't need connections for each queue.
         self._turns = []
         for thread in (self.maintenance, self.renewer, self.tracker.monitor):
@@ -151,18 +152,6 @@ class Consumer:
             if self.renewer.ident is None:
                 self.tracker.slots = _slots
                 self._threads.start()
-
-    def may_postpone(self, pause: float) -> bool:
-        """Count a trigger that waits for the database, or return False if enough already do.
-
-        Reclaiming keeps sending triggers during the outage, because it cannot see postponed ones.
-        """
-        now = time.monotonic()
-        with _lock:
-            self._postponed_until = [due for due in self._postponed_until if due > now]
-            if has_room := len(self._postponed_until) < self.tracker.config.max_concurrency:
-                self._postponed_until.append(now + pause)
-        return has_room
 
     def stop(self) -> None:
         """Save what is pending and stop the threads."""
@@ -282,7 +271,7 @@ def _on_shutdown(**kwargs: object) -> None:
         consumer.flush(deadline)
     # A process that is being replaced does more, because its successor may live no longer.
     replaced = is_prefork() and not is_shutting_down()
-    if replaced and take_turn(CATCH_UP_SECONDS):
+    if replaced and take_turn("maintenance", CATCH_UP_SECONDS):
         for consumer in consumers:
             with consumer.maintenance.paused(deadline):
                 consumer.maintenance.catch_up(

@@ -219,16 +219,17 @@ class _Trigger:
     def _lease(self) -> Lease | None:
         try:
             leases = self._tracker.finish_and_lease([], 1, stale=True)
+        except DatabaseDown as error:
+            pause = self._consumer.postponing.pause_after(error)
         except Exception as error:  # noqa: BLE001 - a later trigger tries again
             pause = self._tracker.outage.failed(error)
-            if isinstance(error, DatabaseDown) and not self._consumer.may_postpone(pause):
-                return None
-            # An eager trigger would ignore the pause and loop forever.
-            if not (self._eager or self._sender.send_later(pause)):
-                self._consumer.maintenance.resend_trigger()
-            return None
-        self._tracker.outage.recovered()
-        return self._prepare_request(leases)
+        else:
+            self._tracker.outage.recovered()
+            return self._prepare_request(leases)
+        # An eager trigger would ignore the pause and loop forever.
+        if not (pause is None or self._eager or self._sender.send_later(pause)):
+            self._consumer.maintenance.resend_trigger()
+        return None
 
     def _prepare_request(self, leases: list[Lease]) -> Lease | None:
         """Return the new lease, if any, and remove the previous job's data from the request."""
