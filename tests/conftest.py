@@ -53,7 +53,8 @@ DATABASES = pytest.StashKey[list[str]]()
 """The databases of this run, once there are any."""
 
 RUN_FIRST = tuple(
-    f"tests/{name}" for name in ("browser", "chaos", "contrib", "example", "management", "races")
+    f"tests/{name}"
+    for name in ("browser", "chaos", "contrib", "example", "management", "outages", "races")
 )
 
 

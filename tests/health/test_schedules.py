@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 from django.test import RequestFactory
 
+from tests import services
 from tests.admin.helpers import QUEUES, add_worker, get_page, queue_url
 from tests.health.conftest import findings
 from tests.management.manage import call
@@ -18,6 +19,7 @@ def schedule_since(queue, **elapsed):
     """Declare an hourly schedule that a worker last handled this long ago."""
     schedule = queue.schedule("hourly", Note(), every=3600)
     queue.scheduler.tick()
+    queue.measure()
     past = schedule.now() - timedelta(**elapsed)
     schedule.rows.update(handled_until=past, active_since=past)
     return schedule
@@ -39,6 +41,14 @@ def test_an_overdue_schedule_needs_a_worker(queue, admin_client, settings):
         assert "1 overdue schedule needs a worker." in " ".join(notes)
     schedule.rows.update(error_class="ValueError")  # Its last run had failed too.
     assert shown(queue) == (503, True)
+
+
+def test_the_guides_alert_fires(queue):
+    services.need_package("prometheus_client")
+    from tests.contrib.prometheus.conftest import scrape
+
+    schedule_since(queue, days=1)
+    assert scrape().value("vtrr_queue_state", queue=queue.name, state="no_workers") == 1
 
 
 @pytest.mark.parametrize(

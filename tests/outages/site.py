@@ -59,8 +59,10 @@ class Site:
         return self.start("-m", "django", *arguments).end()
 
     def worker(self, *arguments, processes=1, **options):
+        # On MariaDB, Django 6.1's own checks need every database.
+        options["env"] = {"CELERY_SKIP_CHECKS": "1", **options.get("env", {})}
         if self.runner == "vtrr_worker":
-            command = ["django", "vtrr_worker", f"--processes={processes}"]
+            command = ["django", "vtrr_worker", "--skip-checks", f"--processes={processes}"]
             return self.start("-m", *command, *arguments, **options)
         names = ",".join(
             "celery" if one == "fair" else one for one in self.settings["VTRR"]["QUEUES"]

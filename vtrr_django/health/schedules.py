@@ -63,7 +63,9 @@ def unserved_schedules(probe: Probe) -> list[str]:
     """Return the names of the schedules that are overdue because the queue has no worker."""
     if probe.unserved_schedules is None:
         statuses = None
-        if probe.worker_count == 0 and (figures := probe.activity or probe.totals):
+        figures = probe.activity or probe.totals
+        # Reading the statuses imports the project's tasks, which most pages don't need.
+        if figures and figures.has_schedules and probe.worker_count == 0:
             query = partial(schedule_statuses, probe.queue, figures.now)
             statuses = probe.query_database(query, "reading schedules")
         probe.unserved_schedules = _unserved(probe, statuses or [])

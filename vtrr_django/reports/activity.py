@@ -13,7 +13,14 @@ from django.db.models import Case, Max, When
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.execution.worker_id import place_of
-from vtrr_django.models import CompletedJob, FailedJob, QueueSample, QueueTotals, WorkerSighting
+from vtrr_django.models import (
+    CompletedJob,
+    FailedJob,
+    QueueSample,
+    QueueTotals,
+    ScheduleState,
+    WorkerSighting,
+)
 from vtrr_django.stats.reader import ALIVE, HOUR, Minute
 from vtrr_django.stats.writer import MINUTE, floor
 
@@ -29,6 +36,7 @@ class QueueActivity:
         now: The database's time.
         completed: The number of completed jobs in the history, or 0 unless it was requested.
         unknown_task_at: When a worker last received a job for an unregistered task.
+        has_schedules: Whether a worker has seen a schedule of the queue that is not paused.
         minutes: The last hour, oldest first.
         workers: The number of active workers.
         worker_seen_at: When a worker was last seen, if that was within a day.
@@ -38,6 +46,7 @@ class QueueActivity:
     completed: int
     failed: int
     unknown_task_at: datetime | None
+    has_schedules: bool = False
     minutes: list[Minute] = field(default_factory=list)
     workers: int = 0
     worker_seen_at: datetime | None = None
@@ -55,19 +64,21 @@ def count_history(
         count.format(CompletedJob._meta.db_table, MAX_HISTORY_COUNT + 1 if completed else 0),
         count.format(FailedJob._meta.db_table, MAX_HISTORY_COUNT + 1),
         f"(SELECT unknown_at FROM {QueueTotals._meta.db_table} WHERE queue = %s)",  # noqa: S608
+        f"(SELECT COUNT(active_since) FROM {ScheduleState._meta.db_table} WHERE queue = %s)",  # noqa: S608
     ]
     params = [name for name in names for _ in columns]
     [row] = store.read(f"SELECT {', '.join(columns * len(names))}", params)
     now = from_microseconds(store.now())
-    values = zip(names, row[0::3], row[1::3], row[2::3], strict=True)
+    values = zip(names, row[0::4], row[1::4], row[2::4], row[3::4], strict=True)
     return {
         name: QueueActivity(
             now=now,
             completed=int(completed),
             failed=int(failed),
             unknown_task_at=unknown_at and from_microseconds(unknown_at),
+            has_schedules=bool(schedules),
         )
-        for name, completed, failed, unknown_at in values
+        for name, completed, failed, unknown_at, schedules in values
     }
 
 
