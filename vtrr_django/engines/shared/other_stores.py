@@ -159,9 +159,10 @@ def _save(engine: Engine, inventory: Inventory | None) -> None:
     engine.add_store_alias()
     aliases = sorted(own_ids(engine, known))
     own = next((one for one in known if one.store == engine.store_id), None)
-    has_changed = inventory is not None or (census is not None and census.has_changed)
-    if own is None or has_changed or own.aliases != aliases:
-        fields: dict[str, Any] = {"aliases": aliases, "seen_at": (now := store.now())}
+    is_seen = own is None or inventory is not None or own.aliases != aliases
+    if is_seen or (census is not None and census.has_changed):
+        now = store.now()
+        fields: dict[str, Any] = {"aliases": aliases, "seen_at": now} if is_seen else {}
         fields |= {} if census is None else {"jobs": census.jobs, "counted_at": now}
         fields |= {} if inventory is None else {"inventory": asdict(inventory)}
         rows: QuerySet[StoreSighting] = StoreSighting.objects.using(store.alias)
