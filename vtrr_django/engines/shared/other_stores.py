@@ -93,7 +93,9 @@ def in_database(engine: Engine, ids: Collection[str]) -> set[str]:
 def sightings(alias: str, queues: Collection[str], *, whole: bool = False) -> list[StoreSighting]:
     """Return the Redis stores of these queues, newest first. ``whole`` loads their inventories."""
     rows = StoreSighting.objects.using(alias).filter(queue__in=queues).order_by("-seen_at")
-    return Store(alias).with_retries(lambda: list(rows.all() if whole else rows.defer("inventory")))
+    # A system check reads these before migrate has added any newer column.
+    columns = ["queue", "store", "aliases", "seen_at", *(["inventory"] if whole else [])]
+    return Store(alias).with_retries(lambda: list(rows.only(*columns)))
 
 
 def other_sightings(engine: Engine, seen: Sequence[StoreSighting]) -> Iterator[StoreSighting]:
