@@ -19,7 +19,6 @@ def schedule_since(queue, **elapsed):
     """Declare an hourly schedule that a worker last handled this long ago."""
     schedule = queue.schedule("hourly", Note(), every=3600)
     queue.scheduler.tick()
-    queue.measure()
     past = schedule.now() - timedelta(**elapsed)
     schedule.rows.update(handled_until=past, active_since=past)
     return schedule

@@ -64,8 +64,9 @@ def unserved_schedules(probe: Probe) -> list[str]:
     if probe.unserved_schedules is None:
         statuses = None
         figures = probe.activity or probe.totals
-        # Reading the statuses imports the project's tasks, which most pages don't need.
-        if figures and figures.has_schedules and probe.worker_count == 0:
+        # Reading the statuses imports the project's tasks, which the admin must not do in vain.
+        may_have_any = probe.activity is None or probe.activity.has_schedules
+        if figures and may_have_any and probe.worker_count == 0:
             query = partial(schedule_statuses, probe.queue, figures.now)
             statuses = probe.query_database(query, "reading schedules")
         probe.unserved_schedules = _unserved(probe, statuses or [])

@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from django.db.models import BigIntegerField, Case, Exists, ExpressionWrapper, F, Sum, When
+from django.db.models import BigIntegerField, Case, ExpressionWrapper, F, Sum, When
 
 from vtrr_django.db.cursor import MAX_KEYS
 from vtrr_django.db.fields import from_microseconds
@@ -24,7 +24,6 @@ from vtrr_django.models import (
     PartitionSample,
     QueueSample,
     QueueTotals,
-    ScheduleState,
     TaskSample,
     TaskTotals,
     WorkerSighting,
@@ -46,8 +45,7 @@ class Totals:
     """A queue's ``QueueTotals`` row, with the database's current time.
 
     ``counts`` is keyed by ``COUNTERS``. Timestamps are None if the event has not happened yet.
-    ``reclaimed_at`` is accurate to about 30 seconds. ``has_schedules`` is whether a worker has seen
-    a schedule of the queue that is not paused.
+    ``reclaimed_at`` is accurate to about 30 seconds.
     """
 
     counts: dict[str, int]
@@ -59,7 +57,6 @@ class Totals:
     unknown_at: datetime | None
     resumed_at: datetime | None
     now: datetime
-    has_schedules: bool = False
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -110,9 +107,7 @@ class StatisticsReader:
 
     def totals(self) -> Totals:
         """Return the cumulative counters and the times of the latest events."""
-        schedules = self._rows(ScheduleState).filter(active_since__isnull=False)
-        rows = self._rows(QueueTotals).annotate(has_schedules=Exists(schedules))
-        row = self.store.with_retries(rows.first) or QueueTotals()
+        row = self.store.with_retries(self._rows(QueueTotals).first) or QueueTotals()
         return Totals(
             counts={name: getattr(row, name) for name in COUNTERS},
             waits=Histogram.load(row.waits),
@@ -123,7 +118,6 @@ class StatisticsReader:
             unknown_at=row.unknown_at,
             resumed_at=row.resumed_at,
             now=from_microseconds(self.store.now()),
-            has_schedules=getattr(row, "has_schedules", False),
         )
 
     def minutes(self, past: timedelta = HOUR) -> list[Minute]:
