@@ -4,6 +4,8 @@ Environment:
     VTRR_TEST_DATABASES: set by ``conftest.py``; a process that a test starts then works
         in the databases of that run: JSON, alias -> name.
     VTRR_TEST_SERVER_SIDE_BINDING: set it to 1 to enable that option on PostgreSQL.
+    VTRR_TEST_RELIABLE_ENQUEUE: "sqlite", "postgres" or "mariadb". The ``redis`` store's queues then
+        have that setting, and the default database, which has their history, is of that kind.
 """
 
 from __future__ import annotations
@@ -55,10 +57,13 @@ SQLITE: dict[str, Any] = {
     },
 }
 
+_reliable_in = os.environ.get("VTRR_TEST_RELIABLE_ENQUEUE", "")
+_default = None if _reliable_in in ("", "sqlite") else services.SERVICES[_reliable_in]
+
 if "VTRR_TEST_DATABASES" in os.environ:
     _names = json.loads(os.environ["VTRR_TEST_DATABASES"])
     DATABASES = {
-        alias: (services.SERVICES[alias].settings() if alias != "default" else SQLITE)
+        alias: (one.settings() if (one := services.SERVICES.get(alias, _default)) else SQLITE)
         | {"NAME": name}
         for alias, name in _names.items()
     }
@@ -73,15 +78,19 @@ else:
             _database = services.SERVICES[_alias].settings()
             _test = _database.get("TEST", {}) | {"NAME": f"test_vtrr_{_slot.name}"}
             DATABASES[_alias] = _database | {"TEST": _test}
+    if _default:
+        _test = DATABASES[_reliable_in]["TEST"] | {"NAME": f"test_vtrr_{_slot.name}_default"}
+        DATABASES["default"] = _default.settings() | {"TEST": _test}
 
 if "postgres" in DATABASES and os.environ.get("VTRR_TEST_SERVER_SIDE_BINDING") == "1":
     DATABASES["postgres"]["OPTIONS"]["server_side_binding"] = True
 
-if "mariadb" in DATABASES:
-    services.install_mysql_driver()
-    # PyMySQL loads the CA certificates for every connection, which takes longer than most tests.
-    if sys.modules["MySQLdb"].__name__ == "pymysql" and not DATABASES["mariadb"]["PASSWORD"]:
-        DATABASES["mariadb"]["OPTIONS"]["ssl_disabled"] = True
+for _database in DATABASES.values():
+    if _database["ENGINE"].endswith("mysql"):
+        services.install_mysql_driver()
+        # PyMySQL loads the CA certificates for every connection, which is slower than most tests.
+        if sys.modules["MySQLdb"].__name__ == "pymysql" and not _database["PASSWORD"]:
+            _database["OPTIONS"]["ssl_disabled"] = True
 
 CACHES: dict[str, dict[str, Any]] = {
     "default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},

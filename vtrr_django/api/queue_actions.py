@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from vtrr_django.api.endpoint import ApiCall
-from vtrr_django.core.enqueue import Exempt, enqueue
+from vtrr_django.core.enqueue import enqueue
+from vtrr_django.core.insertion import Exempt
 from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.payloads.payload import restore_arguments
 from vtrr_django.domain.payloads.typed_values import unpack

@@ -20,7 +20,8 @@ from vtrr_django.batches.other_backends import (
     watch_other_backends,
 )
 from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.enqueue import Exempt, Insertion, must_wait
+from vtrr_django.core.enqueue import must_wait
+from vtrr_django.core.insertion import Exempt, Insertion
 from vtrr_django.db.transactions import pending_callbacks
 from vtrr_django.domain import chunks
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
@@ -33,7 +34,7 @@ from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.backlog import check_backlog
 from vtrr_django.limits.pending import JobIndex
-from vtrr_django.limits.unique_drafts import duplicates
+from vtrr_django.limits.unsent import is_reliable, known_ids
 from vtrr_django.steps.blocks import BlockRecord
 from vtrr_django.steps.calls import RESUMABLE
 from vtrr_django.steps.run import Steps
@@ -152,7 +153,7 @@ class BatchBlock:
         ids = [job.id for job in jobs]
         if any(job.given_id or job.msg_id is not None for job in jobs):
             queue.engine.lock_for_writing()
-            known = duplicates(queue.engine, jobs)
+            known = known_ids(queue.engine, jobs)
             ids = list(map(str, map(self._indexes[queue].get_or_add, jobs, known)))
         commit = None
         for alias in (DEFAULT_DB_ALIAS, queue.config.database):
@@ -221,10 +222,12 @@ class BatchBlock:
             work = partial(
                 saving.create, self._queue, self.id, self._fields, insertions, self._outcomes
             )
-        if any(
-            must_wait(engine, True)
-            for engine in {self._queue.engine, *(one.engine for one in insertions)}
-        ):
+        engines = {self._queue.engine, *(one.engine for one in insertions)}
+        waits = any(must_wait(engine, True) for engine in engines)
+        if any(map(is_reliable, engines)):
+            work(unsent=True)
+            transaction.on_commit(partial(self._store, lambda: None))
+        elif waits:
             transaction.on_commit(partial(self._store, work))
         else:
             self._store(work)

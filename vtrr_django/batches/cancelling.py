@@ -3,39 +3,60 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
 
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.running_jobs import RunningJobs
 from vtrr_django.core.unique.merging import PAGE_SIZE, apply
+from vtrr_django.core.unsent.removing import remove
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job.batch_status import owner_options, owners
 from vtrr_django.domain.job.locks import Stage
 from vtrr_django.domain.job.merging import Change
 from vtrr_django.domain.job.progress import STOP_OPTION
+from vtrr_django.domain.job.stores import UNSENT_STORE
+from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.engines.base import Engine
+from vtrr_django.engines.shared.unsent import UnsentRows
 from vtrr_django.limits.unique_drafts import needs_drafts
 from vtrr_django.locks import rows
 from vtrr_django.models.batches import CANCELLED, PENDING, BatchMember
 
 CANCEL_PAGE_SIZE = PAGE_SIZE
 
+Member = tuple[str, str, str | None]
+"""A member's queue, job id and store."""
 
-def cancel_members(queue: BaseQueue, batch_id: str, members: Sequence[tuple[str, str]]) -> int:
-    """Cancel or stop a page of members, given their queues and ids. Return how many were cancelled.
+
+def cancel_members(queue: BaseQueue, batch_id: str, members: Sequence[Member]) -> int:
+    """Cancel or stop a page of members, and return how many were cancelled.
 
     Those that are skipped stay pending for the next call.
     """
-    store, count = Store(queue.config.database), 0
-    ids: dict[BaseQueue, list[str]] = defaultdict(list)
-    for name, job_id in members:
-        ids[queue.sibling(name)].append(job_id)
+    store = Store(queue.config.database)
+    unsent = _by_queue(queue, (one for one in members if one[2] == UNSENT_STORE))
+    gone = {(one.name, job) for one in unsent for job in _cancel_unsent(one, batch_id, unsent[one])}
+    ids, count = _by_queue(queue, (one for one in members if one[:2] not in gone)), len(gone)
     if len(ids) > 1:
-        count = _cancel_held(store, batch_id, ids)
+        count += _cancel_held(store, batch_id, ids)
     return count + sum(_cancel(one.engine, store, batch_id, ids[one]) for one in ids)
+
+
+def _by_queue(queue: BaseQueue, members: Iterable[Member]) -> dict[BaseQueue, list[str]]:
+    ids: dict[BaseQueue, list[str]] = defaultdict(list)
+    for name, job_id, _ in members:
+        ids[queue.sibling(name)].append(job_id)
+    return ids
+
+
+def _cancel_unsent(queue: BaseQueue, batch_id: str, ids: Sequence[str]) -> Iterator[str]:
+    """Delete the unsent jobs that only this batch wants, and yield their ids."""
+    found = UnsentRows(queue.name).find(ids)
+    shared = {one.id for one in found if owners(load_options(one.job.payload)) != [batch_id]}
+    return chain.from_iterable(remove(queue, id__in={one.id for one in found} - shared))
 
 
 def _cancel_held(store: Store, batch_id: str, ids: Mapping[BaseQueue, list[str]]) -> int:

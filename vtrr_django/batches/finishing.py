@@ -21,7 +21,7 @@ from vtrr_django.batches.callback import load_callback
 from vtrr_django.batches.cancelling import CANCEL_PAGE_SIZE, cancel_members
 from vtrr_django.batches.reading import PAGE_SIZE, BatchReader
 from vtrr_django.core.base import BaseQueue, logger
-from vtrr_django.core.enqueue import Exempt, Insertion
+from vtrr_django.core.insertion import Exempt, Insertion
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.deleting import delete_rows
 from vtrr_django.db.fields import InstantField, from_microseconds
@@ -150,9 +150,9 @@ class Batches(BatchReader):
 
         The newest come first, so that a worker never finds one whose predecessors are gone.
         """
-        members = self.read(self.in_state(batch_id, PENDING).values_list("id", "queue", "job_id"))
-        for page in chunked(sorted(members, reverse=True), CANCEL_PAGE_SIZE):
-            count = cancel_members(self.queue, batch_id, [(name, job) for _, name, job in page])
+        pending = self.in_state(batch_id, PENDING).values_list("id", "queue", "job_id", "store")
+        for page in chunked(sorted(self.read(pending), reverse=True), CANCEL_PAGE_SIZE):
+            count = cancel_members(self.queue, batch_id, [member[1:] for member in page])
             if count and time.monotonic() > deadline:
                 return False
         return True

@@ -9,8 +9,10 @@ from typing import Any, NamedTuple
 
 from vtrr_django.batches.finishing import Batches
 from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.enqueue import Insertion
+from vtrr_django.core.enqueue import submit
+from vtrr_django.core.insertion import Insertion
 from vtrr_django.core.unique.merging import join
+from vtrr_django.core.unsent.saving import SavedCall
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.fields import from_microseconds
@@ -20,10 +22,13 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LeasedJob, MatchedId, NewJob
 from vtrr_django.domain.job.batch_status import BatchStatus, owner_options, owners
+from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.queue_row import current_period
+from vtrr_django.execution.maintenance import FINISH_BATCHES_SECONDS
+from vtrr_django.limits.unsent import unsent_duplicates
 from vtrr_django.models.batches import (
     CANCELLED,
     COMPLETED,
@@ -54,11 +59,16 @@ def create(
     fields: dict[str, Any],
     insertions: Sequence[Insertion],
     outcomes: Mapping[str, bool],
+    *,
+    unsent: bool = False,
 ) -> None:
-    """Create a batch with these ``fields`` and members. ``outcomes`` has those that have run."""
+    """Create a batch with these ``fields`` and members. ``outcomes`` has those that have run.
+
+    With ``unsent``, the jobs for Redis are saved in the database, and sent after the commit.
+    """
     Store(queue.config.database).lock_for_writing()
     targets = {batch_id: _Target(fields["partition_key"], PENDING)}
-    additions = [_Addition(one, targets, [batch_id]) for one in insertions]
+    additions = [_addition(one, targets, [batch_id], unsent) for one in insertions]
     _save(queue, additions, partial(_insert, queue, batch_id, fields, outcomes))
     if not additions or any(one.repeats for one in additions):  # Those may have ended.
         Batches(queue).finish_after_commit([batch_id])
@@ -105,6 +115,8 @@ def extend(
     parent: LeasedJob | None,
     insertions: Sequence[Insertion],
     outcomes: Mapping[str, bool],
+    *,
+    unsent: bool = False,
 ) -> None:
     """Add members to the unfinished batches that are waiting for ``parent``."""
     store, targets = Store(queue.config.database), {}
@@ -122,11 +134,14 @@ def extend(
         }
     if parent is None or not targets:
         for insertion in insertions:
-            insertion.run()
+            if unsent:
+                submit(insertion, on_commit=True)
+            else:
+                insertion.run()
         return
     names = [batch_id for batch_id, target in targets.items() if target.state == PENDING]
     names += [""] if "" in owners(parent.options) else []
-    additions = [_Addition(one, targets, names) for one in insertions]
+    additions = [_addition(one, targets, names, unsent) for one in insertions]
     _save(queue, additions, partial(_insert_ended, queue, list(targets), outcomes))
 
 
@@ -157,14 +172,17 @@ class _Addition:
         """``targets`` has the batches by id, and ``names`` the new members' owners."""
         self.insertion, self.queue, self._targets = insertion, insertion.queue, targets
         self.in_redis, self._is_wanted = insertion.engine.transaction_alias is None, bool(names)
+        self._store_id = insertion.engine.store_id
         options = owner_options(names)
         insertion.jobs = jobs = [
             job._replace(payload=change_options(job.payload, options)) for job in insertion.jobs
         ]
-        given = [job for job in jobs if job.given_id]
-        self._existing = set(insertion.engine.duplicates(given)) if given else set()
+        self._existing = self._find_existing([job for job in jobs if job.given_id])
         self._new = {job.id: job.partition_key for job in jobs if job.id not in self._existing}
         self.repeats: dict[str, list[NewJob]] = defaultdict(list)
+
+    def _find_existing(self, given: Sequence[NewJob]) -> set[str | None]:
+        return set(self.insertion.engine.duplicates(given)) if given else set()
 
     def write(self, cursor: Cursor) -> None:
         self._add_members(cursor, self._new)
@@ -195,9 +213,15 @@ class _Addition:
 
     def _add_members(self, cursor: Cursor, keys: Mapping[str, str]) -> None:
         """Insert rows in this order, which cancelling the batch reverses."""
-        name, store = self.queue.name, self.insertion.engine.store_id
         rows = [
-            (name, job_id, batch_id, target.state, store, key == target.partition_key)
+            (
+                self.queue.name,
+                job_id,
+                batch_id,
+                target.state,
+                self._store_id,
+                key == target.partition_key,
+            )
             for job_id, key in keys.items()
             for batch_id, target in self._targets.items()
         ]
@@ -209,3 +233,41 @@ class _Addition:
             after_commit(engine.transaction_alias, lambda: join(engine, self.repeats))
         self.insertion.announce()
         other_stores.register(self.insertion.engine)
+
+
+class _UnsentAddition(_Addition):
+    """The jobs of a Redis queue, saved as unsent. Sending them replaces any duplicate members."""
+
+    def __init__(
+        self, insertion: Insertion, targets: Mapping[str, _Target], names: list[str]
+    ) -> None:
+        super().__init__(insertion, targets, names)
+        self._store_id = UNSENT_STORE if self._is_wanted else self._store_id
+        self._call = SavedCall(insertion, [job.id for job in insertion.jobs], {})
+        self._repeats_unsent_job = any(unsent_duplicates(insertion.engine, insertion.jobs))
+
+    def _find_existing(self, given: Sequence[NewJob]) -> set[str | None]:
+        return set()
+
+    def write(self, cursor: Cursor) -> None:
+        self._add_members(cursor, self._new)
+        if self._is_wanted:
+            self._call.insert(cursor)
+
+    def announce(self) -> None:
+        if self._is_wanted:
+            after_commit(self.queue.config.database, self._send)
+
+    def _send(self) -> None:
+        if self._repeats_unsent_job:  # Maintenance sends the earlier one first.
+            self._call.leave()
+        elif self._call.send(self.insertion.jobs):
+            other_stores.register(self.insertion.engine)
+            Batches(self.queue, FINISH_BATCHES_SECONDS).finish_changed()
+
+
+def _addition(
+    insertion: Insertion, targets: Mapping[str, _Target], names: list[str], unsent: bool
+) -> _Addition:
+    in_redis = insertion.engine.transaction_alias is None
+    return (_UnsentAddition if unsent and in_redis else _Addition)(insertion, targets, names)

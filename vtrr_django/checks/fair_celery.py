@@ -42,6 +42,9 @@ def _problems(queue: Queue, configs: dict[str, QueueConfig]) -> Iterator[tuple[s
     if name in configs and (rate := configs[name].rate) and rate.rate.by_weight:
         problem = "whose RATE is by weight, but Celery's own tasks have no weight"
         yield problem, "Use a rate in jobs, or declare these tasks with @queue.task."
+    if name in configs and configs[name].reliable_enqueue:
+        problem = "which has RELIABLE_ENQUEUE, but Celery's calls are not part of your transactions"
+        yield problem, "Remove that setting, or declare these tasks with @queue.task."
     for other, config in configs.items():
         if other != name and config.celery_queue == source:
             problem = f"but its Celery queue, {source!r}, is the CELERY_QUEUE of queue {other!r}"

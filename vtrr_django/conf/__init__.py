@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from django.conf import settings
 from django.core.signals import setting_changed
+from django.db import DEFAULT_DB_ALIAS
 
 from vtrr_django.conf import parsers, rates
 from vtrr_django.conf.errors import Errors, did_you_mean
@@ -196,6 +197,7 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
     "FAILED_RETENTION": parsers.integer(0, optional=True),
     "PARTITION_RETENTION": parsers.integer(0, MAX_INT32),
     "RETRY": parsers.retry,
+    "RELIABLE_ENQUEUE": parsers.boolean,
     "RERUN_FINISHED_IDS": parsers.boolean,
     "TIME_LIMIT": parsers.seconds(0.001, optional=True),
     "SOFT_TIME_LIMIT": parsers.seconds(0.001, optional=True),
@@ -323,7 +325,24 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Error
         errors.add(
             f"{path}['SOFT_TIME_LIMIT']: Must be less than TIME_LIMIT ({hard:g}), not {soft:g}."
         )
+    if config.reliable_enqueue:
+        _check_reliable_enqueue(config, f"{path}['RELIABLE_ENQUEUE']", errors)
     return config
+
+
+def _check_reliable_enqueue(config: QueueConfig, path: str, errors: Errors) -> None:
+    if config.engine not in ENGINES:
+        errors.add(f"{path}: Only the built-in engines support it, not {config.engine!r}.")
+    if config.database != DEFAULT_DB_ALIAS:
+        errors.add(
+            f"{path}: Jobs must be saved in the same transaction as your data, so DATABASE must "
+            f"be {DEFAULT_DB_ALIAS!r}, not {config.database!r}."
+        )
+    if not config.enqueue_on_commit:
+        errors.add(
+            f"{path}: Jobs must be saved in your transaction, but ENQUEUE_ON_COMMIT is False. Set "
+            "that to True for this queue."
+        )
 
 
 def _implied_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -53,6 +53,7 @@ GAUGES: Final = {
     "vtrr_oldest_wait_seconds": "Age of the oldest ready job, or 0 if there is none.",
     "vtrr_outbox_jobs": "Finished jobs in Redis that have not been written to the history yet.",
     "vtrr_outbox_oldest_seconds": "Age of the oldest job in the outbox, or 0 if it is empty.",
+    "vtrr_jobs_unsent": "Jobs that RELIABLE_ENQUEUE saved over 30 seconds ago, and has not sent.",
     "vtrr_workers_alive": "Workers seen in the last minute, except replaced processes.",
 }
 
@@ -201,6 +202,8 @@ class Families:
             if self._tasks:
                 read = partial(probe.queue.figures.tasks, None)
                 self._add_tasks(queue, probe.query_database(read, "reading task statistics") or {})
+        if (unsent := probe.unsent) is not None:
+            self._set("vtrr_jobs_unsent", queue, unsent.jobs)
         if probe.worker_count is not None:
             self._set("vtrr_workers_alive", queue, probe.worker_count)
         # These come last because an outage may have started during the scrape.

@@ -32,6 +32,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import other_stores
+from vtrr_django.engines.shared.unsent import Unsent
 from vtrr_django.execution.error_text import storable
 from vtrr_django.models import JobProgress, JobStep, MergedJob, StopRequest, YieldClaim
 
@@ -140,7 +141,7 @@ class RunningJobs:
         rows = StopRequest.objects.using(self.store.alias).filter(queue=self.engine.name)
         return self.store.with_retries(lambda: dict(rows.values_list("id", "enqueued_at")))
 
-    def record_merges(self, merges: Sequence[tuple[StoredJob, str]]) -> None:
+    def record_merges(self, merges: Sequence[tuple[StoredJob | Unsent, str]]) -> None:
         """Save pairs of a duplicate unique job and the id of the job that replaces it."""
         rows = [[*self._columns(j.id, j.partition_key, j.enqueued_at), into] for j, into in merges]
         targets = {job.id: into for job, into in merges}

@@ -15,6 +15,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
+from django.db import DEFAULT_DB_ALIAS
+
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.leasing.request import REPORT_SECONDS
@@ -32,6 +34,7 @@ STEPS: Final = {
     "slots": "reporting worker slots",
     "reclaim": "reclaiming leases",
     "reconnect": "checking the database",
+    "send": "sending unsent jobs",
     "fire": "firing schedules",
     "archive": "saving history",
     "stop": "reading stop requests",
@@ -42,9 +45,10 @@ STEPS: Final = {
     "prune": "pruning history",
 }
 """The steps in order. Only a queue with schedules has "fire", and only a worker has "recover" and
-"stop", "slots" if the queue has a ``RESERVE``, and "reconnect" if it is in Redis."""
+"stop", "slots" if the queue has a ``RESERVE``, and "reconnect" if it is in Redis. "send" doesn't
+depend on ``RELIABLE_ENQUEUE``, which may have been turned off while jobs were unsent."""
 
-OPTIONAL_STEPS: Final = {"fire", "unlock", "finish", "measure", "inventory"}
+OPTIONAL_STEPS: Final = {"send", "fire", "unlock", "finish", "measure", "inventory"}
 """Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
 
 CLAIMED_STEPS: Final = ("inventory", "prune")
@@ -63,6 +67,9 @@ FIRST_PRUNE = 5.0
 
 FINISH_BATCHES_SECONDS: Final = 0.5
 """How long one step works on batches, so that it doesn't delay the others."""
+
+SEND_SECONDS: Final = 0.5
+"""The same for unsent jobs."""
 
 STOP_SECONDS: Final = 3.0
 """How long a process that is stopping waits for a schedule to enqueue its jobs."""
@@ -161,12 +168,14 @@ def create_steps(
 
     now, interval = time.monotonic(), source.config.reclaim_interval
     database = source.database_wait if tracker else None
+    send = partial(call, source, partial(_send_unsent, source, steps))
     reserving = tracker if source.config.reserve else None
     actions: dict[str, tuple[Callable[[], object] | None, float, float]] = {
         "recover": (tracker.recover if tracker else None, 0.0, source.config.lease_seconds / 6),
         "slots": (reserving.report_slots if reserving else None, 0.0, REPORT_SECONDS),
         "reclaim": (reclaim_with_grace, 0.0, interval),
         "reconnect": (database.poll if database else None, 0.0, ARCHIVE_INTERVAL),
+        "send": (send if source.config.database == DEFAULT_DB_ALIAS else None, 0.0, interval),
         "fire": (fire if queue.scheduler.schedules else None, 0.0, RETRY_SECONDS),
         "archive": (archive, 0.0, ARCHIVE_INTERVAL),
         "stop": (
@@ -197,6 +206,12 @@ def create_steps(
                 claim if name in CLAIMED_STEPS else None,
             )
     return steps
+
+
+def _send_unsent(source: JobSource, steps: dict[str, MaintenanceStep]) -> int:
+    count, pause = source.send_unsent(SEND_SECONDS)
+    steps["send"].due = min(steps["send"].due, time.monotonic() + pause)
+    return count
 
 
 def _poll_stops(stops: ForcedStops, steps: dict[str, MaintenanceStep]) -> None:

@@ -167,6 +167,10 @@ class JobSource(ABC):
             return 0
         return queue.reclaim_and_dispatch() if dispatch else queue.reclaim()
 
+    def send_unsent(self, seconds: float) -> tuple[int, float]:
+        """Send unsent jobs for about this long. Return their number, and how soon to continue."""
+        return 0, math.inf
+
     def release_unreceived(self, prefix: str) -> None:  # noqa: B027 - it is optional
         """Release the leases with this token prefix, whose reply never reached the worker."""
 

@@ -21,6 +21,7 @@ from vtrr_django.health.schedules import schedules_finding
 from vtrr_django.health.status import reached_limit
 from vtrr_django.health.stuck import limits_finding, starving_finding
 from vtrr_django.health.tenants import tenants_finding
+from vtrr_django.health.unsent import unsent_finding
 from vtrr_django.health.workers import workers_finding
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
@@ -94,6 +95,7 @@ def _run_checks(
             yield losses_finding(probe)
         yield _outbox(probe, depth)
     if totals is not None and not probe.queue.holds_for:
+        yield unsent_finding(probe)
         yield beat_finding(probe, totals)
         yield schedules_finding(probe, totals.now)
 

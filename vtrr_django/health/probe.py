@@ -16,6 +16,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Due, JobInfo, PartitionStats, QueueStats
 from vtrr_django.domain.settings.stores import StoreKey
+from vtrr_django.engines.shared.unsent import Overdue, UnsentRows
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
 from vtrr_django.health import beat_schedule, yields
@@ -220,6 +221,13 @@ class Probe:
         if self.recent is not None:
             query = partial(self.recent.get, "held", query)
         return self.query_database(query, "counting locks")
+
+    @cached_property
+    def unsent(self) -> Overdue | None:
+        """The overdue unsent jobs, if the queue has ``RELIABLE_ENQUEUE``."""
+        if not self.queue.config.reliable_enqueue:
+            return None
+        return self.query_database(UnsentRows(self.queue.name).overdue, "counting unsent jobs")
 
     @cached_property
     def limits(self) -> QueueStats | None:

@@ -15,10 +15,12 @@ from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_INT32, check_integer
 from vtrr_django.engines.base import Engine
-from vtrr_django.exceptions import QuotaExceeded
+from vtrr_django.exceptions import QuotaExceeded, StoreUnavailable
+from vtrr_django.limits import availability
 from vtrr_django.limits.pending import JobIndex, pending_jobs
 from vtrr_django.limits.settings import read_setting
-from vtrr_django.limits.unique_drafts import duplicates, open_drafts
+from vtrr_django.limits.unique_drafts import open_drafts
+from vtrr_django.limits.unsent import count_unsent, is_reliable, known_ids
 
 COUNT_MARGIN: Final = 10_000
 """How many jobs to count beyond the limit. A backlog that predates its limit can be any size."""
@@ -58,9 +60,7 @@ def compare_backlogs(
     index = (
         JobIndex() if engine.transaction_alias == DEFAULT_DB_ALIAS else pending_jobs(engine.name)
     )
-    stored = engine.count_waiting(list(limits), max(limits.values()) + COUNT_MARGIN)
-    repeats = drafts.repeats if (drafts := open_drafts(engine)) else Counter()
-    counts = {key: stored[key] + index.tenants[key] - repeats[key] for key in limits}
+    counts = _count_waiting(engine, limits, index)
     requested = Counter(job.partition_key for job in jobs)
     full = {key for key in limits if counts[key] + requested[key] > limits[key]}
     if not full:
@@ -74,10 +74,32 @@ def compare_backlogs(
     return [] if errors and is_successor(parent, [job.id for job in jobs]) else errors
 
 
+def _count_waiting(engine: Engine, limits: Mapping[str, int], index: JobIndex) -> dict[str, int]:
+    """Count each tenant's stored jobs, and those in ``index``.
+
+    While Redis accepts no jobs, the unsent ones count instead of ``index``, which they include.
+    """
+    keys = list(limits)
+    pending: Mapping[str, int] = index.tenants
+    count = partial(engine.count_waiting, keys, max(limits.values()) + COUNT_MARGIN)
+    if is_reliable(engine):
+        try:
+            with availability.guard(engine):
+                stored = count()
+        except StoreUnavailable:
+            return count_unsent(engine, keys)
+        if availability.is_full(engine):
+            pending = count_unsent(engine, keys)
+    else:
+        stored = count()
+    repeats = drafts.repeats if (drafts := open_drafts(engine)) else Counter()
+    return {key: stored[key] + pending[key] - repeats[key] for key in keys}
+
+
 def _count_new(engine: Engine, jobs: Sequence[NewJob], index: JobIndex) -> Counter[str]:
     """Count each tenant's jobs that duplicate no stored job, none in ``index``, nor each other."""
     new: Counter[str] = Counter()
-    for job, stored in zip(jobs, duplicates(engine, jobs), strict=True):
+    for job, stored in zip(jobs, known_ids(engine, jobs), strict=True):
         size = len(index)
         index.get_or_add(job, stored)
         if len(index) > size:

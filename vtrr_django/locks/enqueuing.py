@@ -1,7 +1,8 @@
 """Hold new and requeued jobs, and save their requests.
 
 The SQL engine stores a new job in one transaction with its request. Any other job is first held
-briefly, so that if this process dies before the request is saved, a worker soon adds it.
+briefly, so that if this process dies before the request is saved, a worker soon adds it. An unsent
+job's request is saved before the job is stored.
 """
 
 from __future__ import annotations
@@ -31,11 +32,16 @@ StoreJobs = Callable[[Sequence[NewJob]], Sequence[str]]
 class NewRequests:
     """The requests of one call's jobs, some of which may have no lock.
 
+    ``stored`` is whether the jobs exist already, and ``saved`` whether their requests do.
+
     Attributes:
         not_held: The jobs that have no lock, or have their own delay.
     """
 
-    def __init__(self, granter: Granter, jobs: Sequence[NewJob], *, stored: bool = False) -> None:
+    def __init__(
+        self, granter: Granter, jobs: Sequence[NewJob], *, stored: bool = False, saved: bool = False
+    ) -> None:
+        self._are_saved = saved
         self._granter, self._engine = granter, granter.queue.engine
         self._is_atomic = not stored and self._engine.lock_shortcuts.stores_requests
         self._jobs = [job._replace(delay=None) for job in jobs] if stored else jobs
@@ -60,9 +66,10 @@ class NewRequests:
 
     def submit(self) -> None:
         """Save the requests that :meth:`write` could not, and grant the free locks."""
-        if self._unsaved:
+        if self._unsaved and not self._are_saved:
             add = partial(rows.add, engine=self._engine, requests=self._unsaved)
             self._granter.store.transact(add, timeouts=slow(len(self._unsaved)))
+        if self._unsaved:
             other_stores.register(self._engine)
         with self._granter.reporting_errors():
             # Workers start on the first chunk of a large call before the next is granted.

@@ -25,6 +25,7 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.locks import Place, Request, Stage, next_holders
 from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared.other_stores import elsewhere, may_have
@@ -269,7 +270,9 @@ def _is_abandoned(sighting: StoreSighting, engine: Engine) -> bool:
 
 
 def _in_other_store(engine: Engine, requests: list[Request]) -> list[Request]:
-    if not (others := [one for one in requests if one.store != engine.store_id]):
+    if not (
+        others := [one for one in requests if one.store not in (engine.store_id, UNSENT_STORE)]
+    ):
         return []
     known = dict(_read_states(engine, others))
     return [one for one in others if one not in known]

@@ -57,9 +57,9 @@ class QueueLocks:
 
     # Enqueuing and starting
 
-    def write(self, jobs: Sequence[NewJob], store: StoreJobs) -> NewRequests:
+    def write(self, jobs: Sequence[NewJob], store: StoreJobs, *, saved: bool) -> NewRequests:
         """Store jobs with ``store``. The caller must submit the result after its commit."""
-        requests = NewRequests(self._granter, jobs)
+        requests = NewRequests(self._granter, jobs, saved=saved)
         requests.write(store)
         return requests
 

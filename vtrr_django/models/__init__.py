@@ -17,6 +17,7 @@ from vtrr_django.models.statistics import (
     WorkerSighting,
 )
 from vtrr_django.models.stores import StoreSighting
+from vtrr_django.models.unsent import UnsentJob
 
 __all__ = [
     "Batch",
@@ -45,6 +46,7 @@ __all__ = [
     "StoreSighting",
     "TaskSample",
     "TaskTotals",
+    "UnsentJob",
     "WorkerSighting",
     "YieldClaim",
 ]

@@ -12,7 +12,8 @@ from asgiref.sync import sync_to_async
 from django.db import Error
 
 from vtrr_django.core import events
-from vtrr_django.core.enqueue import Exempt, store
+from vtrr_django.core.enqueue import store
+from vtrr_django.core.insertion import Exempt
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.calls.all_tenants import ALL_TENANTS, changed_tenant
@@ -25,9 +26,10 @@ from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import UNSET, Unset
-from vtrr_django.exceptions import JobStopped, StoreUnavailable, ValidationError
+from vtrr_django.exceptions import JobStopped, StoreUnavailable, ValidationError, count_progress
 from vtrr_django.execution import error_text
 from vtrr_django.limits.throttles import check_throttle
+from vtrr_django.queues import unsent
 from vtrr_django.queues.batches import BatchingQueue
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.inspect import checked_ids
@@ -128,7 +130,9 @@ class ControlledQueue(BatchingQueue):
     def cancel(self, ids: Key | Iterable[Key]) -> list[str]:
         """Delete waiting jobs and return the deleted ids. Running jobs are not affected."""
         wanted = checked_ids(ids)
-        cancelled = set(self.engine.cancel(wanted))
+        cancelled = unsent.cancel(self, wanted)
+        with count_progress(lambda: len(cancelled)):
+            cancelled.update(self.engine.cancel([one for one in wanted if one not in cancelled]))
         if merged := self._merged_into([one for one in wanted if one not in cancelled]):
             deleted = cancelled.union(self.engine.cancel(list(set(merged.values()))))
             cancelled.update(one for one in merged if merged[one] in deleted)
@@ -138,7 +142,9 @@ class ControlledQueue(BatchingQueue):
     def purge(self, partition_key: Key | None = ALL_TENANTS) -> int:
         """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
         key = changed_tenant(partition_key, self.name, "purge")
-        count = self.engine.purge(key)
+        count = unsent.purge(self, key)
+        with count_progress(lambda: count):
+            count += self.engine.purge(key)
         self.locks.purged(key)
         self._finish_changed_batches()
         return count
@@ -178,7 +184,9 @@ class ControlledQueue(BatchingQueue):
 
     def _stop(self, job_id: str, force: bool) -> Literal["cancelled", "requested"] | None:
         self.engine.lock_for_writing()
-        if not has_yielded(self.engine.job(job_id)) and self.engine.cancel([job_id]):
+        if unsent.cancel(self, [job_id]) or (
+            not has_yielded(self.engine.job(job_id)) and self.engine.cancel([job_id])
+        ):
             self._finish_changed_batches()
             return "cancelled"
         if not self.engine.live_ids([job_id]):

@@ -15,7 +15,7 @@ from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.limits.reserve import Reserve
 from vtrr_django.models import StopRequest
 from vtrr_django.models.batches import BATCH
-from vtrr_django.models.tables import LOCK
+from vtrr_django.models.tables import LOCK, UNSENT
 from vtrr_django.stats import capacity
 from vtrr_django.stats.idle import needing_no_pruning, save_idle
 from vtrr_django.stats.writer import StatsReport
@@ -54,6 +54,7 @@ class LocalGroup:
         actions: dict[str, Callable[[], set[str]]] = {
             "slots": self._report_slots,
             "reclaim": self._reclaim,
+            "send": self._send,
             "archive": self._archive,
             "stop": self._stop,
             "unlock": self._unlock,
@@ -76,6 +77,10 @@ class LocalGroup:
         for name in (names := self.idle()):
             self._sources[name].queue.recorder.record_reclaim()
         return names
+
+    def _send(self) -> set[str]:
+        table = UNSENT + self._store.dialect.using("vtrr_unsent_order")
+        return self._without_rows(table, "ORDER BY partition_key")
 
     def _archive(self) -> set[str]:
         return self._engines[0].archived_queues(self._engines) - self._with_changed_batches()

@@ -20,6 +20,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues import unsent
 
 if TYPE_CHECKING:
     from vtrr_django.stats.reader import StatisticsReader
@@ -92,7 +93,8 @@ class InspectableQueue(BaseQueue):
         Return None if the job is unknown, was cancelled or discarded, or has been pruned. If a
         unique job was merged into an identical one, return that.
         """
-        job = self.engine.find(job_id := checks.check_lookup_id(job_id, "job_id"))
+        job_id = checks.check_lookup_id(job_id, "job_id")
+        job = unsent.find(self, job_id) or self.engine.find(job_id)
         if job is None and (other := self._merged_into([job_id]).get(job_id)):
             job = self.engine.find(other)
         return job and with_progress(self, job)

@@ -15,7 +15,7 @@ from vtrr_django.db.deleting import CHUNK_SIZE
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
+from vtrr_django.domain.job.stores import DATABASE_STORE, UNSENT_STORE, Inventory
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.orphans import inventories
@@ -150,7 +150,7 @@ def _forget_redis(engine: Engine, store: Store) -> None:
     tables = [one._default_manager.filter(queue=engine.name) for one in (BatchMember, *_JOB_ROWS)]
     for table in (callbacks, *tables):
         rows = table.using(store.alias).exclude(store=None)
-        rows = rows.exclude(store__in={DATABASE_STORE, *own})
+        rows = rows.exclude(store__in={DATABASE_STORE, UNSENT_STORE, *own})
         keys: list[str | int] = store.with_retries(partial(list, rows.values_list("pk", flat=True)))
         for page in chunked(keys, CHUNK_SIZE):
             store.with_retries(partial(rows.filter(pk__in=page).update, store=engine.store_id))

@@ -233,7 +233,7 @@ class Queue(ControlledQueue, FinishMixin):
     # Maintenance
 
     def reclaim(self) -> int:
-        """Reclaim expired leases, make due jobs ready and repair locks.
+        """Reclaim expired leases, make due jobs ready, send unsent jobs and repair locks.
 
         Return the number of expired leases.
         """
@@ -248,6 +248,7 @@ class Queue(ControlledQueue, FinishMixin):
 
     def _reclaim(self, *, dispatch: bool) -> int:
         count = self.source.reclaim_before(math.inf, dispatch=dispatch)
+        self.source.sender.send_all()
         self.locks.repair_after_commit()
         return count
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime
-from functools import partial
+from functools import cached_property, partial
 from itertools import compress
 from typing import TYPE_CHECKING, cast
 
@@ -50,6 +50,7 @@ from vtrr_django.tasks.task import Runnable
 if TYPE_CHECKING:
     from vtrr_django.core.running_jobs import RunningJobs
     from vtrr_django.core.steps import StepRows
+    from vtrr_django.core.unsent.sending import Sender
 
 MAX_LEASE_ATTEMPTS = 20
 """How often :meth:`LocalSource.lease` tries again if it only gets jobs that must wait."""
@@ -162,6 +163,15 @@ class LocalSource(JobSource):
         if dispatcher is not None:
             after_commit(self.queue.engine.transaction_alias, dispatcher.dispatch_waiting)
         return len(reclaimed)
+
+    def send_unsent(self, seconds: float) -> tuple[int, float]:
+        return self.sender.send(seconds)
+
+    @cached_property
+    def sender(self) -> Sender:
+        from vtrr_django.core.unsent.sending import Sender  # noqa: PLC0415 - it imports models
+
+        return Sender(self.queue)
 
     def lease_seconds(self, given: Duration | None) -> float:
         """Validate the length of a lease, which defaults to ``LEASE_SECONDS``."""

@@ -15,6 +15,7 @@ from vtrr_django.domain.job.status import BatchResult, JobStatus, Status, Status
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues import unsent
 from vtrr_django.queues.batches import failed_members
 from vtrr_django.queues.controls import ControlledQueue
 from vtrr_django.queues.explain import explain
@@ -97,8 +98,10 @@ class TenantQueue:
         """Delete waiting jobs and return the deleted ids."""
         wanted, engine = _well_formed(ids), self._queue.engine
         engine.lock_for_writing()
-        live = engine.read_jobs(wanted) if engine.merges_jobs else []
-        is_own = {job.id: job.partition_key == self.partition_key for job in live}
+        tenants = unsent.tenants(self._queue, wanted)
+        if engine.merges_jobs and (rest := [one for one in wanted if one not in tenants]):
+            tenants |= {job.id: job.partition_key for job in engine.read_jobs(rest)}
+        is_own = {job_id: key == self.partition_key for job_id, key in tenants.items()}
         # find() also follows a unique job that was merged into another.
         return self._queue.cancel(
             [one for one in wanted if (is_own[one] if one in is_own else self.find(one))]

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Sequence
 from typing import Final
 
+from django.db import DEFAULT_DB_ALIAS
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.conf import get_settings
@@ -16,6 +17,7 @@ from vtrr_django.domain.job import OrphanedJobs
 from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import orphans as rows
+from vtrr_django.engines.shared import unsent
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
 from vtrr_django.queues import left_behind
 from vtrr_django.queues.declared import declared_queues
@@ -50,8 +52,17 @@ def in_databases(aliases: Iterable[str], queues: Sequence[Queue] = ()) -> list[O
         except (*OUTAGE_ERRORS, ConfigurationError):
             left = []
         named = {one.queue for one in left if one.store == DATABASE_STORE}
-        found += [*left, *(one for one in jobs if one.queue not in named)]
+        found += [*left, *(one for one in jobs if one.queue not in named), *_unsent(alias)]
     return found
+
+
+def _unsent(alias: str) -> list[OrphanedJobs]:
+    """Return the unsent jobs of queues that were removed, or have another ``DATABASE`` now."""
+    declared = [queue.name for queue in all_queues() if queue.config.database == alias]
+    try:
+        return unsent.find_orphans(Store(alias), declared) if alias == DEFAULT_DB_ALIAS else []
+    except OUTAGE_ERRORS:  # A system check also runs before migrate has created the table.
+        return []
 
 
 def _uses_database(queue: Queue, alias: str) -> bool:

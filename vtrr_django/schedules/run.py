@@ -17,7 +17,7 @@ from functools import cache, partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from vtrr_django.core.enqueue import Exempt, Insertion
+from vtrr_django.core.insertion import Exempt, Insertion
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.values import pluralize

@@ -31,6 +31,7 @@ from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession
 from vtrr_django.health.schedules import schedule_statuses
 from vtrr_django.health.status import infer_due, stall_notes
 from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
+from vtrr_django.health.unsent import unsent_warning
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.reports.activity import count_history
 from vtrr_django.reports.losses import loss_warnings
@@ -77,6 +78,7 @@ class QueueDetailView(QueueView):
         names.load([*table.tenant_keys, *charted, *named, *(row.key for row in imbalance or ())])
 
         stalls = stall_notes(probe, StatisticsReader(name, store))  # This may record an error.
+        unsent = unsent_warning(probe)
         context = summarize(probe, self.links)
         context["facts"].append(Stat(gettext("Active workers"), context["worker_count"]))
         if (rate := self.queue.config.rate) is not None:
@@ -89,6 +91,8 @@ class QueueDetailView(QueueView):
         context["notes"] += stalls
         if not (probe.error or probe.history_error):
             context["notes"][:0] = loss_warnings([self.queue])
+        if unsent:
+            context["notes"].insert(0, unsent)
         starts = {key: tenant.leases for key, tenant in self.last_hour.items()}
         if stats and activity and jobs_without_tenant(self.tenants, starts):
             context["notes"].append(gettext(NO_TENANTS))

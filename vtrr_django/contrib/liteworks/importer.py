@@ -25,7 +25,8 @@ from django.utils import timezone
 from vtrr_django.contrib.liteworks.report import REQUEUED_LABEL, ImportReport, Status
 from vtrr_django.contrib.liteworks.rows import FinishedJob, ImportOptions, RowParser
 from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, JOBS, LiteworksFile, SourceRow
-from vtrr_django.core.enqueue import Exempt, store
+from vtrr_django.core.enqueue import store
+from vtrr_django.core.insertion import Exempt
 from vtrr_django.db.cursor import Cursor, insert_chunks, placeholders
 from vtrr_django.db.limits import text_length
 from vtrr_django.db.store import Conflict, Store

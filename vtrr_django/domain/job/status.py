@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from vtrr_django.domain.attempts import Attempt
-from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.job import JobInfo, NewJob
 from vtrr_django.domain.job.batch_status import BATCH_OPTION
 from vtrr_django.domain.job.progress import STOPPED, Progress, has_stop_option
 from vtrr_django.domain.job.states import State
@@ -121,6 +121,26 @@ class StatusPage:
 
     jobs: list[JobStatus]
     next: str | None = None
+
+
+def unsent_status(queue: str, job: NewJob, enqueued_at: datetime) -> JobStatus:
+    """Return the status of a job that has not reached its queue's store yet."""
+    return JobStatus(
+        id=job.id,
+        queue=queue,
+        status="waiting",
+        task_name=job.task_name,
+        payload=job.payload,
+        partition_key=job.partition_key,
+        weight=job.weight,
+        priority=job.priority,
+        delivery_count=job.delivery_count,
+        timeouts=0,
+        msg_id=job.msg_id,
+        enqueued_at=enqueued_at,
+        worker_id=None,
+        started_at=None,
+    )
 
 
 def unfinished_status(job: JobInfo, earlier_attempts: tuple[Attempt, ...] = ()) -> JobStatus:

@@ -8,6 +8,9 @@ from typing import Any, Final, NamedTuple
 DATABASE_STORE: Final = "database"
 """The ``store_id`` of a queue whose jobs are in its ``DATABASE``."""
 
+UNSENT_STORE: Final = "unsent"
+"""What rows name as the store of a job that ``RELIABLE_ENQUEUE`` has not sent yet."""
+
 MAX_STORE_ID_LENGTH: Final = 255
 
 

@@ -76,6 +76,7 @@ class QueueConfig:
     partition_retention: int = Retention.TENANT
     retry: RetryPolicy | None = field(default_factory=RetryPolicy)
     enqueue_on_commit: bool = True
+    reliable_enqueue: bool = False
     rerun_finished_ids: bool = False
     max_payload_bytes: int = DEFAULT_MAX_PAYLOAD_BYTES
     result_ttl: float | None = 86_400.0

@@ -10,7 +10,16 @@ from vtrr_django.db.cursor import Cursor, Row, placeholders
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.models.batches import MEMBER
-from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, LOCK, PARTITION, RESULT
+from vtrr_django.models.tables import (
+    AVERAGE,
+    COMPLETED,
+    FAILED,
+    JOB,
+    LOCK,
+    PARTITION,
+    RESULT,
+    UNSENT,
+)
 
 _MAX_VALUES = 500
 _MAX_UNION_PARTS = 100
@@ -30,6 +39,7 @@ _INDEXES = {
     (MEMBER, "job_id"): "vtrr_member_job",
     (PARTITION, "partition_key"): "vtrr_partition_key",
     (AVERAGE, "partition_key"): "vtrr_average_key",
+    (UNSENT, "partition_key"): "vtrr_unsent_order",
 }
 
 

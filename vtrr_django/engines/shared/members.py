@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from vtrr_django.db.cursor import Cursor, Row
@@ -66,12 +66,15 @@ class Members:
 
     def move(self, cursor: Cursor, changes: Sequence[Change]) -> None:
         """Replace batch members that were deleted as duplicates with the jobs that absorb them."""
-        targets = _absorbed_members(changes)
-        rows = self.lock_absorbed(cursor, changes)
-        present = set(self.batches_of(cursor, targets.values()))
+        self.replace(cursor, _absorbed_members(changes))
+
+    def replace(self, cursor: Cursor, targets: Mapping[str, str | None]) -> None:
+        """Replace members with other jobs, given by their ids. None removes a member."""
+        rows = self._lock(cursor, targets)
+        present = set(self.batches_of(cursor, filter(None, targets.values())))
         moved, repeated = [], []
         for pk, job_id, batch, state in rows:
-            if (targets[job_id], batch) not in present:
+            if targets[job_id] and (targets[job_id], batch) not in present:
                 present.add((targets[job_id], batch))
                 moved.append((targets[job_id], pk))
             elif state == PENDING:
@@ -83,9 +86,12 @@ class Members:
         """Return a (job id, batch id) for each membership of these jobs."""
         return _BATCHES.rows(cursor, self.queue, ids)
 
-    def lock_absorbed(self, cursor: Cursor, changes: Sequence[Change]) -> list[Row]:
+    def lock_absorbed(self, cursor: Cursor, changes: Sequence[Change]) -> None:
+        self._lock(cursor, _absorbed_members(changes))
+
+    def _lock(self, cursor: Cursor, ids: Iterable[str]) -> list[Row]:
         rows = Lookup(MEMBER, "job_id", "id, job_id, batch, state", lock=cursor.dialect.lock_wait)
-        return rows.rows(cursor, self.queue, _absorbed_members(changes))
+        return rows.rows(cursor, self.queue, ids)
 
     def remove(self, cursor: Cursor, ids: Sequence[str]) -> None:
         """Mark the members with these job ids as cancelled, after their jobs were deleted."""

@@ -21,10 +21,10 @@ class Command(QueueCommand):
     """Run each maintenance step until it has nothing left to do."""
 
     help = (
-        "Reclaims jobs whose leases have expired, makes due jobs ready, sends missing Celery "
-        "triggers, fires schedules, repairs locks, finishes batches, and writes history and "
-        "statistics. Run it from cron if workers aren't always running. If one queue is "
-        "unavailable, the others are still processed and the exit status is 1."
+        "Reclaims jobs whose leases have expired, makes due jobs ready, sends unsent jobs and "
+        "missing Celery triggers, fires schedules, repairs locks, finishes batches, and writes "
+        "history and statistics. Run it from cron if workers aren't always running. If one queue "
+        "is unavailable, the others are still processed and the exit status is 1."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:

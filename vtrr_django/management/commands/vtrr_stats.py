@@ -20,6 +20,7 @@ from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import queue_state, tenant_state
+from vtrr_django.health.unsent import unsent_warning
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
 from vtrr_django.management.commands._messages import describe_throttle, display_key, quoted
 from vtrr_django.management.commands._options import (
@@ -146,6 +147,8 @@ class _Result:
     rate_limited_until: datetime | None = None
     state: str = ""
     throttle: str = ""
+    unsent: int | None = None
+    unsent_warning: str = ""
     stats: dict[str, Any] = field(default_factory=dict)
     partitions: list[PartitionStats] | None = None
     error: VTRRError | DatabaseFailure | None = None
@@ -155,6 +158,8 @@ class _Result:
         data = {"queue": self.name, **self.stats, "state": self.state, "rate": rate}
         if self.rate is not None:
             data["rate_limited_until"] = self.rate_limited_until
+        if self.unsent is not None:
+            data["unsent"] = self.unsent
         if self.partitions is not None:
             data["partitions"] = [
                 asdict(tenant) | {"state": tenant_state(tenant)} for tenant in self.partitions
@@ -165,10 +170,10 @@ class _Result:
 
 
 def _load(queues: Sequence[Queue], keys: Sequence[str], *, partitions: bool) -> list[_Result]:
-    """Load each queue. If all are unavailable, raise the first error."""
+    """Load each queue. If there is nothing to show, raise the first error."""
     session = ProbeSession()  # This also replaces connections that broke during --watch.
     found = [_load_queue(Probe(queue, session), keys, partitions=partitions) for queue in queues]
-    if not any(result.stats for result in found) and (error := found[0].error) is not None:
+    if not any(one.stats or one.unsent for one in found) and (error := found[0].error) is not None:
         raise error
     return found
 
@@ -191,6 +196,8 @@ def _load_queue(probe: Probe, keys: Sequence[str], *, partitions: bool) -> _Resu
     result.state = queue_state(probe)
     result.throttle = describe_throttle(probe.stats) if probe.stats else ""
     result.rate_limited_until = _rate_limited_until(probe)
+    if probe.unsent is not None:
+        result.unsent, result.unsent_warning = probe.unsent.jobs, unsent_warning(probe)
     if probe.error:
         result.error = result.error or StoreUnavailable(probe.error)
     if partitions and result.stats:
@@ -228,6 +235,7 @@ def _report(results: Sequence[_Result]) -> str:
             parts += _partition_reports(result.name, result.keys, result.partitions)
     if limits := [line for result in results for line in _describe_limits(result)]:
         parts.append("\n".join(limits))
+    parts += [result.unsent_warning for result in results if result.unsent_warning]
     return "\n\n".join(parts)
 
 

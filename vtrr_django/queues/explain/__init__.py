@@ -5,7 +5,8 @@ from __future__ import annotations
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.explanation import Explanation
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.values import Key
+from vtrr_django.domain.values import Key, check_lookup_id
+from vtrr_django.queues import unsent
 from vtrr_django.queues.explain import job_reasons, queue_reasons, stop_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.inspect import InspectableQueue
@@ -13,6 +14,9 @@ from vtrr_django.queues.inspect import InspectableQueue
 
 def explain(queue: InspectableQueue, job_id: Key, owner: str | None = None) -> Explanation | None:
     """Explain a job in any state. Return None if it is unknown, or isn't the given owner's."""
+    if found := unsent.find(queue, check_lookup_id(job_id, "job_id")):
+        explanation = Explanation(status="waiting", reasons=(job_reasons.unsent(),))
+        return explanation if owner in (None, found.partition_key) else None
     job = queue.job(job_id) or queue.find(job_id)
     if job and not isinstance(job, JobInfo) and job.finished_at is None:
         job = queue.job(job.id) or queue.find(job.id)  # It was merged into another, or requeued.

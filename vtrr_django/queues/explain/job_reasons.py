@@ -82,6 +82,15 @@ def _identical_job(snapshot: Snapshot, job: JobInfo) -> Reason | None:
     )
 
 
+def unsent() -> Reason:
+    """Return the reason of a job that is still in the database, because of ``RELIABLE_ENQUEUE``."""
+    return Reason(
+        code="unsent",
+        message=gettext("The job is saved, but has not reached the queue yet."),
+        hint=gettext("Workers and “manage.py vtrr_reclaim” send it once Redis accepts it."),
+    )
+
+
 def _unknown_task(snapshot: Snapshot, job: JobInfo) -> Reason:
     return Reason(
         code="unknown_task",

@@ -25,7 +25,7 @@ from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.tenants import take_tenant
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.core import events
-from vtrr_django.core.enqueue import Insertion
+from vtrr_django.core.insertion import Insertion
 from vtrr_django.db.store import in_test_case, in_transaction
 from vtrr_django.db.transactions import has_partition_locks
 from vtrr_django.domain import values as checks

@@ -1,0 +1,140 @@
+"""Save an enqueue's jobs in the caller's transaction, and send them once it has committed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Final
+from uuid import uuid4
+
+from django.db import Error, transaction
+
+from vtrr_django.core.insertion import Insertion, warn_of_conflicts
+from vtrr_django.core.unique.requests import CommittedRequests
+from vtrr_django.core.unsent.completing import complete
+from vtrr_django.db.cursor import MAX_KEYS, Cursor
+from vtrr_django.db.timeouts import slow
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.locks import HOLD_SECONDS
+from vtrr_django.domain.job.stores import UNSENT_STORE
+from vtrr_django.domain.job.unique_keys import is_unique
+from vtrr_django.engines.shared import lock_requests
+from vtrr_django.engines.shared.unsent import Unsent, UnsentRows
+from vtrr_django.exceptions import StoreUnavailable, VTRRError
+from vtrr_django.limits.availability import guard, log_unsent
+from vtrr_django.limits.pending import JobIndex, PendingEnqueue
+from vtrr_django.limits.unsent import known_ids, unsent_duplicates
+
+_SMALL_PAYLOADS: Final = 256 * 1024
+"""This many characters fit in one statement on any database."""
+
+
+def save_until_commit(insertion: Insertion) -> list[str]:
+    """Save jobs in the caller's transaction, and return their ids."""
+    name, jobs = insertion.queue.name, insertion.jobs
+    known = known_ids(insertion.engine, jobs)
+    commit = CommittedRequests.of(transaction.get_connection())
+    pending = PendingEnqueue(name, jobs, lambda: call.send(commit.unhandled(name, jobs)))
+    ids = pending.ids(known)
+    call = SavedCall(insertion, ids, _dropped(jobs, known, ids))
+    call.save()
+    transaction.on_commit(pending)
+    return list(map(str, ids))
+
+
+def run_or_save(insertion: Insertion) -> list[str]:
+    """Store jobs now, or save them if Redis is unavailable. Return their ids."""
+    engine, jobs = insertion.engine, insertion.jobs
+    if UnsentRows(engine.name).store.in_transaction:
+        return insertion.run()  # With on_commit=False, a rollback must not remove the jobs.
+    found = zip(jobs, unsent_duplicates(engine, jobs), strict=True)
+    unsent = {job: job_id for job, job_id in found if job_id is not None}
+    new = insertion.without(unsent)
+    try:
+        with guard(engine, writes=True):
+            new.write()
+    except StoreUnavailable as error:
+        known = known_ids(engine, jobs)
+        ids = list(map(JobIndex().get_or_add, jobs, known))
+        call = SavedCall(insertion, ids, _dropped(jobs, known, ids))
+        call.save()
+        call.leave(error)
+        return list(map(str, ids))
+    return new.announce_all(jobs, unsent)
+
+
+def _dropped(
+    jobs: Sequence[NewJob], known: Sequence[str | None], ids: Sequence[str]
+) -> dict[NewJob, str]:
+    """Return the duplicates that need no row, with the ids of the jobs that they repeat.
+
+    A unique job needs one, because the identical job may start first, or lack its options.
+    """
+    return {
+        job: job_id
+        for job, found, job_id in zip(jobs, known, ids, strict=True)
+        if found == job.id or not (job_id == job.id or is_unique(job.msg_id))
+    }
+
+
+class SavedCall:
+    """The unsent jobs of one enqueue, which returns ``ids``. Those in ``dropped`` get no row."""
+
+    def __init__(
+        self, insertion: Insertion, ids: Sequence[str], dropped: Mapping[NewJob, str]
+    ) -> None:
+        self._insertion, self._ids, self._dropped = insertion, ids, dropped
+        self._rows, self._claim = UnsentRows(insertion.queue.name), uuid4().hex
+        now = datetime.now(UTC)
+        self._unsent = [
+            Unsent(str(job_id), job, now)
+            for job, job_id in zip(insertion.jobs, ids, strict=True)
+            if job not in dropped
+        ]
+        _, requests = lock_requests.hold([one.job for one in self._unsent], HOLD_SECONDS)
+        self._requests = list(requests.values())
+
+    def save(self) -> None:
+        """Insert all rows or none."""
+        store, count = self._rows.store, len(self._unsent)
+        size = sum(len(one.job.payload) for one in self._unsent)
+        is_one_statement = count <= MAX_KEYS and size < _SMALL_PAYLOADS and not self._requests
+        if is_one_statement and store.in_transaction:  # A savepoint would take two round trips.
+            store.lock_for_writing()
+            store.call(self.insert)
+        else:
+            store.transact(self.insert, timeouts=slow(count))
+
+    def insert(self, cursor: Cursor) -> None:
+        """Insert the rows. The requests for locks get their places now, as in a SQL queue."""
+        self._rows.insert(cursor, self._claim, self._unsent)
+        lock_requests.insert(cursor, self._rows.queue, UNSENT_STORE, self._requests)
+
+    def send(self, jobs: Sequence[NewJob]) -> bool:
+        """After the commit, store these jobs and delete all rows. Return whether that worked."""
+        new, count = self._insertion.only(jobs).without(self._dropped), len(self._unsent)
+        try:
+            with guard(new.engine, writes=True):
+                is_ours = self._rows.claim_own(self._claim, count) == count
+                if is_ours:
+                    new.write(has_requests=True)
+            if not is_ours:  # Some were cancelled, or another process has begun to send them.
+                self.leave()
+                return False
+            complete(new, self._claim, self._unsent)
+        except (VTRRError, Error) as error:
+            self.leave(error)
+            return False
+        new.announce_all(jobs, self._dropped)
+        return True
+
+    def leave(self, cause: Exception | None = None) -> None:
+        """Let maintenance send the jobs."""
+        insertion = self._insertion
+        if cause is not None:
+            log_unsent(insertion.engine, cause)
+        warn_of_conflicts(insertion.queue, insertion.jobs, self._ids)
+        try:
+            self._rows.release(self._claim)
+        except (StoreUnavailable, Error) as error:  # Maintenance then waits a few seconds longer.
+            log_unsent(insertion.engine, error)

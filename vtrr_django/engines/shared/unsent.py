@@ -1,0 +1,273 @@
+"""The table of unsent jobs, which is always in the default database.
+
+A process claims rows for a limited time before it sends or removes their jobs. It therefore holds
+no lock while it waits for Redis, which on SQLite would stop every other write.
+
+An unsent job's lock request and batch memberships are saved with it. They name ``UNSENT_STORE``
+until its row is deleted, so that no worker takes the job for one that has ended.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Sequence
+from datetime import datetime
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from django.db import DEFAULT_DB_ALIAS
+from django.db.models import Count, F, Min, Q, QuerySet
+
+from vtrr_django.db.cursor import MAX_KEYS, Cursor, insert_chunks
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
+from vtrr_django.db.timeouts import slow
+from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.job import NewJob, OrphanedJobs
+from vtrr_django.domain.job.stores import UNSENT_STORE
+from vtrr_django.domain.settings.rates import SECOND
+from vtrr_django.engines.shared.duplicates import ExistingJobs
+from vtrr_django.engines.shared.lookups import Lookup, list_seqs
+from vtrr_django.models import UnsentJob
+from vtrr_django.models.batches import MEMBER
+from vtrr_django.models.tables import LOCK, UNSENT
+
+CLAIM_SECONDS: Final = 15
+"""How long a claim lasts, in addition to a millisecond for each job."""
+
+OVERDUE_SECONDS: Final = 30
+
+_COLUMNS: Final = ("job_id", "task_name", "payload", "partition_key", "msg_id")
+_DETAILS: Final = [name for name in NewJob._fields[1:] if name not in _COLUMNS]
+_LOADED: Final = ("id", *_COLUMNS, "details", "created_at")
+
+
+class Unsent(NamedTuple):
+    """A row. ``id`` is what the enqueue returned."""
+
+    id: str
+    job: NewJob
+    enqueued_at: datetime
+
+    @property
+    def partition_key(self) -> str:
+        return self.job.partition_key
+
+    @property
+    def is_original(self) -> bool:
+        """Whether it is a job of its own, and not just another request for a unique job."""
+        return self.id == self.job.id
+
+
+class Candidate(NamedTuple):
+    """What a sender needs to choose a row. ``is_free`` is whether it may claim it."""
+
+    seq: int
+    partition_key: str
+    size: int
+    is_free: bool
+
+
+class Overdue(NamedTuple):
+    """The number of jobs that have been unsent for too long, and the age of the oldest."""
+
+    jobs: int
+    seconds: float
+
+
+class UnsentRows:
+    """One queue's unsent jobs."""
+
+    def __init__(self, queue: str) -> None:
+        self.queue = queue
+        self.store = Store(DEFAULT_DB_ALIAS, slow())
+
+    def filter(self, **conditions: Any) -> QuerySet[UnsentJob]:
+        return UnsentJob.objects.using(self.store.alias).filter(queue=self.queue, **conditions)
+
+    def read(self, rows: QuerySet[UnsentJob, Any]) -> list[Any]:
+        return self.store.with_retries(lambda: list(rows.all()))
+
+    # Saving
+
+    def insert(self, cursor: Cursor, claim: str, unsent: Sequence[Unsent]) -> None:
+        """Insert the jobs of one enqueue, in order."""
+        columns = ("queue", "claim", "id", *_COLUMNS, "details")
+        sql = f"INSERT INTO {UNSENT} ({', '.join(columns)}, created_at) VALUES "
+        one, now = f"({'%s, ' * len(columns)}{cursor.dialect.clock})", cursor.dialect.clock_params()
+        rows = [(self.queue, claim, row.id, *_dump(row.job), *now) for row in unsent]
+        if cursor.dialect.serial:
+            cursor.run_each(sql + one, rows)
+            return
+
+        def statement(rows: Sequence[Sequence[Any]]) -> tuple[str, list[Any]]:
+            return sql + ", ".join([one] * len(rows)), [value for row in rows for value in row]
+
+        payload = columns.index("payload")
+        for chunk in insert_chunks(rows, lambda row: len(str(row[payload]))):
+            cursor.insert(chunk, statement)
+
+    # Reading
+
+    def matches(self, jobs: Sequence[NewJob]) -> list[str | None]:
+        """Return the id of the unsent job that has each job's id or ``msg_id``, or None.
+
+        Raises:
+            DuplicateJobError: A different job has one of the ids.
+        """
+        existing = ExistingJobs()
+        for page in chunked(jobs, MAX_KEYS):
+            ids = Q(id__in=[job.id for job in page if job.given_id])
+            msg_ids = Q(msg_id__in=[job.msg_id for job in page if job.msg_id is not None])
+            columns = ("id", "msg_id", "partition_key", "task_name", "payload")
+            existing.add(self._originals(ids | msg_ids, columns))
+        return list(map(existing.match, jobs))
+
+    def find(self, ids: Sequence[str]) -> list[Unsent]:
+        """Return the jobs with these ids."""
+        pages = (self._originals(Q(id__in=page), _LOADED) for page in chunked(ids, MAX_KEYS))
+        return [_load(row) for page in pages for row in page]
+
+    def _originals(self, condition: Q, columns: Sequence[str]) -> list[Sequence[Any]]:
+        """Read rows, except repeats. A condition on the queue could select another index."""
+        rows = UnsentJob.objects.using(self.store.alias).filter(condition, id=F("job_id"))
+        found = self.read(rows.values_list("queue", *columns))
+        return [values for queue, *values in found if queue == self.queue]
+
+    def count(self, partition_keys: Collection[str]) -> dict[str, int]:
+        """Count the jobs of those tenants that have any."""
+        columns, where = "partition_key, COUNT(*)", " AND id = job_id"
+        lookup = Lookup(UNSENT, "partition_key", columns, where, group=True)
+        return dict(self.store.call(partial(lookup.rows, queue=self.queue, values=partition_keys)))
+
+    def overdue(self) -> Overdue:
+        """Count the old jobs. One from a long transaction doesn't count while it is being sent."""
+        now = self.store.now()
+        rows = self.filter(id=F("job_id"), created_at__lt=now - OVERDUE_SECONDS * SECOND)
+        rows = rows.filter(Q(claimed_until=None) | Q(claimed_until__lte=now))
+        found = self.store.with_retries(lambda: rows.aggregate(n=Count("*"), at=Min("created_at")))
+        age = from_microseconds(now) - found["at"] if found["n"] else None
+        return Overdue(found["n"], age.total_seconds() if age else 0.0)
+
+    def candidates(self, after: str | None, limit: int, grace: float) -> list[Candidate]:
+        """Return the first rows of the tenants that follow the key ``after``, in order.
+
+        A new row is not free for ``grace`` seconds, in which its own process will probably send it.
+        """
+
+        def read(cursor: Cursor) -> list[Candidate]:
+            dialect = cursor.dialect
+            rows = cursor.rows(
+                f"SELECT seq, partition_key, {dialect.payload_size}, "
+                f"COALESCE(claimed_until, created_at + {round(grace * SECOND)}) <= {dialect.clock} "
+                f"FROM {UNSENT}{dialect.using('vtrr_unsent_order')} "
+                f"WHERE queue = %s AND partition_key {'>=' if after is None else '>'} %s "
+                f"ORDER BY partition_key, seq LIMIT {limit:d}",
+                [*dialect.clock_params(), self.queue, after or ""],
+            )
+            return list(map(Candidate._make, rows))
+
+        return self.store.call(read)
+
+    def claimed(self, claim: str) -> list[Unsent]:
+        """Return the jobs of a claim, in order."""
+        rows = UnsentJob.objects.using(self.store.alias).filter(claim=claim)
+        return [
+            _load(values) for _, *values in sorted(self.read(rows.values_list("seq", *_LOADED)))
+        ]
+
+    def claimed_ids(self, claim: str) -> dict[str, str]:
+        """Map the ids of a claim's jobs to those that their enqueues have returned."""
+        rows = UnsentJob.objects.using(self.store.alias).filter(claim=claim)
+        return dict(self.read(rows.values_list("job_id", "id")))
+
+    # Claiming
+
+    def claim_own(self, claim: str, count: int) -> int:
+        """Claim the ``count`` rows that were inserted with this value. Return how many are left."""
+
+        def write(cursor: Cursor) -> int:
+            until = _expiry(cursor, count)
+            sql = f"UPDATE {_by_claim(cursor)} SET claimed_until = {until} WHERE claim = %s"
+            return cursor.run(sql, [*cursor.dialect.clock_params(), claim])
+
+        return self.store.call(write)
+
+    def claim(self, claim: str, seqs: Collection[int], *, force: bool = False) -> int:
+        """Claim those of the rows that have no current claim, and return their number."""
+
+        def write(cursor: Cursor) -> int:
+            dialect, now = cursor.dialect, cursor.dialect.clock_params()
+            is_free = "" if force else f" AND COALESCE(claimed_until, 0) <= {dialect.clock}"
+            return cursor.run(
+                f"UPDATE {UNSENT}{dialect.using('PRIMARY')} "
+                f"SET claim = %s, claimed_until = {_expiry(cursor, len(seqs))} "
+                f"WHERE seq IN ({list_seqs(seqs)}){is_free}",
+                [claim, *now, *(() if force else now)],
+            )
+
+        return self.store.call(write)
+
+    def release(self, claim: str) -> None:
+        """Let any process send the jobs of a claim."""
+
+        def write(cursor: Cursor) -> None:
+            sql = f"UPDATE {_by_claim(cursor)} SET claimed_until = 0 WHERE claim = %s"
+            cursor.run(sql, [claim])
+
+        self.store.call(write)
+
+    # Deleting
+
+    def delete(self, cursor: Cursor, claim: str) -> None:
+        """Delete the rows of a claim."""
+        target = f" {UNSENT}" if cursor.dialect.hints else ""  # MySQL needs this form for a hint.
+        cursor.run(f"DELETE{target} FROM {_by_claim(cursor)} WHERE claim = %s", [claim])
+
+    def hand_over(self, cursor: Cursor, ids: Collection[str], store_id: str | None) -> None:
+        """Assign these jobs' lock requests and batch memberships to a store."""
+        for table, column, key in ((LOCK, "id", "seq"), (MEMBER, "job_id", "id")):
+            lookup = Lookup(table, column, key, f" AND store = '{UNSENT_STORE}'")
+            keys = sorted(value for (value,) in lookup.rows(cursor, self.queue, ids))
+            for chunk in chunked(keys, MAX_KEYS):
+                cursor.run(
+                    f"UPDATE {table}{cursor.dialect.using('PRIMARY')} SET store = %s "
+                    f"WHERE {key} IN ({list_seqs(chunk)})",
+                    [store_id],
+                )
+
+
+def find_orphans(store: Store, declared: Collection[str]) -> list[OrphanedJobs]:
+    """Count the unsent jobs of all queues except ``declared``."""
+    rows = UnsentJob.objects.using(store.alias).exclude(queue__in=declared)
+    counts = rows.values_list("queue").annotate(n=Count("*")).order_by("queue")
+    place = f"the unsent jobs of database {store.alias!r}"
+    return [
+        OrphanedJobs(queue=name, place=place, ready=count, scheduled=0, leased=0)
+        for name, count in store.with_retries(lambda: list(counts.all()))
+    ]
+
+
+def _by_claim(cursor: Cursor) -> str:
+    return UNSENT + cursor.dialect.using("vtrr_unsent_claim")
+
+
+def _expiry(cursor: Cursor, jobs: int) -> str:
+    return f"{cursor.dialect.clock} + {CLAIM_SECONDS * SECOND + jobs * 1000:d}"
+
+
+def _dump(job: NewJob) -> tuple[object, ...]:
+    """Return the values of ``_COLUMNS``, and the details that differ from their defaults."""
+    defaults = NewJob._field_defaults
+    details = {name: value for name in _DETAILS if (value := getattr(job, name)) != defaults[name]}
+    text = json.dumps(details, default=datetime.isoformat) if details else "{}"
+    return job.id, job.task_name, job.payload, job.partition_key, job.msg_id, text
+
+
+def _load(row: Sequence[Any]) -> Unsent:
+    returned_id, job_id, task_name, payload, key, msg_id, text, created_at = row
+    details = json.loads(text)
+    if "due_at" in details:
+        details["due_at"] = datetime.fromisoformat(details["due_at"])
+    job = NewJob(job_id, task_name, payload, key, msg_id=msg_id, **details)
+    return Unsent(returned_id, job, created_at)

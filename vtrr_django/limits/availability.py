@@ -1,0 +1,102 @@
+"""Remember that a queue's Redis has failed, so that further enqueues don't wait for it.
+
+After a failure, each call first checks Redis in a thread. If Redis is back, or refuses the
+connection, the answer arrives at once. If it hangs, only that thread waits for the timeout.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Final
+from weakref import WeakKeyDictionary
+
+from vtrr_django.engines.base import Engine
+from vtrr_django.exceptions import StoreUnavailable, VTRRError
+
+logger = logging.getLogger("vtrr_django.queue")
+
+CHECK_SECONDS: Final = 0.1
+"""How long calls wait for a check of Redis."""
+
+FULL: Final = 0.99
+"""If Redis uses this part of its memory after a failure, it counts as full until it has room."""
+
+NO_ROOM: Final = 0.95
+
+LOG_INTERVAL: Final = 10.0
+
+
+@dataclass
+class _State:
+    """What this process knows about a Redis. ``problem`` is "" if it accepts jobs."""
+
+    problem: str = ""
+    is_full: bool = False
+    check: threading.Thread | None = None
+    wait_until: float = 0.0
+    next_log: float = 0.0
+
+
+_states: WeakKeyDictionary[Engine, _State] = WeakKeyDictionary()
+
+
+def _state_of(engine: Engine) -> _State:
+    return _states.get(engine) or _states.setdefault(engine, _State())
+
+
+@contextmanager
+def guard(engine: Engine, *, writes: bool = False) -> Iterator[None]:
+    """Wrap calls to Redis. Raise StoreUnavailable at once if they are known to fail."""
+    state = _state_of(engine)
+    if state.problem:
+        _wait_for_check(engine, state)
+    if (problem := state.problem) and (writes or not state.is_full):
+        raise StoreUnavailable(problem)
+    try:
+        yield
+    except StoreUnavailable as error:
+        state.problem, state.is_full = str(error), False
+        raise
+
+
+def is_full(engine: Engine) -> bool:
+    """Return whether the last check found that Redis can be read, but has no room."""
+    return _state_of(engine).is_full
+
+
+def log_unsent(engine: Engine, error: Exception) -> None:
+    """Log that jobs were left in the database, but not for every call."""
+    state = _state_of(engine)
+    if (now := time.monotonic()) >= state.next_log:
+        state.next_log = now + LOG_INTERVAL
+        message = "New jobs of queue %s are saved in the database, and will be sent later. %s"
+        logger.warning(message, engine.name, error, extra={"queue": engine.name})
+
+
+def _wait_for_check(engine: Engine, state: _State) -> None:
+    check = state.check
+    if check is None or not check.is_alive():
+        name = f"vtrr-availability-{engine.name}"
+        check = threading.Thread(target=_check, args=[engine, state], name=name, daemon=True)
+        state.wait_until = time.monotonic() + CHECK_SECONDS
+        with suppress(RuntimeError):  # Python is exiting, so the jobs stay unsent.
+            check.start()
+            state.check = check
+    if check.is_alive():
+        check.join(max(0.0, state.wait_until - time.monotonic()))
+
+
+def _check(engine: Engine, state: _State) -> None:
+    try:
+        problem = engine.replication_problem()
+        is_full = not problem and engine.memory_use() >= (NO_ROOM if state.is_full else FULL)
+    except VTRRError as error:
+        problem, is_full = str(error), False
+    if is_full:
+        problem = f"Redis has no room for the jobs of queue {engine.name!r}."
+    state.problem, state.is_full = problem, is_full

@@ -1,0 +1,90 @@
+"""Count backlogs and find duplicates. With ``RELIABLE_ENQUEUE``, this also works without Redis."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import compress
+from typing import TYPE_CHECKING
+
+from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.unique_keys import is_unique
+from vtrr_django.engines.base import Engine
+from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.limits.availability import guard
+from vtrr_django.limits.unique_drafts import duplicates
+
+if TYPE_CHECKING:
+    from vtrr_django.engines.shared.unsent import UnsentRows
+
+
+def is_reliable(engine: Engine) -> bool:
+    """Return whether enqueues save unsent jobs. A queue in the database doesn't need them."""
+    return engine.config.reliable_enqueue and engine.transaction_alias is None
+
+
+def unsent_rows(engine: Engine) -> UnsentRows:
+    """Return the rows of a queue's unsent jobs."""
+    from vtrr_django.engines.shared.unsent import UnsentRows  # noqa: PLC0415 - it imports models
+
+    return UnsentRows(engine.name)
+
+
+def has_own_key(job: NewJob) -> bool:
+    """Return whether the caller chose an id or a ``msg_id``, and so must learn who has it."""
+    return job.given_id or (job.msg_id is not None and not is_unique(job.msg_id))
+
+
+def count_unsent(engine: Engine, keys: Sequence[str]) -> dict[str, int]:
+    """Count each tenant's unsent jobs, including those of the caller's transaction."""
+    rows = unsent_rows(engine)
+    rows.store.lock_for_writing()
+    return dict.fromkeys(keys, 0) | rows.count(keys)
+
+
+def unsent_duplicates(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
+    """Return the id of the unsent job that has each job's own id or ``msg_id``, or None.
+
+    Raises:
+        DuplicateJobError: A different job has one of the ids.
+    """
+    return _look_up(engine, jobs, list(map(has_own_key, jobs)))
+
+
+def known_ids(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
+    """Return the id of each job's stored or unsent duplicate, or None.
+
+    Raises:
+        StoreUnavailable: Only Redis can tell. A unique job can do without, because it is merged
+            into an identical one when it is sent.
+    """
+    if not is_reliable(engine):
+        return duplicates(engine, jobs)
+    known = unsent_duplicates(engine, jobs)  # Jobs leave the table, so it is read first.
+    rest = {
+        index: job
+        for index, job in enumerate(jobs)
+        if known[index] is None and (job.given_id or job.msg_id is not None)
+    }
+    if not rest:
+        return known
+    needs_redis = any(map(has_own_key, rest.values()))
+    try:
+        with guard(engine, writes=not needs_redis):
+            found = duplicates(engine, list(rest.values()))
+    except StoreUnavailable as error:
+        if needs_redis:
+            error.add_note("RELIABLE_ENQUEUE needs Redis to check a job's own id or msg_id.")
+            raise
+        found = _look_up(engine, list(rest.values()), [True] * len(rest))
+    for index, job_id in zip(rest, found, strict=True):
+        known[index] = job_id
+    return known
+
+
+def _look_up(engine: Engine, jobs: Sequence[NewJob], wanted: list[bool]) -> list[str | None]:
+    if not any(wanted):
+        return [None] * len(jobs)
+    rows = unsent_rows(engine)
+    rows.store.lock_for_writing()
+    found = iter(rows.matches(list(compress(jobs, wanted))))
+    return [next(found) if is_wanted else None for is_wanted in wanted]
