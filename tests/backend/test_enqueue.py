@@ -13,7 +13,7 @@ from django.utils import timezone
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
 from tests.backend.tasks import framework
-from tests.contract.stores import STORES
+from tests.contract.stores import STORES, without_reliable_enqueue
 from tests.errors import invalid
 from vtrr_django import DuplicateJobError, get_queue, tenant
 from vtrr_django.backend import FairBackend, FairTask
@@ -41,6 +41,7 @@ def test_enqueue_returns_the_stored_result(queue, connect):
 
 
 @pytest.mark.stores(*STORES)
+@without_reliable_enqueue
 def test_enqueue_get_result_and_refresh_make_one_query_each(
     store, settings, django_assert_max_num_queries
 ):
@@ -106,6 +107,7 @@ def test_a_repeated_msg_id_returns_the_first_result(queue, connect):
     assert (sent, tasks.calls) == ([first.id], [("first",)])
 
 
+@without_reliable_enqueue
 def test_a_rollback_leaves_no_result(store, queue):
     task = on(queue, tasks.echo)
     with transaction.atomic(using=store.history_alias):

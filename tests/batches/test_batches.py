@@ -15,7 +15,7 @@ from django.utils.translation import gettext_lazy
 
 from tests.batches.helpers import Tasks, counts, summary
 from tests.contract.rows_read import rows_read
-from tests.contract.stores import every_store, one_sql_store
+from tests.contract.stores import every_store, one_sql_store, without_reliable_enqueue
 from tests.errors import invalid
 from vtrr_django import QuotaExceeded, StoreUnavailable, get_queue, signals, tenant
 from vtrr_django.db.store import Store
@@ -112,6 +112,7 @@ def test_a_rollback_or_an_exception_leaves_nothing(store, tasks, listen):
 
 
 @pytest.mark.stores("redis")
+@without_reliable_enqueue
 def test_nothing_is_left_if_redis_is_unavailable(tasks):
     failing = mock.patch.object(tasks.queue.engine, "enqueue", side_effect=StoreUnavailable)
     with failing, pytest.raises(StoreUnavailable):

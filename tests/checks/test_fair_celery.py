@@ -65,6 +65,11 @@ def test_advice_for_other_kinds_of_queue_is_not_given(name, settings):
     assert about(name) == []
 
 
+def test_it_cannot_have_reliable_enqueue(name, settings):
+    settings.VTRR = {"QUEUES": {name: {"RELIABLE_ENQUEUE": True}}}
+    assert "not part of your transactions" in error(name)
+
+
 def test_its_rate_cannot_be_by_weight(name, settings):
     settings.VTRR = {"QUEUES": {name: {"RATE": "100/s"}}}
     assert "vtrr.E021" not in [message.id for message in about(name)]

@@ -9,6 +9,7 @@ from django.core.management import call_command
 from django.db import transaction
 
 from tests.contract import jobs as old_worker
+from tests.contract.stores import without_reliable_enqueue
 from tests.locks.helpers import crashing, put, requests, run, take
 from tests.races.threads import Background, together
 from tests.races.waiting import until
@@ -112,6 +113,7 @@ def test_a_job_of_an_unknown_queue_keeps_its_turn(queues, settings):
 
 
 @pytest.mark.stores("redis")
+@without_reliable_enqueue
 def test_without_the_database_only_jobs_with_a_lock_are_refused_or_postponed(queue, clock):
     put(queue, "AB", ordered=True)
     with mock.patch("vtrr_django.db.store.Store.call", side_effect=StoreUnavailable("Down.")):

@@ -13,6 +13,8 @@ from django.contrib.auth.models import User
 from tests.admin.helpers import log_in, run
 from tests.contract.jobs import ack_all, end, job, put, take_prefetches
 from tests.races.roles import Note
+from vtrr_django.core.insertion import Insertion
+from vtrr_django.core.unsent.saving import SavedCall
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.leasing.steps_turns import Standing
 from vtrr_django.engines.redis.codec import text
@@ -135,6 +137,9 @@ def use_everything(store, queue, key, admin):
     queue.publish_many([Note(), Note()], partition_key=key, lock=key)
     queue.put_all([{"task": "work", "id": f"{key}-held", "partition_key": key, "lock": key}])
     put(engine, *[key] * 250, payload=payload)
+    if queue.config.database == "default":
+        unsent = job(key, payload=payload)
+        SavedCall(Insertion(queue, [unsent]), [unsent.id], {}).save()
     return running
 
 
@@ -166,6 +171,8 @@ def test_no_model_or_redis_key_holds_the_tenant(store, make_queue, monkeypatch, 
     unused = WITHOUT_TENANT_DATA | (
         REPLACED_BY_REDIS if store.name == "redis" else {"StoreSighting"}
     )
+    if queue.config.database != "default":
+        unused.add("UnsentJob")
     assert {*runnable, *holding(TENANT, before)} == set(before) - unused
 
     assert queue.erase(TENANT).running == (running.id,)

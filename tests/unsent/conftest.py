@@ -1,0 +1,48 @@
+import pytest
+
+from tests.batches.helpers import Tasks
+from tests.combined.clock import Clock
+from vtrr_django import get_queue
+
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.django_db(transaction=True),
+    pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning"),
+]
+
+
+@pytest.fixture
+def server(disposable_redis):
+    return disposable_redis
+
+
+@pytest.fixture
+def configure(server, settings):
+    """A function that changes the settings of the test's queue, and returns it."""
+    queue = get_queue("unsent")
+
+    def configure(**more):
+        redis = {"ENGINE": "redis", "URL": f"{server.url()}?socket_timeout=1"}
+        own = {**redis, "RELIABLE_ENQUEUE": True, "RETRY": None, "LEASE_SECONDS": 3600, **more}
+        settings.VTRR = {"QUEUES": {queue.name: own}}
+        return queue
+
+    yield configure
+    queue.runnables.clear()
+    vars(queue.source).pop("sender", None)
+
+
+@pytest.fixture
+def queue(configure):
+    return configure()
+
+
+@pytest.fixture
+def tasks(queue):
+    return Tasks(queue)
+
+
+@pytest.fixture
+def clock():
+    with Clock().installed() as clock:
+        yield clock

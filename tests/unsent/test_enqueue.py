@@ -1,0 +1,247 @@
+"""An enqueue that returns and commits keeps its jobs, and any error comes before the commit."""
+
+import logging
+import threading
+from contextlib import nullcontext
+from datetime import timedelta
+from unittest import mock
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.db import OperationalError, transaction
+from django.utils import timezone
+
+from tests.backend import tasks as django_tasks
+from tests.backend.helpers import on
+from tests.races.threads import Background
+from tests.races.waiting import until
+from tests.unsent.helpers import (
+    CLAIM_EXPIRY,
+    down,
+    frozen,
+    killed_after_the_push,
+    killed_before_the_push,
+    put,
+    ready,
+    unsent,
+)
+from vtrr_django import DuplicateJobError, QuotaExceeded, StoreUnavailable, signals
+from vtrr_django.engines.shared.unsent import UnsentRows
+from vtrr_django.testing import isolate_queues, run_jobs
+
+anywhere = pytest.mark.parametrize("block", [transaction.atomic, nullcontext])
+
+
+def test_a_healthy_redis_gets_the_jobs_at_the_commit(queue, listen):
+    enqueued = listen(signals.job_enqueued, queue)
+    with transaction.atomic():
+        ids = put(queue, "AB")
+        with transaction.atomic():
+            put(queue, "X")
+            transaction.set_rollback(True)
+        queue.reclaim()
+        assert ready(queue) == []
+    assert (ready(queue), unsent()) == (["A", "B"], 0)
+    assert [call.kwargs["ids"] for call in enqueued.call_args_list] == [ids]
+
+
+@anywhere
+def test_every_entry_point_survives_an_outage(tasks, server, settings, block, listen):
+    queue, work, later = tasks.queue, tasks.work, []
+    settings.TASKS = {"default": django_tasks.FAIR}
+    enqueued = listen(signals.job_enqueued, queue)
+    with down(server), block():
+        ids = [
+            work.enqueue("enqueue", partition_key="a"),
+            async_to_sync(work.aenqueue)("aenqueue", partition_key="a"),
+            *work.queue("a", [{"args": ["queue"]}]),
+            *queue.put_each("work", [("a", {"args": ["put_each"]})]),
+        ]
+        result = on(queue, django_tasks.echo, partition_key="a").enqueue("django")
+        result.refresh()
+        transaction.on_commit(lambda: later.append("called"))
+    assert (later, enqueued.call_count) == (["called"], 0)
+    queue.reclaim()
+    assert enqueued.call_args.kwargs["ids"] == [*ids, result.id]
+    run_jobs(queue)
+    result.refresh()
+    assert tasks.ran == ["enqueue", "aenqueue", "queue", "put_each"]
+    assert (result.status, unsent()) == ("SUCCESSFUL", 0)
+
+
+def test_a_rollback_during_an_outage_leaves_nothing(tasks, server):
+    with down(server), transaction.atomic():
+        put(tasks.queue, "A", lock="x")
+        tasks.batch("ok")
+        transaction.set_rollback(True)
+    assert (unsent(), tasks.queue.batches(), tasks.queue.locks.has_requests()) == (0, [], False)
+
+
+def test_a_job_keeps_all_of_its_fields(queue, server):
+    options = {"weight": 3, "priority": -2, "parent_id": "p", "partition_key": "É 🙂 "}
+    label = "50% 'a' \\ 🙂"
+    [direct] = put(queue, [label], **options)
+    with down(server):
+        [saved] = put(queue, [label], **options)
+    queue.reclaim()
+    for name in ("payload", *options):
+        assert getattr(queue.job(saved), name) == getattr(queue.job(direct), name)
+
+
+def test_a_delay_counts_from_the_enqueue(queue, server, clock):
+    due_at = timezone.now() + timedelta(hours=1)
+    with down(server):
+        put(queue, ["elapsed"], delay=50)
+        put(queue, ["later"], delay=200)
+        [fixed] = put(queue, ["fixed"], scheduled_at=due_at)
+        clock.advance(100)
+    queue.reclaim()
+    assert ready(queue) == ["elapsed"]
+    assert abs(queue.job(fixed).ready_at - due_at) < timedelta(milliseconds=1)
+    clock.advance(110)
+    queue.reclaim()
+    assert ready(queue) == ["elapsed", "later"]
+
+
+def test_an_earlier_callback_that_raises_loses_nothing(queue):
+    with pytest.raises(ZeroDivisionError), transaction.atomic():
+        transaction.on_commit(lambda: 1 / 0)
+        put(queue, "A")
+    queue.reclaim()
+    assert ready(queue) == ["A"]
+
+
+@pytest.mark.parametrize("method", ["claim_own", "delete"])
+def test_a_database_that_fails_after_the_commit(queue, method):
+    failing = mock.patch.object(UnsentRows, method, side_effect=OperationalError)
+    with failing, transaction.atomic():
+        put(queue, "A")
+    queue.reclaim()
+    assert (ready(queue), unsent()) == (["A"], 0)
+
+
+@pytest.mark.parametrize("count", [1, 100])
+@pytest.mark.parametrize("state", ["waiting", "running", "finished", "archived"])
+def test_a_job_that_was_pushed_is_not_sent_again(queue, clock, state, count):
+    with killed_after_the_push():
+        put(queue, range(count))
+    leased = [] if state == "waiting" else queue.lease(count)
+    for job in leased if state != "running" else ():
+        assert queue.ack(job)
+    if state == "archived":
+        queue.archive()
+    clock.advance(CLAIM_EXPIRY)
+    queue.reclaim()
+    assert (queue.depth().ready, unsent()) == (count - len(leased), 0)
+
+
+@anywhere
+@pytest.mark.parametrize("limit", [None, 100])
+def test_only_one_upload_waits_for_a_frozen_redis(configure, server, block, limit, caplog):
+    queue = configure(PARTITION_BACKLOG=limit)
+    put(queue, ["before"])
+    router, callers = queue.engine.commands._router, []
+    run = router.run
+
+    def spy(operation):
+        callers.append(threading.current_thread())
+        return run(operation)
+
+    with frozen(server), mock.patch.object(router, "run", spy):
+        for label in range(20):
+            with block():
+                put(queue, [label])
+    assert callers.count(threading.current_thread()) == 1
+    assert caplog.text.count("will be sent later") == 1
+    queue.reclaim()  # Redis may also have run the command that timed out.
+    assert ready(queue) == ["before", *range(20)]
+    until(lambda: queue.job(*put(queue, ["after"])), "a direct enqueue")
+
+
+@anywhere
+def test_a_backlog_limit_counts_the_unsent_jobs_during_an_outage(configure, server, block):
+    queue = configure(PARTITION_BACKLOG=3)
+    put(queue, "AB")
+    with down(server), block():
+        put(queue, "CD")
+        for _ in range(3):
+            put(queue, "E", unique="until_started")
+        with pytest.raises(QuotaExceeded):
+            put(queue, "F")
+        put(queue, "GHI", partition_key="b")
+    queue.reclaim()
+    assert (ready(queue), ready(queue, "b")) == (list("ABCDE"), list("GHI"))
+
+
+@anywhere
+@pytest.mark.parametrize("key", ["id", "msg_id"])
+def test_an_own_key_needs_redis(queue, server, block, key):
+    with down(server), block(), pytest.raises(StoreUnavailable, match="own id or msg_id"):
+        put(queue, "A", **{key: "k"})
+    assert unsent() == 0
+
+
+def test_on_commit_false_needs_redis_in_a_transaction(tasks, server):
+    task = tasks.work.using(partition_key="a", on_commit=False)
+    with transaction.atomic():
+        task.enqueue("kept")
+        transaction.set_rollback(True)
+    with down(server):
+        with transaction.atomic(), pytest.raises(StoreUnavailable):
+            task.enqueue("refused")
+        task.enqueue("outside")
+    tasks.queue.reclaim()
+    assert ready(tasks.queue) == ["kept", "outside"]
+
+
+@anywhere
+@pytest.mark.parametrize("key", ["id", "msg_id"])
+@pytest.mark.parametrize("is_down", [True, False])
+def test_a_later_call_does_not_win_over_an_unsent_job(queue, server, block, key, is_down):
+    with killed_before_the_push():
+        first = put(queue, "A", **{key: "k"})
+    with down(server) if is_down else nullcontext(), block():
+        assert put(queue, "A" if key == "id" else "B", **{key: "k"}) == first
+        with pytest.raises(DuplicateJobError):
+            put(queue, "C", id=first[0])
+    assert ready(queue) == []
+    queue.reclaim()
+    assert (ready(queue), unsent()) == (["A"], 0)
+
+
+def test_losing_a_race_for_a_key_raises_nothing_and_holds_back_nothing(queue, caplog):
+    def other_request():
+        return put(queue, "X", id="k") + put(queue, "Y", msg_id="m")
+
+    with transaction.atomic():
+        items = [{"args": ["A"]}, {"args": ["B"], "id": "k"}, {"args": ["C"], "msg_id": "m"}]
+        *_, lost = queue.put_all([{"task": "work", "partition_key": "a", **one} for one in items])
+        _, winner = Background(other_request).result()
+    queue.reclaim()
+    assert (ready(queue), unsent(), queue.find(lost).id) == (list("XYA"), 0, winner)
+    [error] = [record for record in caplog.records if record.levelno == logging.ERROR]
+    assert "Unsent job k " in error.getMessage()
+
+
+@anywhere
+@pytest.mark.parametrize("kind", ["until_started", "until_finished"])
+def test_unique_jobs_are_merged_after_an_outage(tasks, server, block, kind, clock):
+    queue, task = tasks.queue, tasks.work.using(partition_key="a", unique=kind)
+    stored = task.enqueue("old")
+    with down(server):
+        with block():
+            again, new = task.enqueue("old"), task.using(expires=10).enqueue("new")
+        with block():
+            assert task.enqueue("new") == new  # This removes the expiry.
+    queue.reclaim()
+    assert (queue.find(again).id, queue.find(new).id) == (stored, new)
+    clock.advance(60)
+    run_jobs(queue)
+    assert tasks.ran == ["old", "new"]
+
+
+def test_an_isolated_queue_saves_nothing(tasks):
+    with isolate_queues(), transaction.atomic():
+        tasks.batch("ok")
+        put(tasks.queue, ["ok"])
+        assert (unsent(), tasks.queue.depth().ready) == (0, 2)

@@ -1,0 +1,52 @@
+"""What the setting costs while Redis is healthy."""
+
+from contextlib import ExitStack, nullcontext
+from unittest import mock
+from uuid import uuid4
+
+import pytest
+from django.db import connection, transaction
+from django.test.utils import CaptureQueriesContext
+
+from tests.relay import Relay
+from tests.unsent.helpers import unsent
+
+
+@pytest.fixture
+def count(server, configure):
+    """A function that returns the round trips of one enqueue, to the database and to Redis."""
+
+    def count(block, items, **settings):
+        queue = configure(URL=f"redis://127.0.0.1:{redis.port}", **settings)
+        for _ in range(2):  # The first call also connects, and loads scripts.
+            before = database.round_trips, redis.round_trips
+            with CaptureQueriesContext(connection) as queries, block():
+                connection.cursor().execute("SELECT 1")  # The upload's own statement.
+                queue.put_all(items())
+        assert unsent() == 0
+        own = len(queries) if connection.vendor == "sqlite" else database.round_trips - before[0]
+        return own, redis.round_trips - before[1]
+
+    with ExitStack() as stack:
+        redis = database = stack.enter_context(Relay("127.0.0.1", server.port))
+        if connection.vendor != "sqlite":
+            own = connection.settings_dict
+            database = stack.enter_context(Relay(own["HOST"], int(own["PORT"])))
+            stack.enter_context(mock.patch.dict(own, HOST="127.0.0.1", PORT=database.port))
+            stack.callback(connection.close)
+            connection.close()
+        yield count
+
+
+@pytest.mark.parametrize("jobs", [1, 100])
+@pytest.mark.parametrize(
+    ("block", "has_msg_ids", "extra"),
+    [(transaction.atomic, False, 3), (transaction.atomic, True, 4), (nullcontext, False, 0)],
+)
+def test_extra_round_trips(count, jobs, block, has_msg_ids, extra):
+    def items():
+        item = {"task": "work", "partition_key": "a", "args": ["report.pdf"]}
+        return [item | {"msg_id": uuid4().hex if has_msg_ids else None} for _ in range(jobs)]
+
+    database, redis = count(block, items, PARTITION_BACKLOG=10_000, RELIABLE_ENQUEUE=False)
+    assert count(block, items, PARTITION_BACKLOG=10_000) == (database + extra, redis)

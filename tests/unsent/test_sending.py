@@ -1,0 +1,179 @@
+"""Maintenance sends the jobs that are left, in order, fairly, and without filling Redis."""
+
+from unittest import mock
+
+import pytest
+from django.core.management import call_command
+from django.db import connection, transaction
+
+from tests.races.threads import Background, together
+from tests.unsent.helpers import (
+    CLAIM_EXPIRY,
+    down,
+    killed_after_the_push,
+    killed_before_the_push,
+    put,
+    ready,
+    unsent,
+)
+from vtrr_django import QuotaExceeded, StoreUnavailable, signals
+from vtrr_django.core.unsent.sending import CHUNK_JOBS, FEW_JOBS, Sender
+from vtrr_django.engines.shared.unsent import UnsentRows
+from vtrr_django.execution.maintenance import create_steps
+
+concurrent = pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer.")
+
+
+def chunks_of(receiver):
+    return [call.kwargs["partition_keys"] for call in receiver.call_args_list]
+
+
+def test_a_flood_does_not_hold_back_other_tenants(queue, server, listen):
+    with down(server):
+        put(queue, range(4 * CHUNK_JOBS), partition_key="flood")
+        queue.put_all([{"task": "work"}])
+        for key in "az":
+            put(queue, "A", partition_key=key)
+    enqueued = listen(signals.job_enqueued, queue)
+    call_command("vtrr_reclaim", verbosity=0)
+    first, second, *rest = chunks_of(enqueued)
+    assert {*first, *second} == {"", "a", "flood", "z"}
+    assert max(map(len, (first, second, *rest))) == CHUNK_JOBS
+    assert (ready(queue, "flood"), unsent()) == (list(range(1000)), 0)
+
+
+def test_large_jobs_get_small_chunks(queue, server, listen):
+    with down(server):
+        put(queue, ["x" * 200_000] * 6)
+    enqueued = listen(signals.job_enqueued, queue)
+    queue.reclaim()
+    assert list(map(len, chunks_of(enqueued))) == [2, 2, 2]
+
+
+def test_racing_senders_keep_the_order_and_send_each_job_once(queue, server, monkeypatch):
+    monkeypatch.setattr("vtrr_django.core.unsent.sending.CHUNK_JOBS", 40)
+    with down(server):
+        for key in "ab":
+            put(queue, range(400), partition_key=key)
+    together(*(Sender(queue).send_all for _ in range(3)))
+    queue.reclaim()
+    assert (ready(queue), ready(queue, "b"), unsent()) == (list(range(400)),) * 2 + (0,)
+
+
+def test_a_dead_senders_claim_only_delays_its_own_tenant(queue, server, clock):
+    with killed_after_the_push():
+        put(queue, "A")
+    with down(server):
+        put(queue, "B")
+        put(queue, "C", partition_key="b")
+    queue.reclaim()
+    assert (ready(queue), ready(queue, "b")) == (["A"], ["C"])
+    clock.advance(CLAIM_EXPIRY)
+    queue.reclaim()
+    assert ready(queue) == ["A", "B"]
+
+
+def test_a_process_leaves_the_jobs_that_a_sender_has_taken(queue, monkeypatch):
+    monkeypatch.setattr("vtrr_django.core.unsent.sending.CHUNK_BYTES", 1)
+    sender = Sender(queue)
+
+    def send_one():
+        chunk, _ = sender._choose(UnsentRows(queue.name).candidates(None, 10, 0))
+        sender._send_rows(chunk)
+
+    with transaction.atomic():
+        transaction.on_commit(send_one)
+        put(queue, "AB")
+    queue.reclaim()
+    assert (ready(queue), unsent()) == (["A", "B"], 0)
+
+
+def test_workers_leave_a_new_job_to_its_own_process(queue, server, clock):
+    step = create_steps(queue.source)["send"]
+    with killed_before_the_push():
+        put(queue, "A")
+    with down(server):
+        put(queue, "B", partition_key="b")
+        with pytest.raises(StoreUnavailable):
+            step.run()
+    step.run()
+    assert (ready(queue), ready(queue, "b")) == ([], ["B"])
+    clock.advance(3)
+    step.run()
+    assert ready(queue) == ["A"]
+
+
+def test_a_failure_in_the_middle_of_a_chunk_keeps_its_jobs(queue, server):
+    with down(server):
+        put(queue, "AB")
+    with mock.patch.object(queue.engine, "enqueue", side_effect=StoreUnavailable):
+        queue.reclaim()
+    queue.reclaim()
+    assert ready(queue) == ["A", "B"]
+
+
+def limit_memory(server, spare):
+    with server.client() as client:
+        client.config_set("maxmemory", client.info("memory")["used_memory"] + spare)
+
+
+def test_sending_leaves_room_in_redis(tasks, server):
+    queue = tasks.queue
+    with down(server):
+        put(queue, ["x" * 5000] * 2000, partition_key="flood")
+    limit_memory(server, 5_000_000)
+    queue.reclaim()
+    assert 0.75 < queue.engine.memory_use() < 0.9
+    with killed_before_the_push():
+        put(queue, range(2 * FEW_JOBS))
+    queue.reclaim()
+    assert ready(queue) == list(range(FEW_JOBS))
+    count = 0
+    while jobs := queue.lease(500):
+        count += sum(map(queue.ack, jobs))
+        queue.archive()
+        queue.reclaim()
+    assert (count, unsent()) == (2000 + 2 * FEW_JOBS, 0)
+
+
+def test_a_full_redis_gets_no_more_jobs_until_it_has_room(configure, server):
+    queue = configure(PARTITION_BACKLOG=4)
+    put(queue, "AB")
+    limit_memory(server, -100_000)
+    put(queue, "C")
+    queue.source.sender.send_all()
+    with mock.patch.object(queue.engine, "memory_use", return_value=1.0):
+        put(queue, "D", msg_id="Redis can still be read")
+    limit_memory(server, 10**9)
+    with mock.patch.object(queue.engine, "memory_use", return_value=0.96):
+        with pytest.raises(QuotaExceeded):
+            put(queue, "E")
+        put(queue, "F", partition_key="b")
+        queue.reclaim()
+    assert unsent() == 3
+    queue.reclaim()
+    assert (ready(queue), ready(queue, "b")) == (list("ABCD"), ["F"])
+
+
+@concurrent
+def test_nothing_waits_for_an_open_transaction(tasks, server):
+    queue = tasks.queue
+
+    def others():
+        with transaction.atomic():
+            put(queue, "B")
+            put(queue, "C", lock="y")
+        with killed_before_the_push():
+            cancelled = put(queue, "X")
+            put(queue, "DE")
+            tasks.batch("F")
+        assert queue.cancel(cancelled) == cancelled
+        queue.reclaim()
+        return ready(queue)
+
+    with killed_before_the_push():
+        put(queue, "12")
+    with transaction.atomic():
+        put(queue, "A", lock="x")
+        tasks.batch("Z")
+        assert Background(others).result() == list("BC12DEF")

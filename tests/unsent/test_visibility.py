@@ -1,0 +1,193 @@
+"""Unsent jobs can be found, monitored and removed."""
+
+import json
+import time
+from contextlib import nullcontext, suppress
+from io import StringIO
+from unittest import mock
+
+import pytest
+from django.contrib.auth.models import User
+from django.core.management import CommandError, call_command
+from django.db import transaction
+
+from tests.admin.helpers import log_in, queue_url
+from tests.races.threads import Background
+from tests.races.waiting import until
+from tests.unsent.helpers import (
+    CLAIM_EXPIRY,
+    down,
+    killed_after_the_push,
+    killed_before_the_push,
+    put,
+    ready,
+    unsent,
+)
+from vtrr_django import ConfigurationError, StoreUnavailable, conf, get_queue
+from vtrr_django.contrib.prometheus import VTRRCollector
+from vtrr_django.core.unsent import removing
+from vtrr_django.engines.shared.unsent import UnsentRows
+from vtrr_django.health import check_health
+from vtrr_django.models import LockRequest
+from vtrr_django.reports import orphans
+
+up_or_down = pytest.mark.parametrize("redis", [down, nullcontext])
+
+
+@up_or_down
+def test_find_and_explain(queue, server, redis):
+    with killed_before_the_push():
+        [job_id] = put(queue, "A", priority=3)
+    own, other = queue.for_tenant("a"), queue.for_tenant("b")
+    with redis(server):
+        job = own.find(job_id)
+        assert (job.status, job.args, job.priority, job.progress) == ("waiting", ["A"], 3, None)
+        [reason], [customers] = queue.explain(job_id).reasons, own.explain(job_id).reasons
+        assert (reason.code, customers.code, customers.hint) == ("unsent", "unsent", "")
+        assert (other.find(job_id), other.explain(job_id)) == (None, None)
+        assert "[unsent]" in output("vtrr_job", job_id)
+
+
+def test_another_queues_job_is_not_found(queue, settings):
+    with killed_before_the_push():
+        ids = put(queue, "A", msg_id="m")
+    settings.VTRR = {"QUEUES": {"unsent-other": settings.VTRR["QUEUES"]["unsent"]}}
+    other = get_queue("unsent-other")
+    assert (other.find(ids[0]), other.cancel(ids), other.purge()) == (None, [], 0)
+    assert put(other, "A", msg_id="m") != ids
+    [warning] = orphans.warnings(orphans.find([other]))
+    assert "Queue unsent has orphaned jobs in the unsent jobs of database 'default'" in warning
+
+
+def test_a_job_that_was_pushed_has_its_real_status(queue, monkeypatch):
+    monkeypatch.setattr(removing, "WAIT_SECONDS", 0.05)
+    with killed_after_the_push():
+        ids = put(queue, "ABC")
+    finished, _ = queue.lease(2)
+    queue.ack(finished)
+    assert [queue.explain(one).status for one in ids] == ["completed", "running", "waiting"]
+    assert (queue.cancel(ids), unsent(), ready(queue)) == (ids[2:], 0, [])
+
+
+@up_or_down
+def test_cancel_and_stop(queue, server, redis):
+    with down(server):
+        ids = put(queue, "ABC") + put(queue, "D", unique="until_started")
+        put(queue, "D", unique="until_started")
+        put(queue, "E")
+    own, other = queue.for_tenant("a"), queue.for_tenant("b")
+    with redis(server):
+        assert (other.cancel(ids), other.stop(ids[0])) == ([], None)
+        assert (own.cancel(ids[:1]), own.stop(ids[1])) == (ids[:1], "cancelled")
+        assert queue.cancel(ids[2:]) == ids[2:]
+    queue.reclaim()
+    assert ready(queue) == ["E"]
+
+
+def test_cancelling_in_the_same_transaction(queue):
+    with transaction.atomic():
+        first, _ = put(queue, "AB")
+        assert queue.cancel(first) == [first]
+    queue.reclaim()
+    assert ready(queue) == ["B"]
+
+
+def test_cancel_waits_for_a_push_that_is_under_way(queue, monkeypatch):
+    enqueue, sleep, waiting, cancels = queue.engine.enqueue, removing.time.sleep, [], []
+
+    def cancel_then_enqueue(jobs, shares):
+        cancels.append(Background(lambda: queue.cancel(ids)))
+        until(lambda: waiting, "cancel() to wait")
+        return enqueue(jobs, shares)
+
+    monkeypatch.setattr(removing, "WAIT_SECONDS", 60)
+    monkeypatch.setattr(
+        removing, "time", mock.Mock(wraps=time, sleep=lambda s: waiting.append(sleep(s)))
+    )
+    monkeypatch.setattr(queue.engine, "enqueue", cancel_then_enqueue)
+    with transaction.atomic():
+        ids = put(queue, "A")
+    assert (cancels[0].result(), ready(queue)) == (ids, [])
+
+
+def test_purge(queue, server):
+    put(queue, "A")
+    with down(server):
+        for key in "abc":
+            put(queue, range(500), partition_key=key, lock="x")
+        with pytest.raises(StoreUnavailable) as raised:
+            queue.purge("c")
+    assert raised.value.done == 500
+    assert (queue.for_tenant("a").purge(), unsent()) == (501, 500)
+    assert (queue.purge(), unsent(), LockRequest.objects.count()) == (500, 0, 0)
+
+
+def test_erase(tasks, server, configure, clock):
+    with down(server):
+        tasks.batch("ok")
+        put(tasks.queue, "A", lock="x")
+        put(tasks.queue, "B", partition_key="b")
+    queue = configure(RELIABLE_ENQUEUE=False)
+    erasure = queue.erase("a")
+    assert (erasure.done, erasure.waiting, LockRequest.objects.count()) == (True, 2, 0)
+    queue.reclaim()
+    queue.finish_batches()
+    assert (ready(queue), ready(queue, "b")) == ([], ["B"])
+
+
+def output(*command):
+    out = StringIO()
+    with suppress(CommandError):  # A queue is unavailable.
+        call_command(*command, stdout=out)
+    return out.getvalue()
+
+
+def reported(queue, client):
+    """Return the number of overdue jobs, after checking that all places agree on it."""
+    [finding] = [one for one in check_health([queue]).queues[0].findings if one.id == "unsent"]
+    count = finding.facts["jobs"]
+    [metric] = [one for one in VTRRCollector([queue]).collect() if one.name == "vtrr_jobs_unsent"]
+    assert [sample.value for sample in metric.samples] == [count]
+    assert finding.status == ("warning" if count else "ok")
+    for text in (client.get(queue_url(queue)).content.decode(), output("vtrr_stats")):
+        assert (f"Unsent jobs of queue unsent: {count}." in text) == bool(count)
+    if count:
+        assert json.loads(output("vtrr_stats", "--json"))[0]["unsent"] == count
+    return count
+
+
+@up_or_down
+def test_overdue_jobs_are_reported(queue, server, clock, settings, redis):
+    settings.ROOT_URLCONF = "tests.admin.urls"
+    client = log_in(User.objects.create_superuser("root"))
+    with killed_before_the_push():
+        put(queue, "AB")
+    with redis(server):
+        assert reported(queue, client) == 0
+        clock.advance(31)
+        assert reported(queue, client) == 2
+    queue.reclaim()
+    assert reported(queue, client) == 0
+
+
+def test_a_long_transactions_jobs_are_not_overdue_while_they_are_sent(queue, clock):
+    with killed_after_the_push():
+        put(queue, "A")
+        clock.advance(600)
+    assert UnsentRows(queue.name).overdue().jobs == 0
+    clock.advance(CLAIM_EXPIRY)
+    assert UnsentRows(queue.name).overdue().jobs == 1
+
+
+@pytest.mark.parametrize(
+    ("more", "reason"),
+    [
+        ({"DATABASE": "jobs"}, "same transaction as your data, so DATABASE must be 'default'"),
+        ({"ENQUEUE_ON_COMMIT": False}, "but ENQUEUE_ON_COMMIT is False"),
+        ({"ENGINE": "mysite.Engine"}, "Only the built-in engines"),
+    ],
+)
+def test_settings_that_cannot_keep_the_promise(more, reason):
+    conf.parse({"QUEUES": {"q": {"ENGINE": "redis", **more}, "sql": {"RELIABLE_ENQUEUE": True}}})
+    with pytest.raises(ConfigurationError, match=rf"\['RELIABLE_ENQUEUE'\]: .*{reason}"):
+        conf.parse({"QUEUES": {"q": {"ENGINE": "redis", "RELIABLE_ENQUEUE": True, **more}}})
