@@ -1,8 +1,9 @@
 # The steps of .ci/run. Each is a function named step_NAME, which prepares everything that it needs.
 
-STEPS=(install lint docs selection wheel compat oldest beat newest)
+STEPS=(install lint docs selection wheel compat oldest beat newest unsent)
 FULL_STEPS=(
-    upgrade browser liteworks fresh all-stores standalone windows django-slack documents
+    upgrade browser liteworks reliable-enqueue fresh all-stores standalone windows
+    django-slack documents
     django-5.2 django-6.0 python-3.12 python-3.13 python-3.15 celery-5.4 redis-py
     psycopg2 server-side-binding pymysql
     mysql postgresql valkey
@@ -17,6 +18,12 @@ PYTEST=(
 prepare_tests() {
     need_servers "$python"
     want_programs redis-server initdb mariadb-install-db pgbouncer nginx openssl curl
+}
+
+# database_servers: list those that are not turned off.
+database_servers() {
+    [[ ${VTRR_TEST_POSTGRES:-} == off ]] || echo postgres
+    [[ ${VTRR_TEST_MARIADB:-} == off ]] || echo mariadb
 }
 
 # marked_paths EXPRESSION: list the files that use the expression's first marker, and the folders
@@ -107,6 +114,14 @@ step_newest() {
     run_tests -m 'not (slow or beat or browser or documents or windows or liteworks and extended)'
 }
 
+step_unsent() {
+    local database
+    use_environment newest
+    for database in $(database_servers); do
+        VTRR_TEST_RELIABLE_ENQUEUE=$database run_tests --numprocesses 2 tests/unsent
+    done
+}
+
 # -- More tests --------------------------------------------------------------------------
 
 step_upgrade() {
@@ -124,6 +139,16 @@ step_browser() {
 step_liteworks() {
     use_environment newest
     marked_tests 'liteworks and extended and not slow'
+}
+
+step_reliable-enqueue() {
+    local database redis=(-m 'not (slow or beat)' -k redis)
+    use_environment newest
+    VTRR_TEST_RELIABLE_ENQUEUE=sqlite run_tests "${redis[@]}" \
+        tests/{backend,batches,combined,core,limits,locks,queues,schedules,steps,tasks}
+    for database in $(database_servers); do
+        VTRR_TEST_RELIABLE_ENQUEUE=$database run_tests "${redis[@]}" tests/combined
+    done
 }
 
 # What a new clone gets on the oldest Python: Django 5.2 with the latest of everything else.

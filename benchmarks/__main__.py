@@ -66,6 +66,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "celery": (workers.celery, ["redis"]),
     "make-fair": (workers.make_fair, workers.FAIR_CELERY_STORES),
     "enqueue": (operations.enqueue, SQL_STORES),
+    "reliable": (operations.reliable_enqueue, SQL_STORES),
     "backlog": (operations.backlog, SQL_STORES),
     "redis-lease": (operations.redis_lease, ["redis"]),
     "redis-enqueue": (operations.redis_enqueue, ["redis"]),

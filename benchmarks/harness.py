@@ -40,6 +40,7 @@ class Library:
         has_broker: Whether it needs Redis as Celery's broker, whatever the store.
         settings: The rest of ``VTRR``.
         checkout: The folder with another version of vtrr-django to use.
+        only_history: Whether its queues are in the broker's Redis, and the store has their history.
     """
 
     name: str
@@ -49,6 +50,7 @@ class Library:
     has_broker: bool = False
     settings: Mapping[str, Any] = field(default_factory=dict)
     checkout: str = ""
+    only_history: bool = False
 
 
 class Deployment:
@@ -64,7 +66,8 @@ class Deployment:
     ) -> None:
         self.logs = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="vtrr-bench-")))
         aliases = {queue.get("DATABASE", "default") for queue in library.queues.values()}
-        engine = {"ENGINE": "redis", "URL": redis_url} if store == "redis" else {}
+        on_redis = store == "redis" or library.only_history
+        engine = {"ENGINE": "redis", "URL": redis_url} if on_redis else {}
         config = {
             "module": library.module,
             "databases": {

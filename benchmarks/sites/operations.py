@@ -6,7 +6,10 @@ import json
 import time
 import uuid
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
+
+from django.db import transaction
 
 from benchmarks.sites.stores import empty_tables
 from vtrr_django import get_queue
@@ -76,6 +79,20 @@ def _row(number: int) -> dict[str, Any]:
         "scheduled_at": now,
         "created_at": now,
     }
+
+
+def upload(n: int, blocks: int) -> Pairs:
+    """Time a transaction that saves a row and enqueues ``n`` jobs, on both Redis queues."""
+    items = [{"task": TASK_NAME, "partition_key": "acme", "args": [one]} for one in range(n)]
+
+    def seconds(name: str) -> float:
+        started = time.perf_counter()
+        with transaction.atomic():
+            Job.objects.create(**_row(0))
+            get_queue(name).put_all(items)
+        return time.perf_counter() - started
+
+    return alternate(blocks, partial(seconds, "reliable"), partial(seconds, "default"))
 
 
 def enqueue_singly(blocks: int, *, idle: bool) -> Pairs:

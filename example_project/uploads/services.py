@@ -17,8 +17,8 @@ from example_project.uploads.tasks import process_upload, queue, send_summary
 def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile[Any]]) -> list[Upload]:
     """Store ``files`` of ``owner`` and enqueue a batch with one job for each.
 
-    A failure leaves no rows or files. A database queue stores the jobs in the same transaction as
-    the rows. Redis receives them after the commit.
+    A failure leaves no rows or files. The jobs are saved in the same transaction as the rows, also
+    for Redis, because of ``RELIABLE_ENQUEUE``.
     """
     uploads: list[Upload] = []
     try:
@@ -34,8 +34,9 @@ def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile[Any]]) -> list[
                 upload.batch_id = batch.id
             Upload.objects.bulk_create(uploads)
             process_upload.queue(tasks=[{"args": [upload.pk]} for upload in uploads])
-    except BaseException:
-        _undo(uploads)
+    except Exception:
+        for upload in uploads:
+            default_storage.delete(upload.file.name)
         raise
     return uploads
 
@@ -50,12 +51,3 @@ def _as_text(name: str | None) -> str:
     """Return a file name fit for display; it is never used as a path."""
     printable = "".join(c if c.isprintable() else "\N{REPLACEMENT CHARACTER}" for c in name or "")
     return printable[:255] or "unnamed"
-
-
-def _undo(uploads: Sequence[Upload]) -> None:
-    for upload in uploads:
-        default_storage.delete(upload.file.name)
-    if uploads and not transaction.get_connection().in_atomic_block:
-        # An enqueue to Redis fails after the commit, so delete the rows. If Redis stored the jobs
-        # anyway, they do nothing without their rows.
-        Upload.objects.filter(key__in=[upload.key for upload in uploads]).delete()

@@ -23,6 +23,7 @@ from vtrr_django.health.stuck import limits_finding, starving_finding
 from vtrr_django.health.tenants import tenants_finding
 from vtrr_django.health.unsent import unsent_finding
 from vtrr_django.health.workers import workers_finding
+from vtrr_django.limits.unsent import is_reliable
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
 from vtrr_django.stats.reader import Totals
@@ -103,15 +104,18 @@ def _run_checks(
 def _store_state(probe: Probe) -> tuple[Status, str]:
     """Return whether a store that can be read also accepts jobs."""
     engine = probe.queue.engine
+    refusal = (
+        "New jobs wait in the database." if is_reliable(engine) else "Jobs cannot be enqueued."
+    )
     if problem := probe.query_store(engine.replication_problem, "counting replicas"):
-        return "critical", f"Jobs cannot be enqueued. {problem}"
+        return "critical", f"{refusal} {problem}"
     store = {"orm": "The database", "redis": "Redis"}.get(probe.queue.config.engine, "The store")
     memory = probe.query_store(engine.memory_use, "measuring memory") or 0.0
     if memory < MAX_MEMORY_USE:
         return "ok", f"{store} is available."
     advice = f" {engine.memory_advice()}".rstrip()
     if memory >= 1:
-        return "critical", f"Jobs cannot be enqueued. {store} has reached its maxmemory.{advice}"
+        return "critical", f"{refusal} {store} has reached its maxmemory.{advice}"
     return "warning", f"{store} is using {memory:.0%} of its maxmemory.{advice}"
 
 
