@@ -25,7 +25,7 @@ from tests.unsent.helpers import (
     ready,
     unsent,
 )
-from vtrr_django import DuplicateJobError, QuotaExceeded, StoreUnavailable, signals
+from vtrr_django import DuplicateJobError, QuotaExceeded, StoreUnavailable, get_queue, signals
 from vtrr_django.engines.shared.unsent import UnsentRows
 from vtrr_django.testing import isolate_queues, run_jobs
 
@@ -245,3 +245,45 @@ def test_an_isolated_queue_saves_nothing(tasks):
         tasks.batch("ok")
         put(tasks.queue, ["ok"])
         assert (unsent(), tasks.queue.depth().ready) == (0, 2)
+
+
+def test_jobs_wait_for_a_replica_that_is_required(configure, server, own_redis):
+    queue = configure(MIN_REPLICAS=1, URL=f"{server.url()}?socket_timeout=5")
+    with transaction.atomic():
+        put(queue, "A")  # Redis has it, but no replica has confirmed that.
+    put(queue, "B")
+    assert unsent() == 2
+    own_redis({"replicaof": f"127.0.0.1 {server.port}"})
+    until(lambda: not (queue.reclaim() or unsent()), "the replica")
+    assert ready(queue) == ["A", "B"]
+
+
+@pytest.mark.parametrize("where", ["atomic", "outside", "other queue"])
+@pytest.mark.parametrize("script", ["bulk_commit", "bulk_store"])
+def test_redis_fails_in_the_middle_of_a_large_push(tasks, settings, where, script):
+    queue, block = tasks.queue, transaction.atomic() if where == "atomic" else nullcontext()
+    if where == "other queue":
+        queues = settings.VTRR["QUEUES"]
+        settings.VTRR = {
+            "QUEUES": queues | {"plain": queues["unsent"] | {"RELIABLE_ENQUEUE": False}}
+        }
+        queue, block = get_queue("plain"), tasks.queue.batch(partition_key="a")
+    commands, has_failed = queue.engine.commands, []
+    run = commands.run
+
+    def fail_from_then_on(name, *args):
+        if name == script or has_failed:
+            has_failed.append(name)
+            raise StoreUnavailable
+        return run(name, *args)
+
+    with mock.patch.object(commands, "run", fail_from_then_on), block:
+        put(queue, range(1200))
+    queue.source.sender.send_all()
+    first = queue.lease(100)
+    assert all(map(queue.ack, first))
+    with mock.patch("vtrr_django.engines.redis.bulk._ABANDONED_SECONDS", -1):
+        queue.reclaim()  # This finishes or drops what the first push has staged.
+    rest = queue.lease(1000) + queue.lease(1000)
+    assert [job.args[0] for job in first + rest] == list(range(1200))
+    assert (queue.depth().ready, unsent()) == (0, 0)

@@ -8,8 +8,11 @@ import pytest
 from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
 
+from tests.contract.rows_read import rows_read
 from tests.relay import Relay
-from tests.unsent.helpers import unsent
+from tests.unsent.helpers import killed_before_the_push, put, unsent
+from vtrr_django.limits.unsent import count_unsent
+from vtrr_django.models.tables import UNSENT
 
 
 @pytest.fixture
@@ -50,3 +53,20 @@ def test_extra_round_trips(count, jobs, block, has_msg_ids, extra):
 
     database, redis = count(block, items, PARTITION_BACKLOG=10_000, RELIABLE_ENQUEUE=False)
     assert count(block, items, PARTITION_BACKLOG=10_000) == (database + extra, redis)
+
+
+def test_an_upload_reads_none_of_another_tenants_unsent_jobs(configure):
+    queue = configure(PARTITION_BACKLOG=10_000)
+    if connection.vendor != "sqlite":  # The statistics then show an empty table.
+        keyword = "TABLE" if connection.vendor == "mysql" else ""
+        connection.cursor().execute(f"ANALYZE {keyword} {UNSENT}")
+    with killed_before_the_push():
+        put(queue, range(3000), partition_key="flood")
+    with rows_read("default") as statements:
+        with transaction.atomic():
+            put(queue, "A", msg_id="m")
+        with killed_before_the_push():
+            [job_id] = put(queue, "B")
+        assert count_unsent(queue.engine, ["a"]) == {"a": 1}
+        assert queue.cancel(queue.find(job_id).id) == [job_id]
+    assert [sql for rows, sql in statements if rows > 200] == []

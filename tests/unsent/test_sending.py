@@ -6,7 +6,7 @@ import pytest
 from django.core.management import call_command
 from django.db import connection, transaction
 
-from tests.races.threads import Background, together
+from tests.races.threads import Background, Halt, together
 from tests.unsent.helpers import (
     CLAIM_EXPIRY,
     down,
@@ -20,6 +20,8 @@ from vtrr_django import QuotaExceeded, StoreUnavailable, signals
 from vtrr_django.core.unsent.sending import CHUNK_JOBS, FEW_JOBS, Sender
 from vtrr_django.engines.shared.unsent import UnsentRows
 from vtrr_django.execution.maintenance import create_steps
+from vtrr_django.limits.availability import NO_ROOM
+from vtrr_django.testing import run_jobs
 
 concurrent = pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer.")
 
@@ -136,6 +138,21 @@ def test_sending_leaves_room_in_redis(tasks, server):
     assert (count, unsent()) == (2000 + 2 * FEW_JOBS, 0)
 
 
+def test_a_redis_that_is_full_of_a_caches_keys_has_room(queue, server):
+    with down(server):
+        put(queue, "A")
+    limit_memory(server, 3_000_000)
+    with server.client() as client:
+        client.config_set("maxmemory-policy", "volatile-lru")
+        for number in range(1000):
+            client.set(f"cache:{number}", "x" * 5000, ex=600)
+    assert queue.engine.memory_use() > NO_ROOM
+    put(queue, "B")
+    assert ready(queue) == ["B"]
+    queue.reclaim()
+    assert ready(queue) == ["B", "A"]
+
+
 def test_a_full_redis_gets_no_more_jobs_until_it_has_room(configure, server):
     queue = configure(PARTITION_BACKLOG=4)
     put(queue, "AB")
@@ -177,3 +194,35 @@ def test_nothing_waits_for_an_open_transaction(tasks, server):
         put(queue, "A", lock="x")
         tasks.batch("Z")
         assert Background(others).result() == list("BC12DEF")
+
+
+@concurrent
+def test_a_transaction_that_has_cancelled_a_job_only_delays_its_tenant(queue, server):
+    with down(server):
+        _, cancelled, _ = put(queue, "ABC")
+        put(queue, "D", partition_key="b")
+    with transaction.atomic():
+        queue.cancel(cancelled)
+        Background(queue.reclaim).result()
+        assert (ready(queue), ready(queue, "b")) == (["A"], ["D"])
+    queue.reclaim()
+    assert ready(queue) == ["A", "C"]
+
+
+@pytest.mark.parametrize("count", [1, 100])
+def test_a_process_that_was_frozen_beyond_its_claim(tasks, clock, count):
+    queue, halt = tasks.queue, Halt()
+
+    def upload():
+        with transaction.atomic():
+            put(queue, range(count))
+
+    with mock.patch.object(queue.engine, "enqueue", halt.before(queue.engine.enqueue)):
+        frozen = Background(upload)
+        halt.reached()
+        clock.advance(CLAIM_EXPIRY)
+        queue.reclaim()
+        halt.go_on()
+        frozen.result()
+    run_jobs(queue)
+    assert (tasks.ran, queue.partitions(), unsent()) == (list(range(count)), [], 0)

@@ -11,7 +11,7 @@ from django.contrib.auth.models import User
 from django.core.management import CommandError, call_command
 from django.db import transaction
 
-from tests.admin.helpers import log_in, queue_url
+from tests.admin.helpers import job_url, log_in, queue_url
 from tests.races.threads import Background
 from tests.races.waiting import until
 from tests.unsent.helpers import (
@@ -34,6 +34,12 @@ from vtrr_django.reports import orphans
 up_or_down = pytest.mark.parametrize("redis", [down, nullcontext])
 
 
+@pytest.fixture
+def admin(settings):
+    settings.ROOT_URLCONF = "tests.admin.urls"
+    return log_in(User.objects.create_superuser("root"))
+
+
 @up_or_down
 def test_find_and_explain(queue, server, redis):
     with killed_before_the_push():
@@ -46,6 +52,27 @@ def test_find_and_explain(queue, server, redis):
         assert (reason.code, customers.code, customers.hint) == ("unsent", "unsent", "")
         assert (other.find(job_id), other.explain(job_id)) == (None, None)
         assert "[unsent]" in output("vtrr_job", job_id)
+
+
+@up_or_down
+def test_the_admin_explains_an_unsent_job(tasks, server, admin, redis):
+    with killed_before_the_push():
+        batch, [job_id] = tasks.batch("ok")
+    with redis(server):
+        for url in (job_url(tasks.queue, job_id), queue_url(tasks.queue, "batch", batch)):
+            text = admin.get(url).text
+            assert "has not reached the queue yet" in text
+            assert "not found" not in text.lower()
+
+
+def test_a_purge_asks_about_unsent_jobs(queue, admin):
+    with killed_before_the_push():
+        put(queue, "AB")
+        put(queue, "C", partition_key="b")
+    assert "Purge 3 jobs" in admin.get(queue_url(queue, "purge")).text
+    assert "Purge 2 jobs" in admin.get(queue_url(queue, "purge", key="a")).text
+    with mock.patch("builtins.input", return_value="yes"), mock.patch("sys.stdin"):
+        assert "Deleted 2 jobs" in output("vtrr_purge", "--tenant=a")
 
 
 def test_another_queues_job_is_not_found(queue, settings):
@@ -142,14 +169,14 @@ def output(*command):
     return out.getvalue()
 
 
-def reported(queue, client):
+def reported(queue, admin):
     """Return the number of overdue jobs, after checking that all places agree on it."""
     [finding] = [one for one in check_health([queue]).queues[0].findings if one.id == "unsent"]
     count = finding.facts["jobs"]
     [metric] = [one for one in VTRRCollector([queue]).collect() if one.name == "vtrr_jobs_unsent"]
     assert [sample.value for sample in metric.samples] == [count]
     assert finding.status == ("warning" if count else "ok")
-    for text in (client.get(queue_url(queue)).content.decode(), output("vtrr_stats")):
+    for text in (admin.get(queue_url(queue)).text, output("vtrr_stats")):
         assert (f"Unsent jobs of queue unsent: {count}." in text) == bool(count)
     if count:
         assert json.loads(output("vtrr_stats", "--json"))[0]["unsent"] == count
@@ -157,17 +184,15 @@ def reported(queue, client):
 
 
 @up_or_down
-def test_overdue_jobs_are_reported(queue, server, clock, settings, redis):
-    settings.ROOT_URLCONF = "tests.admin.urls"
-    client = log_in(User.objects.create_superuser("root"))
+def test_overdue_jobs_are_reported(queue, server, clock, admin, redis):
     with killed_before_the_push():
         put(queue, "AB")
     with redis(server):
-        assert reported(queue, client) == 0
+        assert reported(queue, admin) == 0
         clock.advance(31)
-        assert reported(queue, client) == 2
+        assert reported(queue, admin) == 2
     queue.reclaim()
-    assert reported(queue, client) == 0
+    assert reported(queue, admin) == 0
 
 
 def test_a_long_transactions_jobs_are_not_overdue_while_they_are_sent(queue, clock):

@@ -10,7 +10,7 @@ from itertools import chain
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.running_jobs import RunningJobs
 from vtrr_django.core.unique.merging import PAGE_SIZE, apply
-from vtrr_django.core.unsent.removing import remove
+from vtrr_django.core.unsent.removing import remove_ids
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job.batch_status import owner_options, owners
@@ -56,7 +56,7 @@ def _cancel_unsent(queue: BaseQueue, batch_id: str, ids: Sequence[str]) -> Itera
     """Delete the unsent jobs that only this batch wants, and yield their ids."""
     found = UnsentRows(queue.name).find(ids)
     shared = {one.id for one in found if owners(load_options(one.job.payload)) != [batch_id]}
-    return chain.from_iterable(remove(queue, id__in={one.id for one in found} - shared))
+    return chain.from_iterable(remove_ids(queue, [one.id for one in found if one.id not in shared]))
 
 
 def _cancel_held(store: Store, batch_id: str, ids: Mapping[BaseQueue, list[str]]) -> int:

@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
+from django.db import DEFAULT_DB_ALIAS, transaction
+
 from vtrr_django.batches.finishing import Batches
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.enqueue import submit
@@ -28,7 +30,7 @@ from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.execution.maintenance import FINISH_BATCHES_SECONDS
-from vtrr_django.limits.unsent import unsent_duplicates
+from vtrr_django.limits.unsent import is_reliable, unsent_duplicates
 from vtrr_django.models.batches import (
     CANCELLED,
     COMPLETED,
@@ -213,15 +215,9 @@ class _Addition:
 
     def _add_members(self, cursor: Cursor, keys: Mapping[str, str]) -> None:
         """Insert rows in this order, which cancelling the batch reverses."""
+        name, store = self.queue.name, self._store_id
         rows = [
-            (
-                self.queue.name,
-                job_id,
-                batch_id,
-                target.state,
-                self._store_id,
-                key == target.partition_key,
-            )
+            (name, job_id, batch_id, target.state, store, key == target.partition_key)
             for job_id, key in keys.items()
             for batch_id, target in self._targets.items()
         ]
@@ -243,8 +239,10 @@ class _UnsentAddition(_Addition):
     ) -> None:
         super().__init__(insertion, targets, names)
         self._store_id = UNSENT_STORE if self._is_wanted else self._store_id
-        self._call = SavedCall(insertion, [job.id for job in insertion.jobs], {})
         self._repeats_unsent_job = any(unsent_duplicates(insertion.engine, insertion.jobs))
+        if not is_reliable(insertion.engine):  # It doesn't expect a generated id twice.
+            insertion.jobs = [job._replace(given_id=True) for job in insertion.jobs]
+        self._call = SavedCall(insertion, [job.id for job in insertion.jobs], {})
 
     def _find_existing(self, given: Sequence[NewJob]) -> set[str | None]:
         return set()
@@ -256,14 +254,17 @@ class _UnsentAddition(_Addition):
 
     def announce(self) -> None:
         if self._is_wanted:
-            after_commit(self.queue.config.database, self._send)
+            transaction.on_commit(self._send)
 
     def _send(self) -> None:
         if self._repeats_unsent_job:  # Maintenance sends the earlier one first.
             self._call.leave()
         elif self._call.send(self.insertion.jobs):
             other_stores.register(self.insertion.engine)
-            Batches(self.queue, FINISH_BATCHES_SECONDS).finish_changed()
+            # A duplicate member may have ended. Unlike a direct call, this only logs an error.
+            after_commit(
+                DEFAULT_DB_ALIAS, Batches(self.queue, FINISH_BATCHES_SECONDS).finish_changed
+            )
 
 
 def _addition(

@@ -174,6 +174,9 @@ class Engine(ABC):
     def known(self, jobs: Sequence[NewJob]) -> list[str | None]:
         """Return the id of the live or finished job matching each job, as in :meth:`enqueue`."""
 
+    def finish_enqueues(self) -> None:  # noqa: B027 - it is optional
+        """Store the remaining jobs of large enqueues that were interrupted after their commit."""
+
     def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
         """Like :meth:`known`, but return None for jobs that :meth:`enqueue` would run again."""
         return self.known(jobs)
@@ -500,6 +503,10 @@ class Engine(ABC):
     def memory_use(self) -> float:
         """Return the fraction of the store's memory limit in use. It is 1 only if enqueues fail."""
         return 0.0
+
+    def evicts_keys(self) -> bool:
+        """Return whether the store frees memory by itself, and may therefore always look full."""
+        return False
 
     def memory_advice(self) -> str:
         """Return what else stops if the store's memory is full, and what to do then, or ""."""

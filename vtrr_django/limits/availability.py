@@ -27,6 +27,10 @@ FULL: Final = 0.99
 """If Redis uses this part of its memory after a failure, it counts as full until it has room."""
 
 NO_ROOM: Final = 0.95
+"""From this memory use, no unsent jobs are sent."""
+
+NEARLY_FULL: Final = 0.8
+"""From this memory use, only a few are sent at a time."""
 
 LOG_INTERVAL: Final = 10.0
 
@@ -69,6 +73,12 @@ def is_full(engine: Engine) -> bool:
     return _state_of(engine).is_full
 
 
+def memory_use(engine: Engine) -> float:
+    """Like ``Engine.memory_use()``, but a Redis that can evict a cache's keys has some room."""
+    used = engine.memory_use()
+    return NEARLY_FULL if NO_ROOM <= used < 1 and engine.evicts_keys() else used
+
+
 def log_unsent(engine: Engine, error: Exception) -> None:
     """Log that jobs were left in the database, but not for every call."""
     state = _state_of(engine)
@@ -94,7 +104,7 @@ def _wait_for_check(engine: Engine, state: _State) -> None:
 def _check(engine: Engine, state: _State) -> None:
     try:
         problem = engine.replication_problem()
-        is_full = not problem and engine.memory_use() >= (NO_ROOM if state.is_full else FULL)
+        is_full = not problem and memory_use(engine) >= (NO_ROOM if state.is_full else FULL)
     except VTRRError as error:
         problem, is_full = str(error), False
     if is_full:

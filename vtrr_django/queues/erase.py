@@ -18,7 +18,7 @@ from django.http import QueryDict
 from vtrr_django.batches.finishing import Batches
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.running_jobs import RunningJobs
-from vtrr_django.core.unsent.removing import remove
+from vtrr_django.core.unsent.removing import remove_all
 from vtrr_django.db.deleting import CHUNK_SIZE
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
@@ -101,7 +101,7 @@ def _chunks(
     engine = queue.engine
     yield from Batches(queue).erase(key)  # This comes first, or the batches would call back.
     if store.alias == DEFAULT_DB_ALIAS:  # RELIABLE_ENQUEUE may just have been turned off.
-        yield from ({"waiting": len(ids)} for ids in remove(queue, partition_key=key))
+        yield from ({"waiting": len(ids)} for ids in remove_all(queue, key))
     for state in (State.SCHEDULED, State.READY):  # In this order, because jobs become due.
         for ids in _job_ids(engine, state, key):
             yield {"waiting": len(engine.cancel(ids))}

@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import Any
+
+from django.db.models import F
 
 from vtrr_django.core.base import BaseQueue
-from vtrr_django.db.cursor import MAX_KEYS
-from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.status import JobStatus, unsent_status
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.availability import guard
@@ -39,20 +38,27 @@ def tenants(queue: BaseQueue, ids: Sequence[str]) -> dict[str, str]:
     return {one.id: one.partition_key for one in found}
 
 
+def count(queue: BaseQueue, partition_key: str | None) -> int:
+    """Count the unsent jobs of a tenant, or of all tenants."""
+    if not queue.config.reliable_enqueue:
+        return 0
+    rows = unsent_rows(queue.engine)
+    return rows.store.with_retries(rows.of(partition_key).filter(id=F("job_id")).count)
+
+
 def cancel(queue: BaseQueue, ids: Sequence[str]) -> set[str]:
     """Delete those jobs that are unsent, and return their ids."""
-    return {one for page in chunked(ids, MAX_KEYS) for one in _remove(queue, id__in=page)}
+    if not queue.config.reliable_enqueue:
+        return set()
+    from vtrr_django.core.unsent.removing import remove_ids  # noqa: PLC0415 - it imports models
+
+    return set(chain.from_iterable(remove_ids(queue, ids)))
 
 
 def purge(queue: BaseQueue, partition_key: str | None) -> int:
     """Delete the unsent jobs of a tenant, or of all tenants, and return their number."""
-    conditions = {} if partition_key is None else {"partition_key": partition_key}
-    return len(_remove(queue, **conditions))
-
-
-def _remove(queue: BaseQueue, **conditions: Any) -> list[str]:
     if not queue.config.reliable_enqueue:
-        return []
-    from vtrr_django.core.unsent.removing import remove  # noqa: PLC0415 - it imports models
+        return 0
+    from vtrr_django.core.unsent.removing import remove_all  # noqa: PLC0415 - it imports models
 
-    return list(chain.from_iterable(remove(queue, **conditions)))
+    return sum(map(len, remove_all(queue, partition_key)))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from functools import cache
 from typing import Any, Final
 
@@ -13,11 +14,12 @@ from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.explanation import badge_state, reason_rows
 from vtrr_django.batches.reading import BatchReader
+from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.models import BatchMember, FailedJob
 from vtrr_django.models.batches import FAILED, PENDING
 from vtrr_django.queues.declared import declared_queues
-from vtrr_django.queues.explain import explain_job
+from vtrr_django.queues.explain import explain_job, job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 
 MAX_LISTED: Final = 20
@@ -53,6 +55,8 @@ class MemberRows:
         return sorted(rows, key=lambda row: row.get("order", (0,)))
 
     def _explain(self, member: BatchMember) -> dict[str, Any]:
+        if member.store == UNSENT_STORE:
+            return {"reasons": [asdict(job_reasons.unsent())]}
         if self.error or (queue := declared_queues().get(member.queue)) is None:
             return {}
         try:

@@ -36,10 +36,12 @@ from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
+from vtrr_django.domain.values import check_lookup_id
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import Batch, CompletedJob, FailedJob, JobResult, QueueState
+from vtrr_django.queues import unsent
 from vtrr_django.queues.declared import declared_queues
-from vtrr_django.queues.explain import explain_job
+from vtrr_django.queues.explain import explain_job, job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.run_now import has_delay
 from vtrr_django.redact import arguments_for_people, context_for_people
@@ -57,6 +59,8 @@ class JobDetailView(QueueView):
         job: Any = None
         now = None
         try:
+            if unsent.find(self.queue, check_lookup_id(job_id, "job_id")):
+                return self.render("job.html", context | {"reasons": [job_reasons.unsent()]})
             if (job := self.queue.job(job_id)) is None:
                 self.queue.archive()  # On Redis, it may have only just finished.
         except OUTAGE_ERRORS as error:

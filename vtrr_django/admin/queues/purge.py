@@ -13,6 +13,7 @@ from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
+from vtrr_django.queues import unsent
 
 
 class PurgeView(BaseActionView):
@@ -50,7 +51,8 @@ class PurgeView(BaseActionView):
 
     def _count(self, key: str | None) -> tuple[int, int]:
         stats = [self.queue.depth()] if key is None else self.queue.partitions(key)
-        return (stats[0].ready, stats[0].scheduled) if stats else (0, 0)
+        ready, scheduled = (stats[0].ready, stats[0].scheduled) if stats else (0, 0)
+        return ready + unsent.count(self.queue, key), scheduled
 
     def _confirm(self, key: str | None, *, grew: bool = False) -> HttpResponse:
         name, title = self.queue.name, gettext("Purge waiting jobs")

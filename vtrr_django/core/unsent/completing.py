@@ -57,6 +57,7 @@ def discard(queue: BaseQueue, claim: str, ids: Sequence[str], stored: Collection
 
 def already_stored(engine: Engine, ids: Sequence[str]) -> set[str]:
     """Return the jobs that are live or in the history, as after their sender has failed."""
+    engine.finish_enqueues()
     found = engine.live_ids(ids)
     engine.archive(sys.maxsize)  # Any that had ended by then are now in the history.
     rest = [job_id for job_id in ids if job_id not in found]

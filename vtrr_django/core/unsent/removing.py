@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 from uuid import uuid4
 
 from vtrr_django.core.base import BaseQueue
 from vtrr_django.core.unsent.completing import already_stored, discard
 from vtrr_django.db.cursor import MAX_KEYS
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.engines.shared.unsent import UnsentRows
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.availability import guard
@@ -20,24 +21,33 @@ WAIT_SECONDS: Final = 2.0
 """How long to wait for a process that has claimed a row. After that, it has probably died."""
 
 
-def remove(queue: BaseQueue, **conditions: Any) -> Iterator[list[str]]:
-    """Delete the queue's rows that meet these conditions, in chunks. This works without Redis.
+def remove_ids(queue: BaseQueue, ids: Sequence[str]) -> Iterator[list[str]]:
+    """Delete the rows with these ids, in chunks. This works without Redis.
 
     Yield the ids of the jobs that are gone, which omits any that Redis is known to have too.
     """
-    rows, deadline = UnsentRows(queue.name), math.inf
+    return _remove(queue, lambda rows: rows.seqs_of(ids))
+
+
+def remove_all(queue: BaseQueue, partition_key: str | None) -> Iterator[list[str]]:
+    """Like :func:`remove_ids`, for a tenant's rows or for all."""
+    return _remove(
+        queue, lambda rows: rows.read(rows.of(partition_key).values_list("seq", flat=True))
+    )
+
+
+def _remove(queue: BaseQueue, find: Callable[[UnsentRows], list[int]]) -> Iterator[list[str]]:
+    rows = UnsentRows(queue.name)
     rows.store.lock_for_writing()
-    matching = rows.filter(**conditions).order_by("seq").values_list("seq", flat=True)
-    while True:
-        is_late, is_complete = time.monotonic() > deadline, True
-        remaining = matching
-        while seqs := rows.read(remaining[:MAX_KEYS]):
+    deadline = math.inf
+    while remaining := sorted(find(rows)):
+        is_late, count = time.monotonic() > deadline, 0
+        for seqs in chunked(remaining, MAX_KEYS):
             claim = uuid4().hex
-            if count := rows.claim(claim, seqs, force=is_late):
+            if claimed := rows.claim(claim, [[seq] for seq in seqs], force=is_late):
+                count += len(claimed)
                 yield _remove_claimed(queue, claim)
-            is_complete &= count == len(seqs)
-            remaining = matching.filter(seq__gt=seqs[-1])
-        if is_complete or is_late:
+        if is_late or count == len(remaining):
             return
         deadline = min(deadline, time.monotonic() + WAIT_SECONDS)
         time.sleep(0.02)

@@ -22,15 +22,13 @@ from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.shared.unsent import Candidate, Unsent, UnsentRows
 from vtrr_django.exceptions import DataRejected, DuplicateJobError, StoreUnavailable
-from vtrr_django.limits.availability import NO_ROOM
+from vtrr_django.limits.availability import NEARLY_FULL, NO_ROOM, memory_use
 
 CHUNK_JOBS: Final = 500
 CHUNK_BYTES: Final = 256 * 1024
 
-NEARLY_FULL: Final = 0.8
-"""From this memory use, a tenant's jobs are only sent until it has ``FEW_JOBS`` ready ones."""
-
 FEW_JOBS: Final = 50
+"""If Redis is nearly full, a tenant's jobs are only sent until it has this many ready ones."""
 
 GRACE_SECONDS: Final = 2.0
 """How long periodic maintenance leaves a new job to the process that enqueued it."""
@@ -85,32 +83,30 @@ class Sender:
             logger.info("Sent %s to queue %s.", jobs, name, extra={"queue": name})
         return total, pause
 
-    def _choose(self, page: Sequence[Candidate]) -> tuple[list[int], str | None]:
-        """Return the rows to send, and the last tenant that has had its turn, unless all have."""
+    def _choose(self, page: Sequence[Candidate]) -> tuple[list[list[int]], str | None]:
+        """Return each tenant's rows to send, and the last one whose turn it was, unless all had."""
         engine = self._queue.engine
-        memory = engine.memory_use() if any(one.is_free for one in page) else 0.0
+        memory = memory_use(engine) if any(one.is_free for one in page) else 0.0
         if memory >= NO_ROOM:
             return [], None
-        chunk: list[int] = []
+        chunk: list[list[int]] = []
         size = 0
         for key, own in groupby(page, attrgetter("partition_key")):
             free = list(takewhile(attrgetter("is_free"), own))
             if free and memory >= NEARLY_FULL:
                 ready = sum(tenant.ready for tenant in engine.partitions(partition_key=key))
                 free = free[: max(0, FEW_JOBS - ready)]
+            chunk.append([])
             for one in free:
-                chunk.append(one.seq)
+                chunk[-1].append(one.seq)
                 if (size := size + one.size) >= CHUNK_BYTES:
                     return chunk, key
         return chunk, page[-1].partition_key if len(page) == CHUNK_JOBS else None
 
-    def _send_rows(self, seqs: Sequence[int]) -> int:
-        """Claim rows and send their jobs. Return their number, or 0 if any was taken meanwhile."""
+    def _send_rows(self, chunk: Sequence[Sequence[int]]) -> int:
+        """Claim these tenants' rows, send their jobs, and return their number."""
         rows, claim = self._rows, uuid4().hex
-        if not (seqs and (count := rows.claim(claim, seqs))):
-            return 0
-        if count < len(seqs):
-            rows.release(claim)
+        if not (any(chunk) and (seqs := rows.claim(claim, chunk))):
             return 0
         unsent = rows.claimed(claim)
         try:
@@ -118,13 +114,13 @@ class Sender:
         except (DuplicateJobError, DataRejected) as error:
             if len(seqs) > 1:  # One job must not hold back the others.
                 rows.release(claim)
-                return sum(self._send_rows([seq]) for seq in seqs)
+                return sum(self._send_rows([[seq]]) for seq in seqs)
             self._give_up(claim, unsent[0].job, error)
         except StoreUnavailable:
             with suppress(StoreUnavailable, Error):  # The claim expires instead.
                 rows.release(claim)
             raise
-        return count
+        return len(seqs)
 
     def _send_jobs(self, claim: str, unsent: Sequence[Unsent]) -> None:
         now = from_microseconds(self._rows.store.now())

@@ -31,22 +31,23 @@ class BulkEnqueuer:
         self._outbox = outbox
         self._rerun = rerun
 
-    def append(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
-        """Atomically store jobs that pass ``is_packable()``, many per value, and return their ids.
+    def append(self, jobs: Sequence[NewJob], shares: Mapping[str, float], *, check: bool) -> bool:
+        """Atomically store jobs that pass ``is_packable()``, many per value.
 
         One script registers the enqueue, and a second stores it only once, even if it is resent.
+        With ``check``, it stores nothing if one of the jobs exists. Return whether it stored them.
         """
         name = jobs[0].id
         tick = int(self._commands.run("bulk_reserve", len(jobs), name))
         encoded = codec.encode_packed(jobs, tick, shares.get(jobs[0].partition_key))
+        args = (name, encoded.packed, int(check), *encoded.tasks, *encoded.metas)
         try:
-            self._commands.run("bulk_append", name, encoded.packed, *encoded.tasks, *encoded.metas)
+            return bool(self._commands.run("bulk_append", *args))
         except (StoreUnavailable, DataRejected):
             # A delayed command must not store the jobs after the caller has seen an error.
             with contextlib.suppress(StoreUnavailable):
                 self._commands.run("bulk_abort", name)
             raise
-        return encoded.ids
 
     def store(
         self, chunks: Sequence[Sequence[NewJob]], shares: Mapping[str, float], packable: bool

@@ -128,6 +128,10 @@ class Commands:
 
         return float(self._execute(measure))
 
+    def evicts_keys(self) -> bool:
+        info = self._execute(lambda node: server_info(node, "memory"))
+        return bool(info.get("maxmemory_policy", "noeviction") != "noeviction")
+
     def _is_replicated(self, name: str) -> bool:
         return bool(self._min_replicas) and name in _REPLICATED_SCRIPTS
 

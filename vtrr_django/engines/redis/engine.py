@@ -88,13 +88,21 @@ class RedisEngine(BuiltinEngine):
         self.store = Store(config.database, slow())
         self._history = History(name, config, self.store, self.changed_batches)
         self._outbox = Outbox(self.commands, self._history, self.store, self._recount)
-        self._enqueuer = Enqueuer(self.commands, self._outbox, rerun=config.rerun_finished_ids)
+        self._enqueuer = Enqueuer(
+            self.commands,
+            self._outbox,
+            rerun=config.rerun_finished_ids,
+            resends=config.reliable_enqueue,
+        )
         self._browser = Browser(self.commands)
         self._finder = Finder(self.commands, self._outbox, self.store, config.result_ttl)
         self._clock_offset = math.inf  # Redis's time minus time.monotonic(), once it is known.
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         return self._enqueuer.enqueue(jobs, shares)
+
+    def finish_enqueues(self) -> None:
+        self._enqueuer.bulk.recover()
 
     def known(self, jobs: Sequence[NewJob]) -> list[str | None]:
         return self._enqueuer.known(jobs)
@@ -246,7 +254,7 @@ class RedisEngine(BuiltinEngine):
         return deadline if deadline < math.inf else ""
 
     def _reclaim(self, limit: int, deadline: float) -> list[Reclaimed]:
-        self._enqueuer.bulk.recover()
+        self.finish_enqueues()
         self._adopt()
         reclaimed: list[Reclaimed] = []
         with count_progress(lambda: len(reclaimed)):
@@ -454,6 +462,9 @@ class RedisEngine(BuiltinEngine):
 
     def memory_use(self) -> float:
         return self.commands.memory_use()
+
+    def evicts_keys(self) -> bool:
+        return self.commands.evicts_keys()
 
     def memory_advice(self) -> str:
         return shared_broker_advice(self, self.commands.client)

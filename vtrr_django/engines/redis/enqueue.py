@@ -15,9 +15,13 @@ from vtrr_django.exceptions import StoreUnavailable
 
 
 class Enqueuer:
-    """Stores a queue's new and requeued jobs. ``rerun`` lets jobs reuse finished jobs' ids."""
+    """Stores a queue's new and requeued jobs. ``rerun`` lets jobs reuse finished jobs' ids.
 
-    def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool) -> None:
+    ``resends`` is whether the jobs of a failed call may be enqueued again, with the same ids.
+    """
+
+    def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool, resends: bool) -> None:
+        self._resends = resends
         self._commands = commands
         self._outbox = outbox
         self._rerun = rerun
@@ -70,11 +74,14 @@ class Enqueuer:
     def _store(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         packable = codec.is_packable(jobs)
         chunks = list(codec.chunks(jobs, packable))
+        if len(chunks) > 1 and packable and self._resends:
+            # Staging packed jobs makes them look live, and dropping them would delete their copies.
+            packable, chunks = False, list(codec.chunks(jobs, False))
         if len(chunks) > 1:
             results = zip(chunks, self.bulk.store(chunks, shares, packable), strict=True)
             return [job_id for chunk, matches in results for job_id in self._ids(chunk, matches)]
-        if packable:
-            return self.bulk.append(jobs, shares)
+        if packable and (self.bulk.append(jobs, shares, check=self._resends) or not self._resends):
+            return [job.id for job in jobs]
         return self._store_chunk(jobs, codec.encode_shares(shares))
 
     def _store_chunk(self, jobs: Sequence[NewJob], shares: str) -> list[str]:

@@ -13,6 +13,7 @@ import json
 from collections.abc import Collection, Sequence
 from datetime import datetime
 from functools import partial
+from itertools import chain, takewhile
 from typing import Any, Final, NamedTuple
 
 from django.db import DEFAULT_DB_ALIAS
@@ -39,6 +40,7 @@ OVERDUE_SECONDS: Final = 30
 
 _COLUMNS: Final = ("job_id", "task_name", "payload", "partition_key", "msg_id")
 _DETAILS: Final = [name for name in NewJob._fields[1:] if name not in _COLUMNS]
+_IS_ORIGINAL: Final = Q(id=F("job_id"))
 _LOADED: Final = ("id", *_COLUMNS, "details", "created_at")
 
 
@@ -82,8 +84,10 @@ class UnsentRows:
         self.queue = queue
         self.store = Store(DEFAULT_DB_ALIAS, slow())
 
-    def filter(self, **conditions: Any) -> QuerySet[UnsentJob]:
-        return UnsentJob.objects.using(self.store.alias).filter(queue=self.queue, **conditions)
+    def of(self, partition_key: str | None) -> QuerySet[UnsentJob]:
+        """Return a query for a tenant's rows, or for all."""
+        rows = UnsentJob.objects.using(self.store.alias).filter(queue=self.queue)
+        return rows if partition_key is None else rows.filter(partition_key=partition_key)
 
     def read(self, rows: QuerySet[UnsentJob, Any]) -> list[Any]:
         return self.store.with_retries(lambda: list(rows.all()))
@@ -120,17 +124,22 @@ class UnsentRows:
             ids = Q(id__in=[job.id for job in page if job.given_id])
             msg_ids = Q(msg_id__in=[job.msg_id for job in page if job.msg_id is not None])
             columns = ("id", "msg_id", "partition_key", "task_name", "payload")
-            existing.add(self._originals(ids | msg_ids, columns))
+            existing.add(self._by_key((ids | msg_ids) & _IS_ORIGINAL, columns))
         return list(map(existing.match, jobs))
 
     def find(self, ids: Sequence[str]) -> list[Unsent]:
         """Return the jobs with these ids."""
-        pages = (self._originals(Q(id__in=page), _LOADED) for page in chunked(ids, MAX_KEYS))
-        return [_load(row) for page in pages for row in page]
+        pages = (Q(id__in=page) & _IS_ORIGINAL for page in chunked(ids, MAX_KEYS))
+        return [_load(row) for page in pages for row in self._by_key(page, _LOADED)]
 
-    def _originals(self, condition: Q, columns: Sequence[str]) -> list[Sequence[Any]]:
-        """Read rows, except repeats. A condition on the queue could select another index."""
-        rows = UnsentJob.objects.using(self.store.alias).filter(condition, id=F("job_id"))
+    def seqs_of(self, ids: Sequence[str]) -> list[int]:
+        """Return the rows of these jobs, and those that repeat them."""
+        pages = (Q(id__in=page) for page in chunked(ids, MAX_KEYS))
+        return [seq for page in pages for (seq,) in self._by_key(page, ["seq"])]
+
+    def _by_key(self, condition: Q, columns: Sequence[str]) -> list[Sequence[Any]]:
+        """Read the queue's rows. With its name in the query, PostgreSQL might scan all of them."""
+        rows = UnsentJob.objects.using(self.store.alias).filter(condition)
         found = self.read(rows.values_list("queue", *columns))
         return [values for queue, *values in found if queue == self.queue]
 
@@ -143,7 +152,7 @@ class UnsentRows:
     def overdue(self) -> Overdue:
         """Count the old jobs. One from a long transaction doesn't count while it is being sent."""
         now = self.store.now()
-        rows = self.filter(id=F("job_id"), created_at__lt=now - OVERDUE_SECONDS * SECOND)
+        rows = self.of(None).filter(_IS_ORIGINAL, created_at__lt=now - OVERDUE_SECONDS * SECOND)
         rows = rows.filter(Q(claimed_until=None) | Q(claimed_until__lte=now))
         found = self.store.with_retries(lambda: rows.aggregate(n=Count("*"), at=Min("created_at")))
         age = from_microseconds(now) - found["at"] if found["n"] else None
@@ -193,20 +202,31 @@ class UnsentRows:
 
         return self.store.call(write)
 
-    def claim(self, claim: str, seqs: Collection[int], *, force: bool = False) -> int:
-        """Claim those of the rows that have no current claim, and return their number."""
+    def claim(self, claim: str, runs: Sequence[Sequence[int]], *, force: bool = False) -> list[int]:
+        """Claim each run of rows up to the first that is taken, and return those rows.
 
-        def write(cursor: Cursor) -> int:
+        A row is taken if it has a current claim, which ``force`` ignores, or if it is locked, as by
+        an open transaction that has cancelled it.
+        """
+
+        def write(cursor: Cursor) -> list[int]:
             dialect, now = cursor.dialect, cursor.dialect.clock_params()
-            is_free = "" if force else f" AND COALESCE(claimed_until, 0) <= {dialect.clock}"
-            return cursor.run(
-                f"UPDATE {UNSENT}{dialect.using('PRIMARY')} "
-                f"SET claim = %s, claimed_until = {_expiry(cursor, len(seqs))} "
-                f"WHERE seq IN ({list_seqs(seqs)}){is_free}",
-                [claim, *now, *(() if force else now)],
+            table = UNSENT + dialect.using("PRIMARY")
+            rows = cursor.rows(
+                f"SELECT seq, COALESCE(claimed_until, 0) <= {dialect.clock} FROM {table} "
+                f"WHERE seq IN ({list_seqs(chain(*runs))}){dialect.lock_skip}",
+                now,
             )
+            free = {seq for seq, has_no_claim in rows if has_no_claim or force}
+            if seqs := [seq for run in runs for seq in takewhile(free.__contains__, run)]:
+                cursor.run(
+                    f"UPDATE {table} SET claim = %s, claimed_until = {_expiry(cursor, len(seqs))} "
+                    f"WHERE seq IN ({list_seqs(seqs)})",
+                    [claim, *now],
+                )
+            return seqs
 
-        return self.store.call(write)
+        return self.store.transact(write, durable=False)
 
     def release(self, claim: str) -> None:
         """Let any process send the jobs of a claim."""

@@ -11,7 +11,7 @@ from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import count_waiting, describe_scope
 from vtrr_django.management.commands._options import add_noinput_argument
-from vtrr_django.queues import left_behind
+from vtrr_django.queues import left_behind, unsent
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports import orphans
 
@@ -43,6 +43,7 @@ class Command(TenantCommand):
             return
         if options["interactive"]:
             ready, scheduled = count_waiting(queue, key)
+            ready += unsent.count(queue, key)
             if not ready + scheduled:
                 self.info(f"There are no waiting jobs for {describe_scope(key, queue)}.", options)
                 return

@@ -4,11 +4,12 @@
 -- NEEDS    partitions
 -- USES     packed_chunk
 -- KEYS     task meta staged
--- ARGV     2 enqueue name from bulk_reserve.lua, 3 the chunk (see packed_chunk.lua), then the
---          (id, task) pairs and the (id, meta) pairs
+-- ARGV     2 enqueue name from bulk_reserve.lua, 3 the chunk (see packed_chunk.lua), 4 "1" to
+--          store nothing if one of the jobs exists, then the (id, task) and the (id, meta) pairs
+-- RETURNS  1 if this command has stored the jobs, otherwise 0
 -- ERRORS   OOM before the first write, when Redis is out of memory
 
-local FIRST, PAIRS = 4, 2000 -- The index of the first pair, and the values per command.
+local FIRST, PAIRS = 5, 2000 -- The index of the first pair, and the values per command.
 
 local function write(where, from, to)
   for at = from, to, PAIRS do
@@ -16,10 +17,19 @@ local function write(where, from, to)
   end
 end
 
-if call('HEXISTS', key.staged, ARGV[2]) == 0 then return end
+if call('HEXISTS', key.staged, ARGV[2]) == 0 then return 0 end
 local middle = FIRST + (#ARGV - FIRST + 1) / 2
+if ARGV[4] == '1' then
+  for at = FIRST, middle - 1, 2 do
+    if call('HEXISTS', key.meta, ARGV[at]) == 1 then
+      call('HDEL', key.staged, ARGV[2])
+      return 0
+    end
+  end
+end
 write(key.task, FIRST, middle - 1)
 write(key.meta, middle, #ARGV)
 call('HDEL', key.staged, ARGV[2])
 packed_chunk().add(ARGV[3])
 save()
+return 1
