@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.chaos.guide_run import GuideLedger
+from tests.chaos.guide_ledger import GuideLedger
 from tests.races.journal import Entry
 
 POOL, MAIN, TIMESTAMP = 1, 2, 0.0
