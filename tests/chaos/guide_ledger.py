@@ -3,6 +3,9 @@
 from collections import Counter
 from dataclasses import dataclass
 
+DATABASE_OUTAGE = "database outage"
+"""Uploads may only be refused from this fault until the next one."""
+
 
 @dataclass
 class Attempt:
@@ -29,6 +32,7 @@ class GuideLedger:
         self.failed = {}
         self.cron_runs = Counter()
         self._last_attempts = {}
+        self._last_fault = None
         self._is_outage = self._cron_met_outage = False
         self._problems = []
         self._position = 0
@@ -45,8 +49,10 @@ class GuideLedger:
                 self.uploads["accepted"] += 1
                 self.accepted |= jobs
                 self.waiting |= jobs.keys() - self.retries.keys()
-            case "refused", _, _:
+            case "refused", reason, _:
                 self.uploads["refused"] += 1
+                if self._last_fault != DATABASE_OUTAGE:
+                    self._problems.append(f"An upload failed while the database was up: {reason}.")
             case "started", job_id, retries, worker, _:
                 self.attempts.append(Attempt(job_id, entry.pid, worker))
                 self._last_attempts[entry.pid] = self.attempts[-1]
@@ -63,8 +69,10 @@ class GuideLedger:
 
     def _update_faults(self, entry):
         match entry.what, *entry.words:
-            case "fault", name, _ if not self.waiting:
-                self._problems.append(f"There was no backlog for this fault: {name}.")
+            case "fault", name, _:
+                self._last_fault = name
+                if not self.waiting:
+                    self._problems.append(f"There was no backlog for this fault: {name}.")
             case "outage began", _:
                 self._is_outage = self._cron_met_outage = True
             case "outage ended", _:
@@ -79,8 +87,7 @@ class GuideLedger:
     def evaluate(self, rows, left):
         """Return the columns of the results table and a list of problems."""
         problems = [*self._problems]
-        if left:
-            problems.append(f"Jobs left in the queue: {left}.")
+        problems += [f"{what} left in the queue: {count}." for what, count in left.items() if count]
         lost = 0
         for job_id, (name, digest) in self.accepted.items():
             if job_id in self.failed:

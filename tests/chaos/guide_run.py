@@ -5,12 +5,14 @@ import os
 import signal
 import time
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 
 from tests.chaos import guide_workload
 from tests.chaos.databases import parent_pids
-from tests.chaos.guide_ledger import GuideLedger
+from tests.chaos.guide_atomic_ledger import AFTER_COMMIT, KILL_POINTS, KINDS, AtomicLedger
+from tests.chaos.guide_ledger import DATABASE_OUTAGE, GuideLedger
 from tests.chaos.guide_site import Site, build_project
-from tests.chaos.guide_users import BACKLOG, Uploader
+from tests.chaos.guide_users import BACKLOG, AtomicUploader, Uploader
 from tests.chaos.run import Run
 from tests.own_redis import OwnRedis
 from tests.races.journal import Journal
@@ -19,6 +21,13 @@ from tests.races.waiting import WAIT_TIMEOUT
 WORKERS = 2
 RESTART_SECONDS = 5
 JOBS_CONFIG = {"appendonly": "yes", "maxmemory-policy": "noeviction"}
+
+FREEZE_SECONDS = 12
+"""This is more than twice the guide's socket timeout."""
+
+ATOMIC_UPLOADS_PER_JOB = 2
+WEB_KILL_ROUNDS = 2
+RANDOM_WEB_KILLS = 6
 
 RECOVERY_JOBS = 5
 """A worker has recovered after this many jobs, which is more than it had running or prefetched."""
@@ -41,6 +50,7 @@ class GuideRun(Run):
         steps = [*outages * faults, *itertools.islice(itertools.cycle(worker_faults), kills)]
 
         self.ledger, self.deployments = GuideLedger(), 0
+        self.atomic_ledger = AtomicLedger()
         with ExitStack() as stack:
             self._start_site(stack)
             for step in steps:
@@ -49,19 +59,22 @@ class GuideRun(Run):
                 self._wait_for_every_worker()
                 self._wait_for_more(lambda: self.ledger.uploads["accepted"], "an accepted upload")
                 self._call(guide_workload.export_history)
+            (self.folder / guide_workload.FAST_FLAG).touch()
             while (accepted := len(self.ledger.accepted)) < jobs:
                 self._wait_for_jobs(min(jobs, accepted + HISTORY_INTERVAL))
                 self._call(guide_workload.export_history)
             self.uploader.close()
+            self._upload_in_transactions(stack, jobs * ATOMIC_UPLOADS_PER_JOB)
             self._call(guide_workload.export_when_empty, seconds=float("inf"))
-            [(rows, left)] = self.journal.said("exported")
+            [(rows, committed, left)] = self.journal.said("exported")
         columns, problems = self.ledger.evaluate(rows, left)
+        atomic_columns, atomic_problems = self.atomic_ledger.evaluate({*committed})
         row = {
             "Setup": self.scenario.title,
             "Outages": f"{self.faults}",
             "Kills / deployments": f"{self.kills} / {self.deployments}",
         }
-        return row | columns, problems
+        return row | columns | atomic_columns, problems + atomic_problems
 
     def _start_site(self, stack):
         self.store = stack.enter_context(self.scenario.setup(self.folder))
@@ -72,10 +85,10 @@ class GuideRun(Run):
         self.site = stack.enter_context(closing(Site(project, self.journal)))
         ended = self.site.start_function(guide_workload.create_users).end()
         assert ended.status == 0, ended.err
-        self.web_server, url = self.site.start_web_server()
+        self.web_server, self.url = self.site.start_web_server()
         for _ in range(WORKERS):
             self._start_worker()
-        uploader = Uploader(url, self.journal, lambda: len(self.ledger.waiting), self.seed)
+        uploader = Uploader(self.url, self.journal, lambda: len(self.ledger.waiting), self.seed)
         self.uploader = stack.enter_context(closing(uploader))
         self._wait_for_every_worker()
 
@@ -89,7 +102,9 @@ class GuideRun(Run):
         for process in (self.web_server, *self._workers.values()):
             assert process.running, f"A process exited by itself. {process.err[-3000:]}"
         self.site.tick_cron()
-        self.ledger.update(self.journal.entries())
+        entries = self.journal.entries()
+        self.ledger.update(entries)
+        self.atomic_ledger.update(entries)
 
     def _call(self, function, seconds=WAIT_TIMEOUT):
         process = self.site.start_function(function)
@@ -118,20 +133,25 @@ class GuideRun(Run):
     @contextmanager
     def _outage(self, name):
         self._begin_fault(name)
+        with self._record_outage():
+            yield
+
+    @contextmanager
+    def _record_outage(self):
         self.journal.say("outage began", time.time())
         yield
         self.journal.say("outage ended", time.time())
         self.faults += 1
 
     def _stop_database(self):
-        with self._outage("database outage"):
+        with self._outage(DATABASE_OUTAGE):
             self.store.disrupt(lambda: self._sleep(self.scenario.outage_seconds))
 
     def _restart_redis(self):
         with self._outage("Redis restart"):
             # With the guide's settings, a crash could lose a second of writes.
             self.redis.stop()
-            self._wait_for_more(lambda: self.ledger.uploads["refused"], "a refused upload")
+            self._wait_for_more(self.ledger.uploads.total, "an upload")
             self._sleep(RESTART_SECONDS)
             self.redis.start()
 
@@ -189,3 +209,53 @@ class GuideRun(Run):
             "cold shutdown", lambda attempt: self._replace_worker(attempt.worker, signal.SIGQUIT)
         )
         self.deployments += 1
+
+    def _upload_in_transactions(self, stack, count):
+        """Spread the faults of Redis and the web processes over at least ``count`` uploads."""
+        redis, ledger = self.redis, self.atomic_ledger
+        kills = [*itertools.product(KINDS, KILL_POINTS)] * WEB_KILL_ROUNDS
+        steps = [
+            *(partial(self._kill_web_process, kind, point) for kind, point in kills),
+            *[self._kill_web_process_at_random] * RANDOM_WEB_KILLS,
+            partial(self._interrupt_redis, "freeze", redis.freeze, redis.thaw, FREEZE_SECONDS),
+            partial(self._interrupt_redis, "restart", redis.stop, redis.start, RESTART_SECONDS),
+        ]
+        self.rng.shuffle(steps)
+        # These jobs would soon push the earlier ones out of the history.
+        self.site.start_function(guide_workload.keep_exporting_history)
+        uploader = AtomicUploader(self.url, self.journal, self.seed)
+        self.uploader = stack.enter_context(closing(uploader))
+        users = {*guide_workload.USERS}
+        self._wait(lambda: {one.user for one in ledger.uploads.values()} == users, "the logins")
+        for step in steps:
+            self._wait_for_answers(ledger.answers + count // (2 * len(steps)))
+            step()
+        self._wait_for_answers(count)
+        self.uploader.close()
+
+    def _wait_for_answers(self, count):
+        while self.atomic_ledger.answers < count:
+            self._wait_for_more(lambda: self.atomic_ledger.answers, "an upload")
+
+    def _kill_web_process(self, kind, point):
+        kills, before = self.atomic_ledger.kills, self.atomic_ledger.kills[point]
+        self.uploader.request_kill(kind, point)
+        self._wait(lambda: kills[point] > before, f"a web process to be killed {point}")
+
+    def _kill_web_process_at_random(self):
+        """Kill the process that has received the latest upload. Gunicorn replaces it."""
+        ledger = self.atomic_ledger
+        self._wait(
+            lambda: parent_pids().get(ledger.last_web_pid) == self.web_server.pid, "a web process"
+        )
+        os.kill(ledger.last_web_pid, signal.SIGKILL)
+        self.journal.say("web killed at random", ledger.last_web_pid)
+
+    def _interrupt_redis(self, name, begin, end, seconds):
+        with self._record_outage():
+            begin()
+            self.journal.say("redis outage", name)
+            self.uploader.request_kill(self.rng.choice(KINDS), AFTER_COMMIT)
+            self._sleep(seconds)
+            self.journal.say("redis outage", None)
+            end()

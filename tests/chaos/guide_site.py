@@ -14,17 +14,23 @@ from tests.docs.project import add_files, python, shell, start
 GUIDE = "guides/redis-and-celery"
 CRON_SECONDS = 60
 
-MODEL = """
+MODELS = """
 class Document(models.Model):
     name = models.CharField(max_length=100, primary_key=True)
     digest = models.CharField(max_length=64)
+
+class Upload(models.Model):
+    number = models.IntegerField(primary_key=True)
+    content = models.BinaryField()
 """
+ATOMIC_APP = "from tests.chaos import guide_atomic_app\n"
+ATOMIC_URL = 'urlpatterns += [path("atomic/<int:number>/", guide_atomic_app.upload)]\n'
 TUTORIAL_TASK_BODY = 'print(f"Processing {filename} for {current_tenant()}")'
 TASK_BODY = "from tests.chaos.guide_workload import process_file\n    process_file(filename)"
 
 
 def build_project(folder, database, jobs_redis, broker):
-    """Follow the tutorial and the guide. Only the addresses and the task's body differ."""
+    """Follow the tutorial and the guide. Change the addresses and the task, and add a view."""
     _install, create, *_ = blocks("tutorial/first-project", "console")
     shell(folder, create)
     project = folder / "mysite"
@@ -39,7 +45,9 @@ def build_project(folder, database, jobs_redis, broker):
     assert ":6379/" not in settings.read_text(), "The guide has a new Redis address."
     _append(settings, f'DATABASES["default"] = {database!r}\n')
     _replace(project / "uploads/tasks.py", TUTORIAL_TASK_BODY, TASK_BODY)
-    _append(project / "uploads/models.py", MODEL)
+    _append(project / "uploads/models.py", MODELS)
+    _append(project / "uploads/tasks.py", ATOMIC_APP)
+    _append(project / "mysite/urls.py", ATOMIC_APP + ATOMIC_URL)
     # Otherwise, gunicorn creates a socket in the home folder.
     _append(project / "gunicorn.conf.py", "control_socket_disable = True\n")
 
@@ -85,7 +93,7 @@ class Site:
 
     def start_web_server(self):
         """Return gunicorn's process and its URL."""
-        options = ("--bind", "127.0.0.1:0", "--workers", "2")
+        options = ("--bind", "127.0.0.1:0", "--workers", "4")
         server = self._start("gunicorn", "-m", "gunicorn", *options, "mysite.wsgi")
         server.wait_for("Booting worker")
         return server, re.search(r"Listening at: (\S+)", server.err)[1]

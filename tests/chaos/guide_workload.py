@@ -12,11 +12,13 @@ from django.core.files.storage import default_storage
 
 from tests.races.journal import Journal
 from vtrr_django import current_job, get_queue
-from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.models import Batch, CompletedJob, FailedJob, LockRequest, UnsentJob
 
 USERS = ("ann", "bob", "cat", "dan", "eve")
 PASSWORD = "chaos"
 JOB_SECONDS = 0.5
+FAST_FLAG = "fast"
+"""Jobs stop sleeping once this file exists, because no more faults need to interrupt them."""
 
 STALLED_SECONDS = 120
 """This is longer than the default lease and reclaim interval, which a killed job waits for."""
@@ -34,7 +36,8 @@ def process_file(filename):
     try:
         with default_storage.open(filename) as file:
             digest = hashlib.sha256(file.read()).hexdigest()
-        time.sleep(JOB_SECONDS)
+        if not (settings.BASE_DIR.parent / FAST_FLAG).exists():
+            time.sleep(JOB_SECONDS)
         documents = apps.get_model("uploads.Document").objects
         documents.update_or_create(name=filename, defaults={"digest": digest})
     except BaseException as error:
@@ -54,20 +57,37 @@ def export_history():
     record("history", completed, dict(FailedJob.objects.values_list("id", "reason")))
 
 
+def keep_exporting_history():
+    while True:
+        export_history()
+        time.sleep(2)
+
+
+def _count_leftovers(queue):
+    # Redis comes last, because jobs and callbacks move there from the database.
+    counts = {
+        "Unsent jobs": UnsentJob.objects.count(),
+        "Lock requests": LockRequest.objects.count(),
+        "Unfinished batches": Batch.objects.filter(finished_at=None).count(),
+    }
+    depth = queue.depth()
+    return counts | {"Jobs": depth.ready + depth.scheduled + depth.leased}
+
+
 def export_when_empty():
     """Record the results once the queue is empty or has stopped shrinking."""
     queue = get_queue("default")
     smallest = deadline = float("inf")
     while True:
-        depth = queue.depth()
-        left = depth.ready + depth.scheduled + depth.leased
-        if left < smallest:
-            smallest, deadline = left, time.monotonic() + STALLED_SECONDS
-        if not left or time.monotonic() > deadline:
+        left = _count_leftovers(queue)
+        if (total := sum(left.values())) < smallest:
+            smallest, deadline = total, time.monotonic() + STALLED_SECONDS
+        if not total or time.monotonic() > deadline:
             break
         time.sleep(0.5)
     while queue.archive():
         pass
     export_history()
     documents = apps.get_model("uploads.Document").objects
-    record("exported", dict(documents.values_list("name", "digest")), left)
+    committed = [*apps.get_model("uploads.Upload").objects.values_list("number", flat=True)]
+    record("exported", dict(documents.values_list("name", "digest")), committed, left)
