@@ -41,6 +41,7 @@ OVERDUE_SECONDS: Final = 30
 _COLUMNS: Final = ("job_id", "task_name", "payload", "partition_key", "msg_id")
 _DETAILS: Final = [name for name in NewJob._fields[1:] if name not in _COLUMNS]
 _IS_ORIGINAL: Final = Q(id=F("job_id"))
+_INSERTED: Final = ("queue", "claim", "id", *_COLUMNS, "details")
 _LOADED: Final = ("id", *_COLUMNS, "details", "created_at")
 
 
@@ -96,20 +97,10 @@ class UnsentRows:
 
     def insert(self, cursor: Cursor, claim: str, unsent: Sequence[Unsent]) -> None:
         """Insert the jobs of one enqueue, in order."""
-        columns = ("queue", "claim", "id", *_COLUMNS, "details")
-        sql = f"INSERT INTO {UNSENT} ({', '.join(columns)}, created_at) VALUES "
-        one, now = f"({'%s, ' * len(columns)}{cursor.dialect.clock})", cursor.dialect.clock_params()
-        rows = [(self.queue, claim, row.id, *_dump(row.job), *now) for row in unsent]
-        if cursor.dialect.serial:
-            cursor.run_each(sql + one, rows)
-            return
-
-        def statement(rows: Sequence[Sequence[Any]]) -> tuple[str, list[Any]]:
-            return sql + ", ".join([one] * len(rows)), [value for row in rows for value in row]
-
-        payload = columns.index("payload")
+        rows = [(self.queue, claim, one.id, *_dump(one.job)) for one in unsent]
+        payload = _INSERTED.index("payload")
         for chunk in insert_chunks(rows, lambda row: len(str(row[payload]))):
-            cursor.insert(chunk, statement)
+            _insert(cursor, chunk)
 
     # Reading
 
@@ -266,6 +257,27 @@ def find_orphans(store: Store, declared: Collection[str]) -> list[OrphanedJobs]:
         OrphanedJobs(queue=name, place=place, ready=count, scheduled=0, leased=0)
         for name, count in store.with_retries(lambda: list(counts.all()))
     ]
+
+
+def _insert(cursor: Cursor, rows: Sequence[Sequence[Any]]) -> None:
+    """Insert rows with the database's time, in the way that is fastest there."""
+    dialect, columns = cursor.dialect, ", ".join(_INSERTED)
+    start = f"INSERT INTO {UNSENT} ({columns}, created_at)"
+    values = f"({'%s, ' * len(_INSERTED)}{dialect.clock})"
+
+    def statement(rows: Sequence[Sequence[Any]]) -> tuple[str, list[Any]]:
+        return f"{start} VALUES {', '.join([values] * len(rows))}", list(chain(*rows))
+
+    if dialect.json_rows:
+        objects = [dict(zip(_INSERTED, row, strict=True)) for row in rows]
+        source = f"json_populate_recordset(NULL::{UNSENT}, %s::json)"
+        sql = f"{start} SELECT {columns}, {dialect.clock} FROM {source}"
+        cursor.run(sql, [json.dumps(objects, ensure_ascii=False)])
+    elif dialect.serial:
+        now = dialect.clock_params()
+        cursor.run_each(f"{start} VALUES {values}", [(*row, *now) for row in rows])
+    else:
+        cursor.insert(rows, statement)
 
 
 def _by_claim(cursor: Cursor) -> str:
