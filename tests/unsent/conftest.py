@@ -2,13 +2,24 @@ import pytest
 
 from tests.batches.helpers import Tasks
 from tests.combined.clock import Clock
+from tests.races.waiting import WAIT_TIMEOUT
 from vtrr_django import get_queue
+from vtrr_django.limits import availability
 
 pytestmark = [
     pytest.mark.extended,
     pytest.mark.django_db(transaction=True),
     pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning"),
 ]
+
+
+@pytest.fixture(autouse=True)
+def patience(monkeypatch):
+    """Keep a busy machine from looking like a frozen Redis. Call this to restore the defaults."""
+    defaults = {name: getattr(availability, name) for name in ("CHECK_SECONDS", "BRIEF_SECONDS")}
+    for name in defaults:
+        monkeypatch.setattr(availability, name, WAIT_TIMEOUT)
+    return lambda: vars(availability).update(defaults)
 
 
 @pytest.fixture

@@ -8,13 +8,14 @@ from unittest import mock
 
 import pytest
 from asgiref.sync import async_to_sync
-from django.db import OperationalError, transaction
+from django.db import OperationalError, connection, transaction
 from django.utils import timezone
 
 from tests.backend import tasks as django_tasks
 from tests.backend.helpers import on
 from tests.races.threads import Background
 from tests.races.waiting import until
+from tests.relay import Relay
 from tests.unsent.helpers import (
     CLAIM_EXPIRY,
     down,
@@ -137,9 +138,12 @@ def test_a_job_that_was_pushed_is_not_sent_again(queue, clock, state, count):
 
 @anywhere
 @pytest.mark.parametrize("limit", [None, 100])
-def test_only_one_upload_waits_for_a_frozen_redis(configure, server, block, limit, caplog):
+def test_only_one_upload_waits_for_a_frozen_redis(
+    configure, server, block, limit, caplog, patience
+):
     queue = configure(PARTITION_BACKLOG=limit)
     put(queue, ["before"])
+    patience()
     router, callers = queue.engine.commands._router, []
     run = router.run
 
@@ -151,7 +155,9 @@ def test_only_one_upload_waits_for_a_frozen_redis(configure, server, block, limi
         for label in range(20):
             with block():
                 put(queue, [label])
-    assert callers.count(threading.current_thread()) == 1
+    # With SQLite's write lock, not even the first one may wait.
+    has_lock = limit and block is transaction.atomic and connection.vendor == "sqlite"
+    assert callers.count(threading.current_thread()) == (0 if has_lock else 1)
     assert caplog.text.count("will be sent later") == 1
     queue.reclaim()  # Redis may also have run the command that timed out.
     assert ready(queue) == ["before", *range(20)]
@@ -179,6 +185,18 @@ def test_an_own_key_needs_redis(queue, server, block, key):
     with down(server), block(), pytest.raises(StoreUnavailable, match="own id or msg_id"):
         put(queue, "A", **{key: "k"})
     assert unsent() == 0
+
+
+def test_an_own_key_does_not_fail_because_a_distant_redis_was_down(configure, server, patience):
+    with Relay("127.0.0.1", server.port) as relay:
+        queue = configure(URL=f"redis://127.0.0.1:{relay.port}")
+        with down(server):
+            put(queue, "A")
+        patience()
+        relay.delay = 0.03
+        with transaction.atomic():
+            put(queue, "B", msg_id="m")
+        assert ready(queue) == ["B"]
 
 
 def test_on_commit_false_needs_redis_in_a_transaction(tasks, server):

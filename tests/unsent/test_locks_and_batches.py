@@ -121,6 +121,15 @@ def test_batches_share_a_unique_job_after_an_outage(tasks, server):
     assert sorted(tasks.calls, key=str) == [summary(one, completed=2) for one in batches]
 
 
+def test_a_batch_whose_only_member_has_already_run_calls_back_at_once(tasks):
+    queue = tasks.queue
+    put(queue, ["first"], msg_id="m")
+    run_jobs(queue)
+    with queue.batch(then=tasks.then, partition_key="a") as batch:
+        put(queue, ["second"], msg_id="m")
+    assert [job.id for job in queue.jobs().jobs] == [batch.id]
+
+
 def test_a_member_that_repeats_an_unsent_msg_id(tasks):
     queue = tasks.queue
     with killed_before_the_push():
@@ -150,13 +159,14 @@ def test_a_batch_also_protects_its_members_in_other_queues(tasks, server, settin
     assert tasks.calls == [summary(batch.id, completed=3)]
 
 
-def test_cancelling_a_batch_during_an_outage(tasks, server):
+def test_cancelling_a_batch_during_an_outage(tasks, server, caplog):
     queue = tasks.queue
     with down(server):
         batch, ids = tasks.batch("ok", "ok", "ok")
         assert queue.cancel(ids[1]) == [ids[1]]
         assert queue.find_batch(batch).cancelled == 1
         assert (queue.cancel_batch(batch).cancelled, unsent()) == (3, 0)
+    assert "Traceback" not in caplog.text
     queue.finish_batches()
     run_jobs(queue)
     assert (tasks.ran, tasks.calls) == ([], [summary(batch, cancelled=3)])

@@ -114,6 +114,13 @@ def test_a_failure_in_the_middle_of_a_chunk_keeps_its_jobs(queue, server):
     assert ready(queue) == ["A", "B"]
 
 
+@pytest.mark.parametrize("is_on", [True, False])
+def test_only_a_queue_with_the_setting_logs_that_it_cannot_send(configure, is_on, caplog):
+    with mock.patch.object(UnsentRows, "candidates", side_effect=StoreUnavailable):
+        configure(RELIABLE_ENQUEUE=is_on).reclaim()
+    assert ("Could not send the unsent jobs" in caplog.text) == is_on
+
+
 def limit_memory(server, spare):
     with server.client() as client:
         client.config_set("maxmemory", client.info("memory")["used_memory"] + spare)

@@ -10,8 +10,9 @@ import pytest
 from django.contrib.auth.models import User
 from django.core.management import CommandError, call_command
 from django.db import transaction
+from django.urls import reverse
 
-from tests.admin.helpers import job_url, log_in, queue_url
+from tests.admin.helpers import job_url, log_in, lookup_url, queue_url
 from tests.races.threads import Background
 from tests.races.waiting import until
 from tests.unsent.helpers import (
@@ -59,6 +60,7 @@ def test_the_admin_explains_an_unsent_job(tasks, server, admin, redis):
     with killed_before_the_push():
         batch, [job_id] = tasks.batch("ok")
     with redis(server):
+        assert job_url(tasks.queue, job_id) in str(admin.get(lookup_url(job_id)).serialize())
         for url in (job_url(tasks.queue, job_id), queue_url(tasks.queue, "batch", batch)):
             text = admin.get(url).text
             assert "has not reached the queue yet" in text
@@ -73,6 +75,7 @@ def test_a_purge_asks_about_unsent_jobs(queue, admin):
     assert "Purge 2 jobs" in admin.get(queue_url(queue, "purge", key="a")).text
     with mock.patch("builtins.input", return_value="yes"), mock.patch("sys.stdin"):
         assert "Deleted 2 jobs" in output("vtrr_purge", "--tenant=a")
+    assert "unknown" not in output("vtrr_purge", "--tenant=b", "--no-input")
 
 
 def test_another_queues_job_is_not_found(queue, settings):
@@ -106,7 +109,8 @@ def test_cancel_and_stop(queue, server, redis):
     with redis(server):
         assert (other.cancel(ids), other.stop(ids[0])) == ([], None)
         assert (own.cancel(ids[:1]), own.stop(ids[1])) == (ids[:1], "cancelled")
-        assert queue.cancel(ids[2:]) == ids[2:]
+        assert output("vtrr_job", ids[2], "--stop") == f"Cancelled job {ids[2]}.\n"
+        assert queue.cancel(ids[3:]) == ids[3:]
     queue.reclaim()
     assert ready(queue) == ["E"]
 
@@ -165,7 +169,7 @@ def test_erase(tasks, server, configure, clock):
 def output(*command):
     out = StringIO()
     with suppress(CommandError):  # A queue is unavailable.
-        call_command(*command, stdout=out)
+        call_command(*command, stdout=out, stderr=out)
     return out.getvalue()
 
 
@@ -176,7 +180,8 @@ def reported(queue, admin):
     [metric] = [one for one in VTRRCollector([queue]).collect() if one.name == "vtrr_jobs_unsent"]
     assert [sample.value for sample in metric.samples] == [count]
     assert finding.status == ("warning" if count else "ok")
-    for text in (admin.get(queue_url(queue)).text, output("vtrr_stats")):
+    pages = (queue_url(queue), reverse("admin:vtrr_django_queuestate_changelist"))
+    for text in (*(admin.get(url).text for url in pages), output("vtrr_stats")):
         assert (f"Unsent jobs of queue unsent: {count}." in text) == bool(count)
     if count:
         assert json.loads(output("vtrr_stats", "--json"))[0]["unsent"] == count

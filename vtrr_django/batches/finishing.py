@@ -36,6 +36,7 @@ from vtrr_django.exceptions import (
     DuplicateJobError,
     ValidationError,
 )
+from vtrr_django.limits.availability import unless_down
 from vtrr_django.models import tables
 from vtrr_django.models.batches import (
     CANCELLED,
@@ -62,7 +63,8 @@ class Batches(BatchReader):
 
     def finish_after_commit(self, ids: Collection[str]) -> None:
         """Call :meth:`finish` once the caller's changes are visible."""
-        after_commit(self.store.alias, lambda: self.finish(ids))
+        finish = partial(self.finish, ids)
+        after_commit(self.store.alias, lambda: unless_down(self.queue.engine, finish))
 
     def finish_changed(self) -> int:
         """Check the batches whose members this process has seen end."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from django.db import DEFAULT_DB_ALIAS, transaction
+from django.db import transaction
 
 from vtrr_django.batches.finishing import Batches
 from vtrr_django.core.base import BaseQueue
@@ -29,7 +29,6 @@ from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.queue_row import current_period
-from vtrr_django.execution.maintenance import FINISH_BATCHES_SECONDS
 from vtrr_django.limits.unsent import is_reliable, unsent_duplicates
 from vtrr_django.models.batches import (
     CANCELLED,
@@ -261,10 +260,10 @@ class _UnsentAddition(_Addition):
             self._call.leave()
         elif self._call.send(self.insertion.jobs):
             other_stores.register(self.insertion.engine)
-            # A duplicate member may have ended. Unlike a direct call, this only logs an error.
-            after_commit(
-                DEFAULT_DB_ALIAS, Batches(self.queue, FINISH_BATCHES_SECONDS).finish_changed
-            )
+            changed = self.insertion.engine.changed_batches
+            if own := changed.intersection(self._targets):  # A duplicate member may have ended.
+                changed -= own
+                Batches(self.queue).finish_after_commit(own)
 
 
 def _addition(

@@ -9,19 +9,28 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar
 from weakref import WeakKeyDictionary
 
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 
+T = TypeVar("T")
+
 logger = logging.getLogger("vtrr_django.queue")
 
 CHECK_SECONDS: Final = 0.1
 """How long calls wait for a check of Redis."""
+
+NEEDED_SECONDS: Final = 2.0
+"""The same for a call that would otherwise fail, although a distant Redis may be back."""
+
+BRIEF_SECONDS: Final = 0.5
+"""How long :func:`call_briefly` waits."""
 
 FULL: Final = 0.99
 """If Redis uses this part of its memory after a failure, it counts as full until it has room."""
@@ -42,7 +51,7 @@ class _State:
     problem: str = ""
     is_full: bool = False
     check: threading.Thread | None = None
-    wait_until: float = 0.0
+    checked_at: float = 0.0
     next_log: float = 0.0
 
 
@@ -54,11 +63,14 @@ def _state_of(engine: Engine) -> _State:
 
 
 @contextmanager
-def guard(engine: Engine, *, writes: bool = False) -> Iterator[None]:
-    """Wrap calls to Redis. Raise StoreUnavailable at once if they are known to fail."""
+def guard(engine: Engine, *, writes: bool = False, needed: bool = False) -> Iterator[None]:
+    """Wrap calls to Redis. Raise StoreUnavailable at once if they are known to fail.
+
+    ``needed`` is whether the caller cannot do without them.
+    """
     state = _state_of(engine)
     if state.problem:
-        _wait_for_check(engine, state)
+        _wait_for_check(engine, state, NEEDED_SECONDS if needed else CHECK_SECONDS)
     if (problem := state.problem) and (writes or not state.is_full):
         raise StoreUnavailable(problem)
     try:
@@ -66,6 +78,35 @@ def guard(engine: Engine, *, writes: bool = False) -> Iterator[None]:
     except StoreUnavailable as error:
         state.problem, state.is_full = str(error), False
         raise
+
+
+def call_briefly(engine: Engine, read: Callable[[], T]) -> T:
+    """Call ``read``, which only uses Redis, but don't wait for its timeout."""
+    result: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            result.set_result(read())
+        except BaseException as error:  # noqa: BLE001 - the caller raises it
+            result.set_exception(error)
+
+    try:
+        threading.Thread(target=run, name=f"vtrr-read-{engine.name}", daemon=True).start()
+    except RuntimeError:  # Python is exiting.
+        return read()
+    try:
+        return result.result(BRIEF_SECONDS)
+    except TimeoutError:
+        raise StoreUnavailable(f"Redis is not answering for queue {engine.name!r}.") from None
+
+
+def unless_down(engine: Engine, follow_up: Callable[[], object]) -> None:
+    """Do work that maintenance also does. With ``RELIABLE_ENQUEUE``, an outage is no error."""
+    if not engine.config.reliable_enqueue:
+        follow_up()
+        return
+    with suppress(StoreUnavailable), guard(engine):
+        follow_up()
 
 
 def is_full(engine: Engine) -> bool:
@@ -84,21 +125,21 @@ def log_unsent(engine: Engine, error: Exception) -> None:
     state = _state_of(engine)
     if (now := time.monotonic()) >= state.next_log:
         state.next_log = now + LOG_INTERVAL
-        message = "New jobs of queue %s are saved in the database, and will be sent later. %s"
+        message = "Queue %s did not accept new jobs (%s). They are saved, and will be sent later."
         logger.warning(message, engine.name, error, extra={"queue": engine.name})
 
 
-def _wait_for_check(engine: Engine, state: _State) -> None:
+def _wait_for_check(engine: Engine, state: _State, seconds: float) -> None:
     check = state.check
     if check is None or not check.is_alive():
         name = f"vtrr-availability-{engine.name}"
         check = threading.Thread(target=_check, args=[engine, state], name=name, daemon=True)
-        state.wait_until = time.monotonic() + CHECK_SECONDS
+        state.checked_at = time.monotonic()
         with suppress(RuntimeError):  # Python is exiting, so the jobs stay unsent.
             check.start()
             state.check = check
     if check.is_alive():
-        check.join(max(0.0, state.wait_until - time.monotonic()))
+        check.join(max(0.0, state.checked_at + seconds - time.monotonic()))
 
 
 def _check(engine: Engine, state: _State) -> None:

@@ -20,7 +20,7 @@ from vtrr_django.limits import availability
 from vtrr_django.limits.pending import JobIndex, pending_jobs
 from vtrr_django.limits.settings import read_setting
 from vtrr_django.limits.unique_drafts import open_drafts
-from vtrr_django.limits.unsent import count_unsent, is_reliable, known_ids
+from vtrr_django.limits.unsent import count_stored, count_unsent, is_reliable, known_ids
 
 COUNT_MARGIN: Final = 10_000
 """How many jobs to count beyond the limit. A backlog that predates its limit can be any size."""
@@ -84,8 +84,7 @@ def _count_waiting(engine: Engine, limits: Mapping[str, int], index: JobIndex) -
     count = partial(engine.count_waiting, keys, max(limits.values()) + COUNT_MARGIN)
     if is_reliable(engine):
         try:
-            with availability.guard(engine):
-                stored = count()
+            stored = count_stored(engine, count)
         except StoreUnavailable:
             return count_unsent(engine, keys)
         if availability.is_full(engine):

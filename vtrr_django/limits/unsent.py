@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import compress
 from typing import TYPE_CHECKING
 
@@ -10,7 +10,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.limits.availability import guard
+from vtrr_django.limits.availability import call_briefly, guard
 from vtrr_django.limits.unique_drafts import duplicates
 
 if TYPE_CHECKING:
@@ -32,6 +32,18 @@ def unsent_rows(engine: Engine) -> UnsentRows:
 def has_own_key(job: NewJob) -> bool:
     """Return whether the caller chose an id or a ``msg_id``, and so must learn who has it."""
     return job.given_id or (job.msg_id is not None and not is_unique(job.msg_id))
+
+
+def count_stored(engine: Engine, count: Callable[[], dict[str, int]]) -> dict[str, int]:
+    """Call ``count``, which counts jobs in Redis, unless that is known to fail."""
+    store = unsent_rows(engine).store
+    with guard(engine):
+        # While a transaction waits for a Redis that hangs, SQLite lets no other one write.
+        return (
+            call_briefly(engine, count)
+            if store.dialect.serial and store.in_transaction
+            else count()
+        )
 
 
 def count_unsent(engine: Engine, keys: Sequence[str]) -> dict[str, int]:
@@ -69,7 +81,7 @@ def known_ids(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
         return known
     needs_redis = any(map(has_own_key, rest.values()))
     try:
-        with guard(engine, writes=not needs_redis):
+        with guard(engine, writes=not needs_redis, needed=needs_redis):
             found = duplicates(engine, list(rest.values()))
     except StoreUnavailable as error:
         if needs_redis:

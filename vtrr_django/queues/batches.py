@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from abc import abstractmethod
 from collections.abc import Iterator, Mapping
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
@@ -25,6 +26,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import storable
 from vtrr_django.execution.maintenance import FINISH_BATCHES_SECONDS
+from vtrr_django.limits.availability import unless_down
 from vtrr_django.queues.estimates import estimate_batches
 from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectableQueue, checked_key, with_progress
 
@@ -158,10 +160,8 @@ class BatchingQueue(InspectableQueue):
     def _finish_changed_batches(self) -> None:
         """Call back without delay if this process has just removed a batch's last member."""
         if self.engine.changed_batches:
-            after_commit(
-                self.config.database,
-                lambda: self.finish_batches(changed_only=True, seconds=FINISH_BATCHES_SECONDS),
-            )
+            finish = partial(self.finish_batches, changed_only=True, seconds=FINISH_BATCHES_SECONDS)
+            after_commit(self.config.database, lambda: unless_down(self.engine, finish))
 
     def _batches(self, seconds: float = math.inf) -> Batches:
         from vtrr_django.batches.finishing import Batches  # noqa: PLC0415 - it imports models

@@ -20,6 +20,7 @@ from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.plans import declared_shares, read_plans
 from vtrr_django.models.tables import COMPLETED, FAILED
+from vtrr_django.queues import unsent
 from vtrr_django.queues.queue import Queue
 from vtrr_django.stats.statements import TENANTS
 
@@ -78,7 +79,7 @@ def check_tenant(queue: Queue, key: str) -> UnknownTenant | None:
         StoreUnavailable: The queue's store or history is unavailable.
         ValidationError: The key is invalid.
     """
-    if not key or any(map(_has_jobs, queue.partitions(key))):
+    if not key or any(map(_has_jobs, queue.partitions(key))) or unsent.count(queue, key):
         return None
     return check_quiet_tenant(queue, key, queue.engine.depth())
 

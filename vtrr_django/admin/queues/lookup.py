@@ -14,6 +14,7 @@ from vtrr_django.domain.values import check_lookup_id
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession
 from vtrr_django.models import QueueState
+from vtrr_django.queues import unsent
 from vtrr_django.reports.job_search import find_celery_task
 from vtrr_django.reports.tenant_lookup import closest_key, is_valid_key, known_keys
 from vtrr_django.stats.counts import OTHER_TENANTS
@@ -75,6 +76,8 @@ def _find_job_id(probe: Probe, text: str, *, may_scan: bool) -> str | None:
         check_lookup_id(text, "q")
     except ValidationError:
         return None
+    if probe.query_database(partial(unsent.tenants, probe.queue, [text]), "finding an unsent job"):
+        return text
     # find() reads both the store and the database, and an outage must count against the right one.
     if probe.query_store(partial(probe.queue.job, text), "finding a job"):
         return text

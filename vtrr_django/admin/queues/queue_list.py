@@ -17,6 +17,7 @@ from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.probe import Probe, overviews
 from vtrr_django.health.status import queue_notes, queue_state
+from vtrr_django.health.unsent import unsent_warning
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.reports import orphans
@@ -38,6 +39,7 @@ def queue_list_context(links: Links) -> dict[str, Any]:
         results = overviews(list(declared_queues().values()))
         available = [item.queue for item in results if not (item.error or item.history_error)]
         warnings = loss_warnings(available) + orphans.warnings(orphans.find(available))
+        warnings += filter(None, map(unsent_warning, results))
     except ConfigurationError as error:
         return {"title": gettext("Queues"), "error": str(error)}
     rows = []

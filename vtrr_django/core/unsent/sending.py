@@ -60,10 +60,18 @@ class Sender:
 
         Jobs that were enqueued in the last ``grace`` seconds are left to their own processes.
         """
-        store = self._rows.store
+        config, store = self._queue.config, self._rows.store
         # A transaction would see its own jobs, although it may still roll back.
-        if self._queue.config.database != store.alias or store.in_transaction:
+        if config.database != store.alias or store.in_transaction:
             return 0, math.inf
+        try:
+            return self._send(seconds, grace)
+        except StoreUnavailable:
+            if config.reliable_enqueue:
+                raise
+            return 0, math.inf  # There are probably none, and other steps report the outage.
+
+    def _send(self, seconds: float, grace: float) -> tuple[int, float]:
         deadline, total, pause = time.monotonic() + seconds, 0, math.inf
         is_idle_round = self._after is None
         while time.monotonic() < deadline:

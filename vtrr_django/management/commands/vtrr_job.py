@@ -139,7 +139,7 @@ def _change(job: JobStatus, explanation: Explanation, options: dict[str, Any]) -
     elif (stopped := queue.stop(job.id, force=options["force"])) is None:
         raise CommandError(f"Job {job.id!r} has already ended.")
     elif stopped == "cancelled":
-        result = f"Cancelled job {job.id}."
+        return f"Cancelled job {job.id}."
     else:
         result = f"Requested a {'forced ' if options['force'] else ''}stop of job {job.id}."
     current = queue.explain(job.id)
