@@ -145,6 +145,17 @@ def test_sending_leaves_room_in_redis(tasks, server):
     assert (count, unsent()) == (2000 + 2 * FEW_JOBS, 0)
 
 
+def test_delayed_jobs_leave_room_for_other_tenants(queue, server):
+    with down(server):
+        put(queue, ["x" * 2000] * 4000, partition_key="flood", delay=3600)
+    limit_memory(server, 6_000_000)
+    queue.reclaim()
+    with killed_before_the_push():
+        put(queue, "A")
+    queue.reclaim()
+    assert (ready(queue), unsent() > 0) == (["A"], True)
+
+
 def test_a_redis_that_is_full_of_a_caches_keys_has_room(queue, server):
     with down(server):
         put(queue, "A")

@@ -123,6 +123,16 @@ def test_cancelling_in_the_same_transaction(queue):
     assert ready(queue) == ["B"]
 
 
+@pytest.mark.parametrize("key", [{"id": "k"}, {"msg_id": "k"}, {"unique": "until_started"}])
+def test_a_job_that_its_transaction_has_cancelled_can_be_enqueued_again(configure, key):
+    queue = configure(PARTITION_BACKLOG=10)
+    with transaction.atomic():
+        queue.cancel(put(queue, "A", **key))
+        ids = put(queue, "A", **key)
+        assert put(queue, "A", **key) == ids
+    assert ([job.id for job in queue.jobs().jobs], unsent()) == (ids, 0)
+
+
 def test_cancel_waits_for_a_push_that_is_under_way(queue, monkeypatch):
     enqueue, sleep, waiting, cancels = queue.engine.enqueue, removing.time.sleep, [], []
 

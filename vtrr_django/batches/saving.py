@@ -258,7 +258,7 @@ class _UnsentAddition(_Addition):
     def _send(self) -> None:
         if self._repeats_unsent_job:  # Maintenance sends the earlier one first.
             self._call.leave()
-        elif self._call.send(self.insertion.jobs):
+        elif self._call.send():
             other_stores.register(self.insertion.engine)
             changed = self.insertion.engine.changed_batches
             if own := changed.intersection(self._targets):  # A duplicate member may have ended.

@@ -70,24 +70,25 @@ def pending_jobs(queue: str) -> JobIndex:
 
 
 class JobIndex:
-    """Finds duplicates among jobs that await a commit. ``tenants`` counts the jobs by tenant."""
+    """Finds duplicates among jobs that await a commit. ``tenants`` counts its ``jobs``."""
 
     def __init__(self) -> None:
         self.tenants: Counter[str] = Counter()
         self._by_id: dict[str, NewJob] = {}
         self._by_msg_id: dict[str, str] = {}
-        self._added: list[NewJob] = []
+        self.jobs: list[NewJob] = []
 
     def __len__(self) -> int:
-        return len(self._added)
+        return len(self.jobs)
 
     def truncate(self, count: int) -> None:
-        while len(self._added) > count:
-            job = self._added.pop()
+        while len(self.jobs) > count:
+            job = self.jobs.pop()
             self.tenants[job.partition_key] -= 1
-            del self._by_id[job.id]
+            # An unsent job may have been cancelled and enqueued again.
+            self._by_id.pop(job.id, None)
             if job.msg_id is not None:
-                del self._by_msg_id[job.msg_id]
+                self._by_msg_id.pop(job.msg_id, None)
 
     def get_or_add(self, job: NewJob, stored: str | None) -> str:
         """Return the id of a duplicate here or in the store (``stored``), or else add ``job``."""
@@ -106,4 +107,4 @@ class JobIndex:
         self._by_id[job.id] = job
         if job.msg_id is not None:
             self._by_msg_id[job.msg_id] = job.id
-        self._added.append(job)
+        self.jobs.append(job)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import compress
 from typing import TYPE_CHECKING
 
 from vtrr_django.domain.job import NewJob
@@ -29,7 +28,11 @@ def unsent_rows(engine: Engine) -> UnsentRows:
     return UnsentRows(engine.name)
 
 
-def has_own_key(job: NewJob) -> bool:
+def _has_key(job: NewJob) -> bool:
+    return job.given_id or job.msg_id is not None
+
+
+def _has_own_key(job: NewJob) -> bool:
     """Return whether the caller chose an id or a ``msg_id``, and so must learn who has it."""
     return job.given_id or (job.msg_id is not None and not is_unique(job.msg_id))
 
@@ -39,11 +42,9 @@ def count_stored(engine: Engine, count: Callable[[], dict[str, int]]) -> dict[st
     store = unsent_rows(engine).store
     with guard(engine):
         # While a transaction waits for a Redis that hangs, SQLite lets no other one write.
-        return (
-            call_briefly(engine, count)
-            if store.dialect.serial and store.in_transaction
-            else count()
-        )
+        if store.dialect.serial and store.in_transaction:
+            return call_briefly(engine, count)
+        return count()
 
 
 def count_unsent(engine: Engine, keys: Sequence[str]) -> dict[str, int]:
@@ -53,13 +54,20 @@ def count_unsent(engine: Engine, keys: Sequence[str]) -> dict[str, int]:
     return dict.fromkeys(keys, 0) | rows.count(keys)
 
 
-def unsent_duplicates(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
-    """Return the id of the unsent job that has each job's own id or ``msg_id``, or None.
+def unsent_duplicates(
+    engine: Engine, jobs: Sequence[NewJob], wanted: Callable[[NewJob], bool] = _has_own_key
+) -> list[str | None]:
+    """Return the id of the unsent job that has each ``wanted`` job's id or ``msg_id``, or None.
 
     Raises:
         DuplicateJobError: A different job has one of the ids.
     """
-    return _look_up(engine, jobs, list(map(has_own_key, jobs)))
+    if not (keyed := list(filter(wanted, jobs))):
+        return [None] * len(jobs)
+    rows = unsent_rows(engine)
+    rows.store.lock_for_writing()
+    found = iter(rows.matches(keyed))
+    return [next(found) if wanted(job) else None for job in jobs]
 
 
 def known_ids(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
@@ -71,32 +79,17 @@ def known_ids(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
     """
     if not is_reliable(engine):
         return duplicates(engine, jobs)
-    known = unsent_duplicates(engine, jobs)  # Jobs leave the table, so it is read first.
-    rest = {
-        index: job
-        for index, job in enumerate(jobs)
-        if known[index] is None and (job.given_id or job.msg_id is not None)
-    }
+    known = unsent_duplicates(engine, jobs, _has_key)  # Jobs leave the table, so it comes first.
+    rest = {index: job for index, job in enumerate(jobs) if _has_key(job) and not known[index]}
     if not rest:
         return known
-    needs_redis = any(map(has_own_key, rest.values()))
+    needs_redis = any(map(_has_own_key, rest.values()))
     try:
-        with guard(engine, writes=not needs_redis, needed=needs_redis):
-            found = duplicates(engine, list(rest.values()))
+        with guard(engine, needed=needs_redis):
+            for index, job_id in zip(rest, duplicates(engine, list(rest.values())), strict=True):
+                known[index] = job_id
     except StoreUnavailable as error:
         if needs_redis:
             error.add_note("RELIABLE_ENQUEUE needs Redis to check a job's own id or msg_id.")
             raise
-        found = _look_up(engine, list(rest.values()), [True] * len(rest))
-    for index, job_id in zip(rest, found, strict=True):
-        known[index] = job_id
     return known
-
-
-def _look_up(engine: Engine, jobs: Sequence[NewJob], wanted: list[bool]) -> list[str | None]:
-    if not any(wanted):
-        return [None] * len(jobs)
-    rows = unsent_rows(engine)
-    rows.store.lock_for_writing()
-    found = iter(rows.matches(list(compress(jobs, wanted))))
-    return [next(found) if is_wanted else None for is_wanted in wanted]

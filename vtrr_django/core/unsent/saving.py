@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from typing import Final
 from uuid import uuid4
 
@@ -31,15 +32,10 @@ _SMALL_PAYLOADS: Final = 256 * 1024
 
 def save_until_commit(insertion: Insertion) -> list[str]:
     """Save jobs in the caller's transaction, and return their ids."""
-    name, jobs = insertion.queue.name, insertion.jobs
-    known = known_ids(insertion.engine, jobs)
-    commit = CommittedRequests.of(transaction.get_connection())
-    pending = PendingEnqueue(name, jobs, lambda: call.send(commit.unhandled(name, jobs)))
-    ids = pending.ids(known)
-    call = SavedCall(insertion, ids, _dropped(jobs, known, ids))
-    call.save()
-    transaction.on_commit(pending)
-    return list(map(str, ids))
+    call, new = _save(insertion)
+    send = partial(call.send, CommittedRequests.of(transaction.get_connection()))
+    transaction.on_commit(PendingEnqueue(insertion.queue.name, new, send))
+    return list(map(str, call.ids))
 
 
 def run_or_save(insertion: Insertion) -> list[str]:
@@ -54,27 +50,26 @@ def run_or_save(insertion: Insertion) -> list[str]:
         with guard(engine, writes=True):
             new.write()
     except StoreUnavailable as error:
-        known = known_ids(engine, jobs)
-        ids = list(map(JobIndex().get_or_add, jobs, known))
-        call = SavedCall(insertion, ids, _dropped(jobs, known, ids))
-        call.save()
+        call, _ = _save(insertion)
         call.leave(error)
-        return list(map(str, ids))
+        return list(map(str, call.ids))
     return new.announce_all(jobs, unsent)
 
 
-def _dropped(
-    jobs: Sequence[NewJob], known: Sequence[str | None], ids: Sequence[str]
-) -> dict[NewJob, str]:
-    """Return the duplicates that need no row, with the ids of the jobs that they repeat.
-
-    A unique job needs one, because the identical job may start first, or lack its options.
-    """
-    return {
+def _save(insertion: Insertion) -> tuple[SavedCall, list[NewJob]]:
+    """Save a call's jobs. Return the call, and those of its jobs that are not duplicates."""
+    jobs, index = insertion.jobs, JobIndex()
+    known = known_ids(insertion.engine, jobs)
+    ids = list(map(index.get_or_add, jobs, known))
+    # A unique job's duplicate needs a row, because that job may start first, or lack its options.
+    dropped = {
         job: job_id
         for job, found, job_id in zip(jobs, known, ids, strict=True)
         if found == job.id or not (job_id == job.id or is_unique(job.msg_id))
     }
+    call = SavedCall(insertion, ids, dropped)
+    call.save()
+    return call, index.jobs
 
 
 class SavedCall:
@@ -83,7 +78,7 @@ class SavedCall:
     def __init__(
         self, insertion: Insertion, ids: Sequence[str], dropped: Mapping[NewJob, str]
     ) -> None:
-        self._insertion, self._ids, self._dropped = insertion, ids, dropped
+        self._insertion, self.ids, self._dropped = insertion, ids, dropped
         self._rows, self._claim = UnsentRows(insertion.queue.name), uuid4().hex
         now = datetime.now(UTC)
         self._unsent = [
@@ -110,17 +105,22 @@ class SavedCall:
         self._rows.insert(cursor, self._claim, self._unsent)
         lock_requests.insert(cursor, self._rows.queue, UNSENT_STORE, self._requests)
 
-    def send(self, jobs: Sequence[NewJob]) -> bool:
-        """After the commit, store these jobs and delete all rows. Return whether that worked."""
-        new, count = self._insertion.only(jobs).without(self._dropped), len(self._unsent)
+    def send(self, commit: CommittedRequests | None = None) -> bool:
+        """After the commit, store the jobs and delete their rows. Return whether that worked.
+
+        ``commit`` has the unique jobs that the transaction's earlier calls have sent.
+        """
+        insertion, count = self._insertion, len(self._unsent)
         try:
-            with guard(new.engine, writes=True):
-                is_ours = self._rows.claim_own(self._claim, count) == count
-                if is_ours:
-                    new.write(has_requests=True)
-            if not is_ours:  # Some were cancelled, or another process has begun to send them.
-                self.leave()
-                return False
+            with guard(insertion.engine, writes=True):
+                if self._rows.claim_own(self._claim, count) != count:
+                    self.leave()  # Some were cancelled, or another process has begun to send them.
+                    return False
+                jobs = insertion.jobs
+                if commit is not None:
+                    jobs = commit.unhandled(insertion.queue.name, jobs)
+                new = insertion.only(jobs).without(self._dropped)
+                new.write(has_requests=True)
             complete(new, self._claim, self._unsent)
         except (VTRRError, Error) as error:
             self.leave(error)
@@ -133,7 +133,7 @@ class SavedCall:
         insertion = self._insertion
         if cause is not None:
             log_unsent(insertion.engine, cause)
-        warn_of_conflicts(insertion.queue, insertion.jobs, self._ids)
+        warn_of_conflicts(insertion.queue, insertion.jobs, self.ids)
         try:
             self._rows.release(self._claim)
         except (StoreUnavailable, Error) as error:  # Maintenance then waits a few seconds longer.

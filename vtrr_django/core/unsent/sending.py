@@ -30,6 +30,10 @@ CHUNK_BYTES: Final = 256 * 1024
 FEW_JOBS: Final = 50
 """If Redis is nearly full, a tenant's jobs are only sent until it has this many ready ones."""
 
+SCHEDULED_LIMIT: Final = 0.9
+"""From this memory use, its scheduled jobs count too. They may be waiting for an unsent one's lock,
+but must not take the room that is left for other tenants."""
+
 GRACE_SECONDS: Final = 2.0
 """How long periodic maintenance leaves a new job to the process that enqueued it."""
 
@@ -85,7 +89,7 @@ class Sender:
                     break
                 is_idle_round, pause = True, math.inf
         else:
-            pause = 0.0
+            pause = 0.0 if total else RETRY_SECONDS
         if total:
             name, jobs = self._queue.name, pluralize(total, "unsent job")
             logger.info("Sent %s to queue %s.", jobs, name, extra={"queue": name})
@@ -102,14 +106,20 @@ class Sender:
         for key, own in groupby(page, attrgetter("partition_key")):
             free = list(takewhile(attrgetter("is_free"), own))
             if free and memory >= NEARLY_FULL:
-                ready = sum(tenant.ready for tenant in engine.partitions(partition_key=key))
-                free = free[: max(0, FEW_JOBS - ready)]
+                free = free[: self._room_for(key, memory)]
             chunk.append([])
             for one in free:
                 chunk[-1].append(one.seq)
                 if (size := size + one.size) >= CHUNK_BYTES:
                     return chunk, key
         return chunk, page[-1].partition_key if len(page) == CHUNK_JOBS else None
+
+    def _room_for(self, key: str, memory: float) -> int:
+        """Return how many of a tenant's jobs may go to a Redis that is nearly full."""
+        count = 0
+        for tenant in self._queue.engine.partitions(partition_key=key):
+            count += tenant.ready + (tenant.scheduled if memory >= SCHEDULED_LIMIT else 0)
+        return max(0, FEW_JOBS - count)
 
     def _send_rows(self, chunk: Sequence[Sequence[int]]) -> int:
         """Claim these tenants' rows, send their jobs, and return their number."""
