@@ -28,7 +28,8 @@ def unsent_rows(engine: Engine) -> UnsentRows:
     return UnsentRows(engine.name)
 
 
-def _has_key(job: NewJob) -> bool:
+def has_key(job: NewJob) -> bool:
+    """Return whether a job can be the duplicate of another."""
     return job.given_id or job.msg_id is not None
 
 
@@ -79,8 +80,8 @@ def known_ids(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
     """
     if not is_reliable(engine):
         return duplicates(engine, jobs)
-    known = unsent_duplicates(engine, jobs, _has_key)  # Jobs leave the table, so it comes first.
-    rest = {index: job for index, job in enumerate(jobs) if _has_key(job) and not known[index]}
+    known = unsent_duplicates(engine, jobs, has_key)  # Jobs leave the table, so it comes first.
+    rest = {index: job for index, job in enumerate(jobs) if has_key(job) and not known[index]}
     if not rest:
         return known
     needs_redis = any(map(_has_own_key, rest.values()))

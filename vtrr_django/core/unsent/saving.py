@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from functools import partial
+from itertools import filterfalse
 from typing import Final
 from uuid import uuid4
 
@@ -24,7 +25,7 @@ from vtrr_django.engines.shared.unsent import Unsent, UnsentRows
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.limits.availability import guard, log_unsent
 from vtrr_django.limits.pending import JobIndex, PendingEnqueue
-from vtrr_django.limits.unsent import known_ids, unsent_duplicates
+from vtrr_django.limits.unsent import has_key, known_ids, unsent_duplicates
 
 _SMALL_PAYLOADS: Final = 256 * 1024
 """This many characters fit in one statement on any database."""
@@ -60,16 +61,17 @@ def _save(insertion: Insertion) -> tuple[SavedCall, list[NewJob]]:
     """Save a call's jobs. Return the call, and those of its jobs that are not duplicates."""
     jobs, index = insertion.jobs, JobIndex()
     known = known_ids(insertion.engine, jobs)
-    ids = list(map(index.get_or_add, jobs, known))
+    found = zip(jobs, known, strict=True)
+    ids = [index.get_or_add(job, other) if has_key(job) else job.id for job, other in found]
     # A unique job's duplicate needs a row, because that job may start first, or lack its options.
     dropped = {
         job: job_id
-        for job, found, job_id in zip(jobs, known, ids, strict=True)
-        if found == job.id or not (job_id == job.id or is_unique(job.msg_id))
+        for job, other, job_id in zip(jobs, known, ids, strict=True)
+        if other == job.id or not (job_id == job.id or is_unique(job.msg_id))
     }
     call = SavedCall(insertion, ids, dropped)
     call.save()
-    return call, index.jobs
+    return call, [*index.jobs, *filterfalse(has_key, jobs)]
 
 
 class SavedCall:
