@@ -65,6 +65,7 @@ def test_a_merged_job_gives_up_its_place(queue, server):
     with down(server):
         put(queue, "AB", unique="until_started", **ORDERED)
     queue.reclaim()
+    assert LockRequest.objects.count() == 2
     run(queue, "A", "B")
 
 
@@ -137,6 +138,7 @@ def test_a_member_that_repeats_an_unsent_msg_id(tasks):
     with queue.batch(then=tasks.then, partition_key="a") as batch:
         assert put(queue, ["second"], msg_id="m") == [first]
     queue.reclaim()
+    assert queue.find(first).batch_id == batch.id
     run_jobs(queue)
     assert (tasks.ran, tasks.calls) == (["first"], [summary(batch.id, completed=1)])
 
