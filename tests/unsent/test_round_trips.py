@@ -43,13 +43,22 @@ def count(server, configure):
 
 @pytest.mark.parametrize("jobs", [1, 100])
 @pytest.mark.parametrize(
-    ("block", "has_msg_ids", "extra"),
-    [(transaction.atomic, False, 3), (transaction.atomic, True, 4), (nullcontext, False, 0)],
+    ("block", "key", "extra"),
+    [
+        (transaction.atomic, None, 3),
+        (transaction.atomic, "msg_id", 4),
+        (transaction.atomic, "unique", 4),
+        (nullcontext, None, 0),
+    ],
 )
-def test_extra_round_trips(count, jobs, block, has_msg_ids, extra):
+def test_extra_round_trips(count, jobs, block, key, extra):
+    def item():
+        name = uuid4().hex
+        options = {"msg_id": {"msg_id": name}, "unique": {"unique": "until_started"}}
+        return {"task": "work", "partition_key": "a", "args": [name], **options.get(key, {})}
+
     def items():
-        item = {"task": "work", "partition_key": "a", "args": ["report.pdf"]}
-        return [item | {"msg_id": uuid4().hex if has_msg_ids else None} for _ in range(jobs)]
+        return [item() for _ in range(jobs)]
 
     database, redis = count(block, items, PARTITION_BACKLOG=10_000, RELIABLE_ENQUEUE=False)
     assert count(block, items, PARTITION_BACKLOG=10_000) == (database + extra, redis)
