@@ -34,9 +34,8 @@ def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile[Any]]) -> list[
                 upload.batch_id = batch.id
             Upload.objects.bulk_create(uploads)
             process_upload.queue(tasks=[{"args": [upload.pk]} for upload in uploads])
-    except Exception:
-        for upload in uploads:
-            default_storage.delete(upload.file.name)
+    except BaseException:
+        _undo(uploads)
         raise
     return uploads
 
@@ -51,3 +50,12 @@ def _as_text(name: str | None) -> str:
     """Return a file name fit for display; it is never used as a path."""
     printable = "".join(c if c.isprintable() else "\N{REPLACEMENT CHARACTER}" for c in name or "")
     return printable[:255] or "unnamed"
+
+
+def _undo(uploads: Sequence[Upload]) -> None:
+    for upload in uploads:
+        default_storage.delete(upload.file.name)
+    if uploads and not transaction.get_connection().in_atomic_block:
+        # The error may have come after the commit, as it does from Redis without RELIABLE_ENQUEUE.
+        # Any jobs do nothing without their rows.
+        Upload.objects.filter(key__in=[upload.key for upload in uploads]).delete()

@@ -397,7 +397,8 @@ def test_a_result_that_can_never_be_saved_fails_its_job(source, error, size):
         run.worker.stop()
         summary = run.end()
     assert (summary.succeeded, summary.failed, summary.lost) == (1, 1, 0)
-    assert "A proxy closed" in source.outcomes[-1].reason
+    [failure] = [outcome for outcome in source.outcomes if outcome.job_id == bad]
+    assert "A proxy closed" in failure.reason
 
 
 @pytest.mark.extended
