@@ -154,6 +154,16 @@ def test_an_outcome_whose_reply_was_lost_is_not_confirmed_either(standby, databa
         until(lambda: effects(tmp_path), "the outcome to be confirmed")
 
 
+def stop_wal_writer(database):
+    """Stop it and return True, unless it is writing. Its lock would then block every commit."""
+    writer = "FROM pg_stat_activity WHERE backend_type = 'walwriter'"
+    [pid] = query(database, f"SELECT pid {writer}")
+    os.kill(pid, signal.SIGSTOP)
+    if not (is_idle := query(database, f"SELECT wait_event_type {writer}") == ["Activity"]):
+        os.kill(pid, signal.SIGCONT)
+    return is_idle
+
+
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
 def test_leases_and_outcomes_survive_a_crash(tmp_path, cost):
     services.need_program(find_program("initdb") or "initdb")
@@ -164,10 +174,7 @@ def test_leases_and_outcomes_survive_a_crash(tmp_path, cost):
 
         def crash_after(code):
             # Without this process, an asynchronous commit stays in the server's memory.
-            [pid] = query(
-                database, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'"
-            )
-            os.kill(pid, signal.SIGSTOP)
+            until(lambda: stop_wal_writer(database), "the WAL writer to be idle")
             run(project, code)
             server.kill()
             server.start()
