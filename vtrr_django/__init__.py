@@ -107,6 +107,12 @@ def _celery_dispatcher(queue: Any) -> Any:
     return CeleryDispatcher(queue)
 
 
+def _fair_tasks() -> Any:
+    from vtrr_django.contrib.celery.fair import pausing  # noqa: PLC0415 - it needs Celery
+
+    return pausing
+
+
 def _redis_broker() -> tuple[str, int | None] | None:
     from vtrr_django.contrib.celery.inspect import redis_broker  # noqa: PLC0415 - it needs Celery
 
@@ -116,4 +122,5 @@ def _redis_broker() -> tuple[str, int | None] | None:
 _integrations.steps = _steps
 _integrations.django_tasks = _django_tasks
 _integrations.celery_dispatcher = _celery_dispatcher
+_integrations.fair_tasks = _fair_tasks
 _integrations.redis_broker = _redis_broker

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import sys
 from datetime import datetime
 from typing import Any
 
-from vtrr_django.backend.compat import framework_of
+from django.apps import apps
+
+from vtrr_django.backend.compat import framework_of, task_package
 from vtrr_django.backend.metadata import load_task
 from vtrr_django.backend.results import new_result, stored_result
 from vtrr_django.backend.running import TaskRun, sender_of
@@ -18,7 +21,21 @@ from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import read_metadata
 
-__all__ = ["DjangoTarget", "TaskRun", "has_own_limits", "send_enqueued", "send_failed"]
+__all__ = [
+    "DjangoTarget",
+    "TaskRun",
+    "declared_names",
+    "has_own_limits",
+    "send_enqueued",
+    "send_failed",
+]
+
+
+def declared_names(queue: str) -> set[str]:
+    """Return the names of a queue's Django tasks that the apps' loaded tasks modules contain."""
+    modules = (sys.modules.get(f"{app.name}.tasks") for app in apps.get_app_configs())
+    values = (value for module in modules if module for value in list(vars(module).values()))
+    return {task.module_path for task in filter(task_package, values) if task.queue_name == queue}
 
 
 def has_own_limits(job: LeasedJob) -> bool:

@@ -17,5 +17,8 @@ django_tasks: Callable[[], Any]
 celery_dispatcher: Callable[[Any], Any]
 """Returns a new ``Dispatcher`` for a queue."""
 
+fair_tasks: Callable[[], Any]
+"""Returns the module ``contrib.celery.fair.pausing``."""
+
 redis_broker: Callable[[], tuple[str, int | None] | None]
 """Returns the host and port of Celery's broker, or None unless it is Redis."""

@@ -9,6 +9,8 @@ internal, and needs a default with which those engines keep working.
 
 from __future__ import annotations
 
+import math
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final, NoReturn
@@ -35,6 +37,7 @@ from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus, unfinished_status
 from vtrr_django.domain.job.stores import Census, Inventory
+from vtrr_django.domain.job.task_pauses import NO_PAUSES, TaskPauses
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
@@ -102,6 +105,15 @@ class Engine(ABC):
 
     has_locks: bool = False
     """Whether :meth:`job_states` and :meth:`reschedule` work, and ``on_removed`` is called."""
+
+    set_aside_cursor: str | None = None
+    """Where :meth:`jobs` begins to list those set aside, or None if tasks cannot be paused."""
+
+    last_pauses: TaskPauses = NO_PAUSES
+    """The result of :meth:`task_pauses`. A lease, a count and :meth:`standings` also read it."""
+
+    pauses_read_at: float = -math.inf
+    """The ``time.monotonic()`` of that reading."""
 
     lock_shortcuts = LockShortcuts()
 
@@ -413,6 +425,30 @@ class Engine(ABC):
         shares: Mapping[str, float] = NO_SHARES,
     ) -> None:
         """Set a partition's share or concurrency limit. This also affects waiting jobs."""
+
+    def task_pauses(self) -> TaskPauses:
+        """Return the paused tasks. Leases ignore them, so the queue must set their jobs aside."""
+        return NO_PAUSES
+
+    def _remember(self, pauses: TaskPauses) -> TaskPauses:
+        self.last_pauses, self.pauses_read_at = pauses, time.monotonic()
+        return pauses
+
+    def replace_task_pauses(self, old: TaskPauses, new: TaskPauses) -> bool:
+        """Store ``new``, and return False instead if the store no longer has ``old``."""
+        self._unsupported("pausing a task")
+
+    def set_aside(self, ids: Sequence[str], pauses: TaskPauses) -> list[str]:
+        """Set ready jobs aside and return their ids, unless the store no longer has ``pauses``.
+
+        That check is atomic, so no job is set aside after its task was resumed. Skip the jobs that
+        another transaction has locked.
+        """
+        self._unsupported("pausing a task")
+
+    def restore(self, ids: Sequence[str]) -> list[str]:
+        """Return the jobs that were set aside to their places, and return their ids."""
+        self._unsupported("pausing a task")
 
     def set_rate(self, partition_key: str, rate: Rate | None) -> None:
         """Set a partition's own rate, or remove it. ``domain.leasing.limits`` has the rules."""

@@ -35,6 +35,7 @@ STEPS: Final = {
     "reclaim": "reclaiming leases",
     "reconnect": "checking the database",
     "send": "sending unsent jobs",
+    "pause": "updating the jobs of paused tasks",
     "fire": "firing schedules",
     "archive": "saving history",
     "stop": "reading stop requests",
@@ -48,7 +49,7 @@ STEPS: Final = {
 "stop", "slots" if the queue has a ``RESERVE``, and "reconnect" if it is in Redis. "send" doesn't
 depend on ``RELIABLE_ENQUEUE``, which may have been turned off while jobs were unsent."""
 
-OPTIONAL_STEPS: Final = {"send", "fire", "unlock", "finish", "measure", "inventory"}
+OPTIONAL_STEPS: Final = {"send", "pause", "fire", "unlock", "finish", "measure", "inventory"}
 """Jobs run without these, so beat only logs their errors and ``vtrr_reclaim`` runs them last."""
 
 CLAIMED_STEPS: Final = ("inventory", "prune")
@@ -70,6 +71,9 @@ FINISH_BATCHES_SECONDS: Final = 0.5
 
 SEND_SECONDS: Final = 0.5
 """The same for unsent jobs."""
+
+RESUME_SECONDS: Final = 0.5
+"""The same for the jobs of a task whose resume was interrupted."""
 
 STOP_SECONDS: Final = 3.0
 """How long a process that is stopping waits for a schedule to enqueue its jobs."""
@@ -176,6 +180,7 @@ def create_steps(
         "reclaim": (reclaim_with_grace, 0.0, interval),
         "reconnect": (database.poll if database else None, 0.0, ARCHIVE_INTERVAL),
         "send": (send if source.config.database == DEFAULT_DB_ALIAS else None, 0.0, interval),
+        "pause": (partial(call, source, partial(_maintain_pauses, source, steps)), 0.0, interval),
         "fire": (fire if queue.scheduler.schedules else None, 0.0, RETRY_SECONDS),
         "archive": (archive, 0.0, ARCHIVE_INTERVAL),
         "stop": (
@@ -211,6 +216,13 @@ def create_steps(
 def _send_unsent(source: JobSource, steps: dict[str, MaintenanceStep]) -> int:
     count, pause = source.send_unsent(SEND_SECONDS)
     steps["send"].due = min(steps["send"].due, time.monotonic() + pause)
+    return count
+
+
+def _maintain_pauses(source: JobSource, steps: dict[str, MaintenanceStep]) -> int:
+    count, has_more = source.maintain_pauses(RESUME_SECONDS)
+    if has_more:
+        steps["pause"].due = 0.0
     return count
 
 

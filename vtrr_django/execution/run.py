@@ -65,8 +65,9 @@ class Runner:
     def run(self, lease: Lease) -> None:
         """Run a job and set ``lease.outcome``. If it has no outcome, stop renewing the lease."""
         try:
-            runnable = self.resolve(lease)
-            if runnable is None:
+            if paused := _outcome_if_paused(lease):
+                lease.outcome = paused
+            elif (runnable := self.resolve(lease)) is None:
                 lease.outcome = postpone(lease, UNKNOWN_TASK, Cause.UNKNOWN_TASK)
             elif (lease.job.options is None or _decode_arguments(lease)) and _may_start(
                 lease, runnable
@@ -298,6 +299,15 @@ class Runner:
                 return False
             logged.add((queue, task_name))
             return True
+
+
+def _outcome_if_paused(lease: Lease) -> Outcome | None:
+    """Return the outcome of a job that may not start because its task is paused."""
+    source, job = lease.tracker.source, lease.job
+    if not source.may_be_paused(job):
+        return None
+    with lease.tracker.store_connections():
+        return source.set_aside([job]).get(job.token)
 
 
 def _decode_arguments(lease: Lease) -> bool:

@@ -193,6 +193,22 @@ class JobSource(ABC):
         """Return False if another process has run this maintenance step within its interval."""
         return True
 
+    def is_paused(self, job: LeasedJob) -> bool:
+        """Return whether a job's task was paused when this process last read the store."""
+        return False
+
+    def may_be_paused(self, job: LeasedJob) -> bool:
+        """Return whether a leased job needs :meth:`set_aside` before it starts. This is free."""
+        return False
+
+    def set_aside(self, jobs: Sequence[LeasedJob]) -> Mapping[str, Outcome]:
+        """Return outcomes for the leased jobs whose tasks are paused, by lease token."""
+        return {}
+
+    def maintain_pauses(self, seconds: float) -> tuple[int, bool]:
+        """Continue pausing and resuming tasks. Return the jobs restored, and if more are left."""
+        return 0, False
+
     def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
         """Return a unique job if it may start now, or else the outcome that postpones it."""
         return job

@@ -30,7 +30,7 @@ _LOST: Final = "It has lost its lease."
 _TEST: Final = "A test interrupted it."
 _TURN: Final = "It is another tenant's or queue's turn."
 _LIMIT: Final = "It has used half of its time limit."
-_PAUSED: Final = "Its tenant or queue is paused."
+_PAUSED: Final = "Its task, tenant or queue is paused."
 _REFUSED: Final = "It has caught an error that fails it."
 _RETRY_SECONDS: Final = 0.2
 
@@ -202,7 +202,8 @@ class Slice(Keeper):
             return _TEST
         if self._tracker.is_stopping():
             return "Its worker is shutting down."
-        if self._job.partition_key in self._slices.latest.paused:
+        is_tenant_paused = self._job.partition_key in self._slices.latest.paused
+        if is_tenant_paused or self._tracker.source.is_paused(self._job):
             return _PAUSED
         if self._limit and now > self._started_at + self._limit / 2:
             return _LIMIT

@@ -13,6 +13,7 @@ from vtrr_django.health.beat import beat_finding
 from vtrr_django.health.locks import locks_finding
 from vtrr_django.health.losses import losses_finding
 from vtrr_django.health.orphans import orphans_finding
+from vtrr_django.health.paused_tasks import paused_tasks_finding
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.rates import rate_finding
 from vtrr_django.health.reclaim import overdue_after, reclaim_finding
@@ -82,6 +83,7 @@ def _run_checks(
     probe: Probe, depth: QueueStats | None, totals: Totals | None
 ) -> Iterator[Finding | None]:
     if depth is not None:
+        yield paused_tasks_finding(depth)
         yield _backlog(probe, depth)
         yield _age(probe, depth)
         yield starving_finding(probe, depth)

@@ -7,6 +7,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from vtrr_django.conf import get_settings
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.domain.job.locks import Request, Stage
@@ -69,11 +70,20 @@ def _stalls(queue: Queue, limit: float) -> list[tuple[float, Request]]:
 
 
 def _is_exempt(probe: Probe, holder: Request) -> bool:
-    """Return whether the tenant is paused, or the holder only waits for a rate or a throttle."""
+    """Return whether the holder only waits for a pause, a rate or a throttle."""
     engine = probe.queue.engine
+    if _is_set_aside(probe.queue, holder):
+        return True
     tenants = engine.partitions(partition_key=holder.partition_key)
     if any(one.paused for one in tenants):
         return True
     is_limited = probe.limits is not None and probe.limits.rate_limited
     is_limited = is_limited or any(one.rate_limited for one in tenants)
     return is_limited and engine.job_states([holder.id]).get(holder.id) is State.READY
+
+
+def _is_set_aside(queue: Queue, holder: Request) -> bool:
+    if holder.queue != queue.name and holder.queue not in get_settings().queues:
+        return False
+    job = queue.sibling(holder.queue).engine.job(holder.id)
+    return job is not None and job.is_set_aside

@@ -29,8 +29,8 @@ class Finding:
 
     Attributes:
         id: "store", "database", "workers", "backlog", "age", "starving", "limits", "reclaim",
-            "tenants", "rate", "locks", "orphans", "lost", "outbox", "unsent", "beat" or
-            "schedules". A finding about the whole report has the ID "settings".
+            "tenants", "rate", "locks", "orphans", "lost", "outbox", "unsent", "beat", "schedules"
+            or "paused_tasks". A finding about the whole report has the ID "settings".
         status: "ok", "warning" or "critical".
         sentence: A description. It can include worker IDs and a store's error message, but never
             job arguments. Only "starving", "limits" and "orphans" name tenants.

@@ -86,7 +86,7 @@ class QueueLimits:
         if key is None and self.limiter is not None:
             self.limiter.end_debt()
         if was_blocked:
-            after_commit(engine.transaction_alias, partial(self._record_resume, key))
+            after_commit(engine.transaction_alias, partial(self.record_resume, key))
 
     def throttle(self, key: str | None, seconds: float) -> None:
         queue, rate = self._queue, self._queue.config.rate
@@ -112,9 +112,10 @@ class QueueLimits:
             update_plans(engine, [key])
         engine.set_partition(key, share=share, limit=limit, shares=self._shares(key))
         if was_blocked:
-            after_commit(engine.transaction_alias, partial(self._record_resume, key))
+            after_commit(engine.transaction_alias, partial(self.record_resume, key))
 
-    def _record_resume(self, key: str | None) -> None:
+    def record_resume(self, key: str | None) -> None:
+        """Make health checks count the wait for a worker from now."""
         from vtrr_django.stats.writer import Writer  # noqa: PLC0415 - it imports models
 
         try:

@@ -25,7 +25,9 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.locks import Place, Request, Stage, next_holders
 from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.stores import UNSENT_STORE
+from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared.other_stores import elsewhere, may_have
@@ -200,7 +202,8 @@ class Granter:
             # If there is a newer request, the scheduled job only has the same id.
             and not (one.ordered and newest[one.queue, one.id] == one)
         ]
-        if given_up:
+        interrupted = set(self._ask([one for one in given_up if one.token], _interrupted))
+        if given_up := [one for one in given_up if one not in interrupted]:
             self.call(rows.delete, given_up, Stage.HOLDING)
         return {one.digest for one in (*ended, *given_up)}
 
@@ -261,6 +264,16 @@ def _read_states(engine: Engine, requests: list[Request]) -> list[tuple[Request,
     missing = ((one.id, one.store) for one, state in states if state is None)
     others = elsewhere(engine, missing, unless=_is_abandoned)
     return [(one, state) for one, state in states if (one.id, one.store) not in others]
+
+
+def _interrupted(engine: Engine, requests: list[Request]) -> list[Request]:
+    """Return the requests of resumable jobs that had yielded when their task was paused."""
+    jobs = {one: engine.job(one.id) for one in requests}
+    return [
+        one
+        for one, job in jobs.items()
+        if job and job.is_set_aside and STEPS_OPTION in load_options(job.payload)
+    ]
 
 
 def _is_abandoned(sighting: StoreSighting, engine: Engine) -> bool:

@@ -13,7 +13,7 @@ from vtrr_django.domain.settings.rates import MAX_RATE_LENGTH
 
 
 class QueueState(models.Model):
-    """A queue's pause flag, throttle and current busy period."""
+    """A queue's pauses, throttle and current busy period."""
 
     queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH, primary_key=True)
     paused = models.BooleanField(default=False)
@@ -21,6 +21,7 @@ class QueueState(models.Model):
         default=1, help_text="The current busy period. A new period resets all virtual times."
     )
     throttled_until = InstantField(null=True, blank=True)
+    task_pauses = ExactTextField(null=True, blank=True, help_text="JSON.")
 
     class Meta:
         verbose_name = gettext_lazy("queue")

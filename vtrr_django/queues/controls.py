@@ -31,6 +31,8 @@ from vtrr_django.execution import error_text
 from vtrr_django.limits.throttles import check_throttle
 from vtrr_django.queues import unsent
 from vtrr_django.queues.batches import BatchingQueue
+from vtrr_django.queues.by_task import purging
+from vtrr_django.queues.by_task.names import find_task
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.requeue import copy_failed_job, failed_ids, requeue_failed
@@ -61,6 +63,31 @@ class ControlledQueue(BatchingQueue):
         key, _ = changed_tenant(partition_key, self.name, "resume"), self.dispatcher
         self.limits.resume(key)
         self._dispatch_waiting()
+
+    def pause_task(self, task: object) -> None:
+        """Start no more jobs of one task, for any tenant. Its resumable jobs yield.
+
+        Inside a transaction, this takes effect after the commit.
+
+        Args:
+            task: A task, or its name. The name can omit the module.
+
+        Raises:
+            ValidationError: The queue has no such task.
+            ConfigurationError: The task cannot be paused.
+        """
+        name, pauser = find_task(self, task), self.source.pauser
+        pauser.check(name)
+        self.locks.after_commit(partial(pauser.pause, name))
+
+    def resume_task(self, task: object) -> None:
+        """Undo :meth:`pause_task`. The task's jobs return to their places."""
+        name, _ = find_task(self, task), self.dispatcher
+        self.locks.after_commit(partial(self.source.pauser.resume, name))
+
+    def paused_tasks(self) -> list[str]:
+        """Return the names of the paused tasks."""
+        return list(self.engine.task_pauses().names)
 
     def throttle(self, seconds: Duration | str, partition_key: Key | None = ALL_TENANTS) -> None:
         """Start no jobs for a while, such as after an outside service has answered 429.
@@ -146,6 +173,21 @@ class ControlledQueue(BatchingQueue):
         with count_progress(lambda: count):
             count += self.engine.purge(key)
         self.locks.purged(key)
+        self._finish_changed_batches()
+        return count
+
+    def purge_task(self, task: object, partition_key: Key = ALL_TENANTS) -> int:
+        """Delete a task's waiting jobs, or only one tenant's, and return their number.
+
+        See :meth:`pause_task` for ``task``.
+        """
+        key = None
+        if partition_key is not ALL_TENANTS:
+            key = checks.check_partition_key(partition_key, "partition_key", required=False)
+        name, count = find_task(self, task), 0
+        with count_progress(lambda: count):
+            for deleted in purging.purge(self, name, key):
+                count += deleted
         self._finish_changed_batches()
         return count
 

@@ -139,7 +139,7 @@ def _purge_database(queue: BaseQueue, store: Store) -> int:
     idle = Partition.objects.using(store.alias).filter(**own).exclude(partition_key__in=busy)
     store.with_retries(idle.delete)
     state = QueueState.objects.using(store.alias).filter(**own)
-    store.with_retries(partial(state.update, paused=False))
+    store.with_retries(partial(state.update, paused=False, task_pauses=None))
     return count
 
 

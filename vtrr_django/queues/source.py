@@ -26,7 +26,8 @@ from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.successors import FAN_OUT_OPTION, is_fan_out
-from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.context.tracing import untraced
+from vtrr_django.domain.job import Cause, LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.forced_stop import failure, forced_stop_of
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.job.states import State
@@ -43,6 +44,9 @@ from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.source import JobSource, Maintained, QueueGroup
 from vtrr_django.limits.reserve import Reserve
 from vtrr_django.limits.throttles import apply_deferred_throttles
+from vtrr_django.queues.by_task import setting_aside
+from vtrr_django.queues.by_task.names import is_paused
+from vtrr_django.queues.by_task.pausing import TaskPauser
 from vtrr_django.queues.starting import start
 from vtrr_django.stats.recorder import EndedLeases
 from vtrr_django.tasks.task import Runnable
@@ -65,6 +69,7 @@ class LocalSource(JobSource):
         self.queue, self.name, self.maintained = queue, queue.name, maintained
         self.contact = Contact(self._grant_grace, lambda: last_expiry(self.config.database))
         self.reserve = Reserve()
+        self.pauser = TaskPauser(queue)
         self._database_wait: tuple[QueueConfig, DatabaseWait | None] | None = None
 
     def _grant_grace(self, seconds: float, gap: float) -> None:
@@ -135,7 +140,7 @@ class LocalSource(JobSource):
             reply = self._send(request)
             self.contact.begin()
             leased = reply.jobs
-            self.queue.recorder.leased(leased, request.worker_id, request.lease_seconds)
+            self._record_leases(leased, request)
             reply.jobs = self.startable(leased)
             if reply.jobs or not leased:
                 break
@@ -151,10 +156,26 @@ class LocalSource(JobSource):
 
     def startable(self, jobs: list[LeasedJob]) -> list[LeasedJob]:
         """Return the leased jobs that may start, and postpone those that must wait."""
-        started = [self.start_unique(job) for job in jobs]
+        paused = self.set_aside(jobs) if any(map(self.may_be_paused, jobs)) else {}
+        started = [paused.get(job.token) or self.start_unique(job) for job in jobs]
         if postponed := [one for one in started if isinstance(one, Outcome)]:
             self.finish(postponed)
         return [one for one in started if isinstance(one, LeasedJob)]
+
+    def is_paused(self, job: LeasedJob) -> bool:
+        return is_paused(self.queue, self.queue.engine.last_pauses, job.task_name)
+
+    def may_be_paused(self, job: LeasedJob) -> bool:
+        engine = self.queue.engine
+        is_known = is_paused(self.queue, engine.last_pauses, job.task_name)
+        return is_known or setting_aside.is_outdated(engine)
+
+    def set_aside(self, jobs: Sequence[LeasedJob]) -> Mapping[str, Outcome]:
+        with untraced(), repeatable():
+            return setting_aside.end_leases(self.queue, jobs)
+
+    def maintain_pauses(self, seconds: float) -> tuple[int, bool]:
+        return self.pauser.maintain(seconds)
 
     def reclaim_before(self, deadline: float, *, dispatch: bool = False) -> int:
         dispatcher = self.queue.dispatcher if dispatch else None  # Without Celery, fail first.
@@ -207,10 +228,12 @@ class LocalSource(JobSource):
         queue, outcomes, worker_id = self.queue, request.outcomes, request.worker_id
         unknown = events.read_unknown_jobs(queue, queue.engine, queue.recorder, outcomes)
         with_locks = list(filter(queue.locks.may_free, outcomes))
-        # The lease must not miss tokens that are about to be refunded, or a lock's next job.
+        # The lease must not miss tokens that are about to be refunded, or a lock's next job. Nor
+        # may it get a job again that is about to be set aside.
         refunds = queue.engine.config.rate and any(one.is_unstarted for one in outcomes)
         passes_lock = with_locks and not queue.engine.lock_shortcuts.passes_locks
-        saves_first = request.count and (refunds or passes_lock)
+        sets_aside = Cause.PAUSED_TASK in [one.cause for one in outcomes]
+        saves_first = request.count and (refunds or passes_lock or sets_aside)
         if saves_first and passes_lock:
             request = replace(request, passes_lock=True)
         reply = self._send(replace(request, count=0) if saves_first else request)
@@ -222,15 +245,26 @@ class LocalSource(JobSource):
             reply = LeaseReply(is_partial=True)
             with self._report_errors():
                 reply = self._send(replace(request, outcomes=()))
-        queue.recorder.leased(reply.jobs, worker_id, request.lease_seconds)
+        self._record_leases(reply.jobs, request)
         events.finished(queue, outcomes, done, ended, unknown, worker_id=worker_id)
         reply.accepted = done
         return reply
+
+    def _record_leases(self, jobs: Sequence[LeasedJob], request: LeaseRequest) -> None:
+        """Count leases as starts, except those of paused tasks."""
+        recorder = self.queue.recorder
+        if self.queue.engine.last_pauses.names:
+            for job in (paused := list(filter(self.is_paused, jobs))):
+                recorder.adopt_lease(job, request.worker_id, request.lease_seconds)
+            jobs = [job for job in jobs if job not in paused]
+        recorder.leased(jobs, request.worker_id, request.lease_seconds)
 
     def _record(self, outcomes: Sequence[Outcome], done: Sequence[bool]) -> EndedLeases:
         """Count saved outcomes. Unstarted jobs don't use up the ``RATE``."""
         recorder = self.queue.recorder
         if unstarted := [one for one in compress(outcomes, done) if one.is_unstarted]:
+            with self._report_errors():  # This comes first, or another worker could lease them.
+                setting_aside.set_aside_released(self.queue, unstarted)
             if (limiter := self.queue.limits.limiter) is not None:
                 limiter.refund({one.token: recorder.age_and_weight(one.token) for one in unstarted})
             with self._report_errors():

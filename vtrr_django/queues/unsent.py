@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from itertools import chain
 
@@ -38,12 +38,20 @@ def tenants(queue: BaseQueue, ids: Sequence[str]) -> dict[str, str]:
     return {one.id: one.partition_key for one in found}
 
 
-def count(queue: BaseQueue, partition_key: str | None) -> int:
-    """Count the unsent jobs of a tenant, or of all tenants."""
+def task_names(queue: BaseQueue) -> list[str]:
+    """Return the tasks that have unsent jobs."""
+    if not queue.config.reliable_enqueue:
+        return []
+    rows = unsent_rows(queue.engine)
+    return rows.read(rows.of(None).values_list("task_name", flat=True).distinct())
+
+
+def count(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()) -> int:
+    """Count the unsent jobs of a tenant, or of all tenants, optionally only of some tasks."""
     if not queue.config.reliable_enqueue:
         return 0
     rows = unsent_rows(queue.engine)
-    return rows.store.with_retries(rows.of(partition_key).filter(id=F("job_id")).count)
+    return rows.store.with_retries(rows.of(partition_key, tasks).filter(id=F("job_id")).count)
 
 
 def cancel(queue: BaseQueue, ids: Sequence[str]) -> set[str]:
@@ -55,10 +63,10 @@ def cancel(queue: BaseQueue, ids: Sequence[str]) -> set[str]:
     return set(chain.from_iterable(remove_ids(queue, ids)))
 
 
-def purge(queue: BaseQueue, partition_key: str | None) -> int:
-    """Delete the unsent jobs of a tenant, or of all tenants, and return their number."""
+def purge(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()) -> int:
+    """Delete the jobs that :func:`count` counts, and return their number."""
     if not queue.config.reliable_enqueue:
         return 0
     from vtrr_django.core.unsent.removing import remove_all  # noqa: PLC0415 - it imports models
 
-    return sum(map(len, remove_all(queue, partition_key)))
+    return sum(map(len, remove_all(queue, partition_key, tasks)))

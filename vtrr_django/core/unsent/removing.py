@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 from uuid import uuid4
@@ -29,10 +29,12 @@ def remove_ids(queue: BaseQueue, ids: Sequence[str]) -> Iterator[list[str]]:
     return _remove(queue, lambda rows: rows.seqs_of(ids))
 
 
-def remove_all(queue: BaseQueue, partition_key: str | None) -> Iterator[list[str]]:
-    """Like :func:`remove_ids`, for a tenant's rows or for all."""
+def remove_all(
+    queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()
+) -> Iterator[list[str]]:
+    """Like :func:`remove_ids`, for a tenant's rows or for all, optionally only of some tasks."""
     return _remove(
-        queue, lambda rows: rows.read(rows.of(partition_key).values_list("seq", flat=True))
+        queue, lambda rows: rows.read(rows.of(partition_key, tasks).values_list("seq", flat=True))
     )
 
 

@@ -16,6 +16,7 @@ from vtrr_django.domain.job.batch_status import BATCH_OPTION
 from vtrr_django.domain.job.progress import LISTENERS, check_progress
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.steps import StepMethods
+from vtrr_django.domain.job.task_pauses import NO_PAUSES, SET_ASIDE_SECONDS, TaskPauses
 from vtrr_django.domain.payloads.payload import restore_arguments, same_arguments
 from vtrr_django.exceptions import DuplicateJobError, JobStopped
 
@@ -178,9 +179,10 @@ class OutcomeKind(enum.Enum):
 
 
 class Cause(enum.Enum):
-    """Why a lease ended: an unknown task, a stop, or a unique job that must first be merged."""
+    """Why a lease ended: an unknown or paused task, a stop, or a unique job that must be merged."""
 
     UNKNOWN_TASK = enum.auto()
+    PAUSED_TASK = enum.auto()
     UNMERGED_DRAFT = enum.auto()
     STOPPED = enum.auto()
 
@@ -312,6 +314,11 @@ class JobInfo:
     lease_expires_at: datetime | None = None
     postponement: str | None = field(default=None, repr=False, compare=False)
 
+    @property
+    def is_set_aside(self) -> bool:
+        """Whether the job waits for its task to be resumed. Its ``ready_at`` then means nothing."""
+        return self.ready_at is not None and self.ready_at.timestamp() >= SET_ASIDE_SECONDS
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class JobPage:
@@ -413,6 +420,7 @@ class QueueStats:
     available_at: datetime | None = None
     rate_limited: bool = False
     throttled_until: datetime | None = None
+    task_pauses: TaskPauses = field(default=NO_PAUSES, repr=False)
 
     @property
     def outbox_seconds(self) -> float:

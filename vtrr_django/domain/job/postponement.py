@@ -53,6 +53,8 @@ def is_known_retry(job: JobInfo) -> bool:
 
 
 def _recorded(job: JobInfo) -> Postponement | None:
+    if job.is_set_aside:  # An earlier delay has ended.
+        return Postponement("task_paused")
     try:
         return Postponement(*json.loads(job.postponement or ""))
     except (ValueError, TypeError):

@@ -31,11 +31,13 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job.cursor import write_cursor
 from vtrr_django.domain.job.locks import Place
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.job.stores import Census, Inventory
+from vtrr_django.domain.job.task_pauses import SET_ASIDE_SECONDS, TaskPauses, decode_pauses
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest, Wait
 from vtrr_django.domain.leasing.steps_turns import Standings
@@ -76,6 +78,7 @@ class RedisEngine(BuiltinEngine):
     """One queue in Redis, with its history in the database. ``client`` overrides CACHE and URL."""
 
     can_lose_jobs = True
+    set_aside_cursor = write_cursor(State.SCHEDULED.name, float(SET_ASIDE_SECONDS), "")
 
     def __init__(self, name: str, config: QueueConfig, client: Client | None = None) -> None:
         super().__init__(name, config)
@@ -142,12 +145,14 @@ class RedisEngine(BuiltinEngine):
         lease = n, request.lease_seconds, request.new_token() + "-" if n else "", request.worker_id
         reclaim = _RECLAIMS_PER_SCRIPT, self._redis_time(request.reclaim_deadline)
         slots = codec.encode_slots(request, n, self.config)
-        done, now, leased, reclaimed, busy, needs_check, *limited = self.commands.run(
+        done, now, leased, reclaimed, busy, needs_check, pauses, *limited = self.commands.run(
             "lease", len(outcomes), *lease, *reclaim, slots, int(request.checks_database), *args
         )
         self._clock_offset = int(now) / SECOND - time.monotonic()
         reply = LeaseReply([flag == "1" for flag in codec.text(done)], busy_slots=int(busy or 0))
         reply.needs_database_check = bool(needs_check)
+        if n:
+            self._remember(decode_pauses(codec.text(pauses)))
         if reclaimed:
             self.on_reclaimed(codec.decode_reclaimed(reclaimed))
         if leased:
@@ -284,7 +289,9 @@ class RedisEngine(BuiltinEngine):
         return bool(int(self.commands.run("replace_task", job.id, task)))
 
     def standings(self, partition_keys: Collection[str], job: LeasedJob | None = None) -> Standings:
-        return inspect.standings(self.commands, partition_keys, job)
+        standings, pauses = inspect.standings(self.commands, partition_keys, job)
+        self._remember(pauses)
+        return standings
 
     def advance(self, partition_key: str, amount: float) -> None:
         self.commands.run("advance", partition_key, repr(amount))
@@ -352,6 +359,23 @@ class RedisEngine(BuiltinEngine):
         self.commands.run(
             "set_partition", partition_key, _setting(share), _setting(limit), "", declared
         )
+
+    def task_pauses(self) -> TaskPauses:
+        state = inspect.read_hash(self.commands, "state", "task_pauses")
+        return self._remember(decode_pauses(state.get("task_pauses")))
+
+    def replace_task_pauses(self, old: TaskPauses, new: TaskPauses) -> bool:
+        return bool(self.commands.run("task_pauses", old.encode(), new.encode()))
+
+    def set_aside(self, ids: Sequence[str], pauses: TaskPauses) -> list[str]:
+        return self._change_jobs(ids, "set_aside", pauses.encode(), SET_ASIDE_SECONDS)
+
+    def restore(self, ids: Sequence[str]) -> list[str]:
+        return self._change_jobs(ids, "restore", SET_ASIDE_SECONDS)
+
+    def _change_jobs(self, ids: Sequence[str], script: str, *args: object) -> list[str]:
+        replies = (self.commands.run(script, *args, *chunk) for chunk in chunked(ids, _CHUNK))
+        return list(map(codec.text, chain(*replies)))
 
     def set_rate(self, partition_key: str, rate: Rate | None) -> None:
         self.commands.run("set_limits", "rate", partition_key, encode_rate(rate), "")
@@ -448,7 +472,12 @@ class RedisEngine(BuiltinEngine):
 
     def depth(self) -> QueueStats:
         self._adopt()
-        return inspect.depth(self.commands)
+        return self._depth()
+
+    def _depth(self) -> QueueStats:
+        depth = inspect.depth(self.commands)
+        self._remember(depth.task_pauses)
+        return depth
 
     def due(self, depth: QueueStats) -> Due:
         return inspect.due(self.commands, depth)
@@ -483,7 +512,7 @@ class RedisEngine(BuiltinEngine):
         return float(self.commands.run("waiting_share"))
 
     def waiting(self) -> int:
-        depth = inspect.depth(self.commands)  # Celery calls this often, so it skips _adopt().
+        depth = self._depth()  # Celery calls this often, so it skips _adopt().
         return 0 if depth.paused else depth.ready
 
     def partitions(

@@ -11,6 +11,7 @@ from vtrr_django.db.fields import from_microseconds, to_microseconds
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import Due, LeasedJob, PartitionStats, QueueStats, tenant_may_run
 from vtrr_django.domain.job.stores import Inventory, tenant_settings
+from vtrr_django.domain.job.task_pauses import TaskPauses, decode_pauses
 from vtrr_django.domain.leasing.limits import SLACK, availability
 from vtrr_django.domain.leasing.steps_turns import MAX_WAITING, Standing, Standings
 from vtrr_django.domain.settings.config import QueueConfig
@@ -26,7 +27,7 @@ _VALUES_PER_PARTITION = 11
 def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
     """Count live jobs. ``count_ended`` adds the finished jobs that are not in the history yet."""
     values = map(text, commands.run("stats"))
-    paused, ready, scheduled, leased, waiting, since, now, throttled_until, *outbox = values
+    paused, ready, scheduled, leased, waiting, since, now, throttled_until, tasks, *outbox = values
     completed, failed, *entry_ids = outbox
     milliseconds = [int(entry_id.partition("-")[0]) for entry_id in entry_ids if entry_id]
     stats = QueueStats(
@@ -39,6 +40,7 @@ def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
         now=from_microseconds(int(now)),
         outbox=int(completed) + int(failed),
         outbox_since=from_microseconds(min(milliseconds) * 1000) if milliseconds else None,
+        task_pauses=decode_pauses(tasks),
         **availability(0, int(throttled_until or 0), int(now)),
     )
     return replace(stats, completed=int(completed), failed=int(failed)) if count_ended else stats
@@ -77,15 +79,17 @@ def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
     return counts
 
 
-def standings(commands: Commands, keys: Collection[str], job: LeasedJob | None) -> Standings:
-    """Return the paused ``keys``, the next tenants to run, and ``job``'s tenant's virtual time."""
+def standings(
+    commands: Commands, keys: Collection[str], job: LeasedJob | None
+) -> tuple[Standings, TaskPauses]:
+    """Return the result of ``Engine.standings()``, and the paused tasks."""
     lease = ("", "") if job is None else (job.id, job.token)
-    paused, waiting, *details = commands.run("standings", MAX_WAITING, *lease, *keys)
+    paused, waiting, tasks, *details = commands.run("standings", MAX_WAITING, *lease, *keys)
     found = Standings(set(map(text, paused)), list(map(_standing, chunked(waiting, 6))))
-    if not details:
-        return found
-    own, charged, current = details
-    return found._replace(own=_standing(own), charged=float(charged), virtual_time=float(current))
+    if details:
+        own, charged, now = details
+        found = found._replace(own=_standing(own), charged=float(charged), virtual_time=float(now))
+    return found, decode_pauses(text(tasks))
 
 
 def _standing(fields: Sequence[bytes]) -> Standing:

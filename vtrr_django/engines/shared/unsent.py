@@ -85,9 +85,11 @@ class UnsentRows:
         self.queue = queue
         self.store = Store(DEFAULT_DB_ALIAS, slow())
 
-    def of(self, partition_key: str | None) -> QuerySet[UnsentJob]:
-        """Return a query for a tenant's rows, or for all."""
+    def of(self, partition_key: str | None, tasks: Collection[str] = ()) -> QuerySet[UnsentJob]:
+        """Return a query for a tenant's rows, or for all. ``tasks`` restricts it to their jobs."""
         rows = UnsentJob.objects.using(self.store.alias).filter(queue=self.queue)
+        if tasks:
+            rows = rows.filter(task_name__in=tasks)
         return rows if partition_key is None else rows.filter(partition_key=partition_key)
 
     def read(self, rows: QuerySet[UnsentJob, Any]) -> list[Any]:

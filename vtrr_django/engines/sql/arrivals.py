@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.dialect import Dialect
 from vtrr_django.db.store import Store
+from vtrr_django.domain.job.task_pauses import NO_PAUSES, TaskPauses, decode_pauses
 from vtrr_django.domain.leasing.request import Wait
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND
 from vtrr_django.engines.shared.lookups import Lookup, list_seqs, select_jobs, update_all
@@ -70,6 +71,7 @@ class Arrivals:
     unblocked: set[str] = field(default_factory=set)
     throttled_for: int = 0
     blocked_for: int | None = None
+    task_pauses: TaskPauses = NO_PAUSES
 
     def wait(self, waits: dict[str, int], *, has_jobs: bool) -> Wait | None:
         """Return how long a rate or throttle blocks jobs. ``waits`` has microseconds by tenant."""
@@ -124,7 +126,16 @@ def _statements(dialect: Dialect, limit: int) -> _Statements:
         f"(SELECT 1 FROM {PARTITION}{dialect.using('vtrr_partition_next')} "
         "WHERE queue = %s AND eligible = %s ORDER BY virtual_time LIMIT 1)"
     )
-    columns = (closed, due, expires, blocked, eligible, dialect.clock)  # See _queue_state().
+    pauses = f"(SELECT task_pauses FROM {QUEUE} WHERE queue = %s)"
+    columns = (
+        closed,
+        due,
+        expires,
+        blocked,
+        eligible,
+        dialect.clock,
+        pauses,
+    )  # See _queue_state().
     state = ", ".join(columns)
     marked = (
         f"FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "
@@ -147,7 +158,7 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
     """
     dialect = store.dialect
     statements = _statements(dialect, MAX_ARRIVALS)
-    params = [queue, queue, queue, queue, queue, True, *dialect.clock_params()]
+    params = [queue, queue, queue, queue, queue, True, *dialect.clock_params(), queue]
     if unless_behind:
         # A new job's tag is at least the queue's virtual time, and the older id wins a tie.
         [(*values, can_wait)] = store.read(
@@ -173,7 +184,7 @@ def read_arrivals(store: Store, queue: str, *, unless_behind: int = 0) -> Arriva
 
 
 def _queue_state(values: Sequence[Any]) -> Arrivals:
-    closed, due, expires, blocked, eligible, now = values
+    closed, due, expires, blocked, eligible, now, pauses = values
     return Arrivals(
         is_empty=not eligible and all(at is None or at > now for at in (due, expires, blocked)),
         paused=closed == _PAUSED or (closed or 0) > now,
@@ -182,6 +193,7 @@ def _queue_state(values: Sequence[Any]) -> Arrivals:
         has_expired=expires is not None and expires <= now,
         throttled_for=max(0, (closed or 0) - now),
         blocked_for=None if blocked is None else blocked - now,
+        task_pauses=decode_pauses(pauses),
     )
 
 

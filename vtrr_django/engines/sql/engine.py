@@ -27,11 +27,13 @@ from vtrr_django.domain.job import (
     Reclaimed,
     Renewal,
 )
+from vtrr_django.domain.job.cursor import write_cursor
 from vtrr_django.domain.job.locks import Place, Stage
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
+from vtrr_django.domain.job.task_pauses import TaskPauses
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.leasing.steps_turns import Standings
@@ -45,7 +47,8 @@ from vtrr_django.engines.shared.find import find_job
 from vtrr_django.engines.shared.history import EndedJob, Failure, History, requeue_in_chunks
 from vtrr_django.engines.shared.lookups import update_by_id
 from vtrr_django.engines.shared.orphans import inventories
-from vtrr_django.engines.sql import holds, idle, inspect, unique
+from vtrr_django.engines.sql import holds, idle, inspect, task_pauses, unique
+from vtrr_django.engines.sql.arrivals import read_arrivals
 from vtrr_django.engines.sql.browse import Browser, queues_with_job
 from vtrr_django.engines.sql.cancel import delete_waiting, has_waiting
 from vtrr_django.engines.sql.controls import Controls
@@ -75,6 +78,7 @@ class SQLEngine(BuiltinEngine):
 
     counts_together = True
     store_id = DATABASE_STORE
+    set_aside_cursor = write_cursor(State.SCHEDULED.name, task_pauses.OFFSET, 0)
 
     def __init__(self, name: str, config: QueueConfig) -> None:
         super().__init__(name, config)
@@ -102,6 +106,7 @@ class SQLEngine(BuiltinEngine):
             lock_calls,
             self._reclaim_expired,
             self._report_errors,
+            self._remember,
         )
 
     def _shares_of(self, keys: Collection[str]) -> Mapping[str, float]:
@@ -242,7 +247,9 @@ class SQLEngine(BuiltinEngine):
         return self.store.transact(replace)
 
     def standings(self, partition_keys: Collection[str], job: LeasedJob | None = None) -> Standings:
-        return read_standings(self._partitions, self._reclaimer, partition_keys, job)
+        arrivals = read_arrivals(self.store, self.name)
+        self._remember(arrivals.task_pauses)
+        return read_standings(self._partitions, self._reclaimer, arrivals, partition_keys, job)
 
     def advance(self, partition_key: str, amount: float) -> None:
         add = partial(advance, stuck=self._stuck, key=partition_key, amount=amount)
@@ -268,8 +275,8 @@ class SQLEngine(BuiltinEngine):
     def skip_delay(self) -> bool:
         """For tests, move scheduled jobs forward until one is due. Return False if none exist."""
         held = f"SELECT id FROM {LOCK} WHERE queue = %s AND stage = {Stage.WAITING}"
-        where = f"WHERE queue = %s AND state = %s AND id NOT IN ({held})"
-        params = [self.name, SCHEDULED, self.name]
+        where = f"WHERE queue = %s AND state = %s AND scheduled_at < %s AND id NOT IN ({held})"
+        params = [self.name, SCHEDULED, task_pauses.OFFSET, self.name]
         [(due,)] = self.store.read(f"SELECT MIN(scheduled_at) FROM {JOB} {where}", params)
         if due is None:
             return False
@@ -303,6 +310,23 @@ class SQLEngine(BuiltinEngine):
         self, partition_key: str | None, paused: bool, shares: Mapping[str, float]
     ) -> None:
         self.controls.set_paused(partition_key, paused, shares)
+
+    def task_pauses(self) -> TaskPauses:
+        return self._remember(self.store.call(partial(task_pauses.read, queue=self.name)))
+
+    def replace_task_pauses(self, old: TaskPauses, new: TaskPauses) -> bool:
+        return self.store.transact(partial(task_pauses.replace, queue=self.name, old=old, new=new))
+
+    def set_aside(self, ids: Sequence[str], pauses: TaskPauses) -> list[str]:
+        work = partial(task_pauses.set_aside, queue=self.name, ids=ids, pauses=pauses)
+        keys = self.store.transact(work)
+        self._update_partitions(set(keys.values()))
+        return list(keys)
+
+    def restore(self, ids: Sequence[str]) -> list[str]:
+        keys = self.store.transact(partial(task_pauses.restore, queue=self.name, ids=ids))
+        self._partitions.refresh(keys.values())
+        return list(keys)
 
     def throttle(self, partition_key: str | None, seconds: float) -> None:
         self.controls.throttle(partition_key, seconds)
@@ -414,12 +438,17 @@ class SQLEngine(BuiltinEngine):
         return self._history.add_stats(self.depth())
 
     def depth(self) -> QueueStats:
-        return inspect.depths(self.store, [self.name])[0]
+        [depth] = inspect.depths(self.store, [self.name])
+        self._remember(depth.task_pauses)
+        return depth
 
     @classmethod
     def depths(cls, engines: Sequence[Engine]) -> list[QueueStats]:
         store = Store(engines[0].config.database)
-        return inspect.depths(store, [engine.name for engine in engines])
+        depths = inspect.depths(store, [engine.name for engine in engines])
+        for engine, depth in zip(engines, depths, strict=True):
+            engine._remember(depth.task_pauses)
+        return depths
 
     def due(self, depth: QueueStats) -> Due:
         return self.dues([self], [depth])[0]

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.procedures import Declined
+from vtrr_django.domain.job.task_pauses import TaskPauses
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.engines.shared.history import EndedJob
 from vtrr_django.engines.sql.arrivals import (
@@ -52,7 +53,8 @@ class Exchange:
     """Saves how a queue's leases ended and leases its next jobs, in one transaction.
 
     ``reclaim(limit, deadline)`` reclaims expired leases. ``report_errors(True)`` is a context
-    manager that reports errors instead of raising them.
+    manager that reports errors instead of raising them. ``on_pauses`` gets the paused tasks that
+    each lease has read.
     """
 
     finisher: Finisher
@@ -62,6 +64,7 @@ class Exchange:
     lock_calls: LockCalls
     reclaim: Callable[[int, float], object]
     report_errors: Callable[[bool], AbstractContextManager[None]]
+    on_pauses: Callable[[TaskPauses], object]
     _in_flood: bool = field(default=False, init=False)
     _positions: Positions = field(default_factory=Positions, init=False)
 
@@ -81,6 +84,8 @@ class Exchange:
             with self.report_errors(any(done)):
                 reply = self.run(replace(request, outcomes=()))
             return replace(reply, accepted=done)
+        if request.count:
+            self.on_pauses(arrivals.task_pauses)
         if request.count and not (arrivals.paused or leased.jobs or leased.at_limit):
             with self.report_errors(any(done)):
                 self._retry_lease(leased, arrivals, replace(request, outcomes=()))

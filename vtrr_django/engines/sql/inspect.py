@@ -14,6 +14,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats, tenant_may_run
 from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.task_pauses import decode_pauses
 from vtrr_django.domain.leasing.fairness import FIRST_TAG
 from vtrr_django.domain.leasing.limits import SLACK, availability
 from vtrr_django.domain.settings.config import QueueConfig
@@ -23,7 +24,7 @@ from vtrr_django.models import Job
 from vtrr_django.models.tables import JOB, JOB_ORDER, LEASED, PARTITION, QUEUE, READY, SCHEDULED
 
 _QUEUES_PER_QUERY = 25
-"""This is small because each result row has three columns for every queue in the query."""
+"""This is small because each result row has four columns for every queue in the query."""
 
 _TENANTS_PER_COUNT = 50
 
@@ -40,6 +41,7 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
     queues = ", ".join(
         f"(SELECT paused FROM {QUEUE} WHERE queue = %s) AS paused_{n}, "
         f"(SELECT throttled_until FROM {QUEUE} WHERE queue = %s) AS throttled_{n}, "
+        f"(SELECT task_pauses FROM {QUEUE} WHERE queue = %s) AS tasks_{n}, "
         f"(SELECT MIN(scheduled_at) FROM {JOB} WHERE queue = %s AND state = %s) AS oldest_{n}"
         for n in range(len(names))
     )
@@ -52,14 +54,14 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
         f"GROUP BY {groups}, partition_key) by_partition GROUP BY name, state) parts ON 1 = 1",
         [
             *store.dialect.clock_params(),
-            *(value for name in names for value in (name, name, name, READY)),
+            *(value for name in names for value in (name, name, name, name, READY)),
             *names,
         ],
     )
     # Without live jobs there is one row, in which all of a queue's columns are NULL.
     counts = {(row[0], row[1]): (int(row[2]), int(row[3])) for row in rows if row[0] is not None}
     _, _, _, _, now, *columns = rows[0]
-    for name, (paused, throttled, oldest) in zip(names, chunked(columns, 3), strict=True):
+    for name, (paused, throttled, tasks, oldest) in zip(names, chunked(columns, 4), strict=True):
         ready, waiting = counts.get((name, READY), (0, 0))
         yield QueueStats(
             paused=bool(paused),
@@ -69,6 +71,7 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
             partitions_waiting=waiting,
             oldest_ready_at=None if oldest is None else from_microseconds(oldest),
             now=from_microseconds(int(now)),
+            task_pauses=decode_pauses(tasks),
             **availability(0, throttled, int(now)),
         )
 

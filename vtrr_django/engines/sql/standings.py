@@ -9,7 +9,7 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.leasing.steps_turns import MAX_WAITING, Standing, Standings
 from vtrr_django.engines.shared.lookups import Lookup
-from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, read_arrivals, read_unblocked
+from vtrr_django.engines.sql.arrivals import MAX_ARRIVALS, Arrivals, read_unblocked
 from vtrr_django.engines.sql.partition_rows import (
     BY_KEY,
     PARTITION_COLUMNS,
@@ -26,11 +26,14 @@ _PROMOTIONS = 200
 
 
 def read_standings(
-    partitions: Partitions, reclaimer: Reclaimer, keys: Collection[str], job: LeasedJob | None
+    partitions: Partitions,
+    reclaimer: Reclaimer,
+    arrivals: Arrivals,
+    keys: Collection[str],
+    job: LeasedJob | None,
 ) -> Standings:
     """Return the paused ``keys``, the next tenants to run, and ``job``'s tenant's virtual time."""
     store, queue = partitions.store, partitions.name
-    arrivals = read_arrivals(store, queue)
     if arrivals.paused and not arrivals.throttled_for:
         return Standings(paused=keys)
     # A lease would activate these partitions, but there is none while every slot is busy.

@@ -10,23 +10,26 @@ from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import count_waiting, describe_scope
-from vtrr_django.management.commands._options import add_noinput_argument
+from vtrr_django.management.commands._options import add_noinput_argument, only_value
+from vtrr_django.management.commands._tasks import add_task_argument, select_task
 from vtrr_django.queues import left_behind, unsent
+from vtrr_django.queues.by_task import purging
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports import orphans
 
 
 class Command(TenantCommand):
-    """Delete the waiting jobs of a queue or one tenant."""
+    """Delete the waiting jobs of a queue, a tenant or a task."""
 
     progress = ("job", "deleted")
     help = (
-        "Permanently deletes all waiting (ready or scheduled) jobs of a queue or one tenant. "
-        "Running jobs will finish. Completed and failed jobs are kept."
+        "Permanently deletes all waiting (ready or scheduled) jobs of a queue, a tenant or a "
+        "task. Running jobs will finish. Completed and failed jobs are kept."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)
+        add_task_argument(parser, "Delete only this task's jobs. You can omit its module.")
         parser.add_argument(
             "--orphaned",
             action="store_true",
@@ -36,10 +39,15 @@ class Command(TenantCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         queue, key = self.select(options)
+        task = only_value(options.get("task"), "--task", "task")
         if options.get("orphaned"):
-            if key is not None:
-                raise CommandError("--orphaned applies to a whole queue, so omit --tenant.")
+            if key is not None or task is not None:
+                flag = "--task" if key is None else "--tenant"
+                raise CommandError(f"--orphaned applies to a whole queue, so omit {flag}.")
             self._purge_orphaned(queue, options)
+            return
+        if task is not None:
+            self._purge_task(queue, select_task(queue, task), key, options)
             return
         if options["interactive"]:
             ready, scheduled = count_waiting(queue, key)
@@ -57,6 +65,22 @@ class Command(TenantCommand):
         self.info(
             f"Deleted {pluralize(removed, 'job')} from {describe_scope(key, queue)}.", options
         )
+
+    def _purge_task(
+        self, queue: Queue, name: str, key: str | None, options: dict[str, Any]
+    ) -> None:
+        scope = describe_scope(key, queue)
+        if options["interactive"]:
+            if not (count := sum(purging.count(queue, name, key))):
+                self.info(f"Task {name} has no waiting jobs for {scope}.", options)
+                return
+            self.confirm(
+                "purge",
+                f"This will permanently delete {pluralize(count, 'job')} of task {name} from "
+                f"{scope}, plus any that are enqueued in the meantime.",
+            )
+        removed = pluralize(queue.purge_task(name, or_all(key)), "job")
+        self.info(f"Deleted {removed} of task {name} from {scope}.", options)
 
     def _purge_orphaned(self, queue: Queue, options: dict[str, Any]) -> None:
         kept = left_behind.place(queue.engine.store_id, queue.config.database)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from typing import Any
 
@@ -40,6 +41,7 @@ class Command(QueueCommand):
         runner = MultiQueueRunner(select_queues(options["queue"]))
         actions: dict[str, tuple[Any, ...]] = {
             "reclaim": (lambda queue: self.info(_reclaim(queue), options), "lease", "reclaimed"),
+            "pause": (_maintain_pauses,),
             "fire": (lambda queue: queue.scheduler.tick(),),
             "archive": (_archive,),
             "finish": (Queue.finish_batches,),
@@ -61,6 +63,11 @@ def _reclaim(queue: Queue) -> str:
         while found := queue.reclaim_and_dispatch():
             total += found
     return f"Reclaimed {pluralize(total, 'expired lease')} in queue {queue.name}."
+
+
+def _maintain_pauses(queue: Queue) -> None:
+    queue.engine.task_pauses()  # A worker would have read them with its leases.
+    queue.source.maintain_pauses(math.inf)
 
 
 def _wait_for_schedules(queue: Queue) -> None:

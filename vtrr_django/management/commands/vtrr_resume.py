@@ -6,6 +6,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
+from django.core.management.base import CommandParser
+
 from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.management.commands._base import PauseCommand
@@ -14,20 +16,32 @@ from vtrr_django.management.commands._messages import (
     describe_scope,
     describe_throttle,
 )
+from vtrr_django.management.commands._tasks import add_task_argument, for_each_task, refuse_tenant
+from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.queue import Queue, get_queue
 
 
 class Command(PauseCommand):
-    """Resume a queue or one tenant."""
+    """Resume a queue, a tenant or a task."""
 
     progress = ("", "resumed")
     help = (
-        "Resumes a paused or throttled queue or tenant. Resuming a queue does not resume tenants "
-        "that were paused or throttled individually. Rates still apply."
+        "Resumes a paused or throttled queue, tenant or task. Resuming a queue does not resume "
+        "tenants or tasks that were paused or throttled individually. Rates still apply."
     )
 
+    def add_arguments(self, parser: CommandParser) -> None:
+        super().add_arguments(parser)
+        add_task_argument(
+            parser, "Resume only this task. You can omit its module. Can be repeated."
+        )
+
     def handle(self, *args: Any, **options: Any) -> None:
+        refuse_tenant(options)
         runner, keys = self.select_several(options)
+        if options.get("task") is not None:
+            for_each_task(runner, options, lambda *task: self.info(_resume_task(*task), options))
+            return
 
         def resume(queue: Queue) -> None:
             for key in keys:
@@ -51,6 +65,17 @@ def _resume(queue: Queue, key: str | None) -> str:
         result = f"Nothing changed, because {scope} is not paused or throttled."
     queue.resume(or_all(key))  # In either case, because an earlier call may have failed partway.
     return f"{result} {describe_backlog(queue, key)}"
+
+
+def _resume_task(queue: Queue, name: str) -> str:
+    pauses = queue.engine.task_pauses()
+    queue.resume_task(name)
+    if not (is_paused(queue, pauses, name) or pauses.resume_id):
+        return f"Nothing changed, because task {name} in queue {queue.name} is not paused."
+    result = f"Resumed task {name} in queue {queue.name}."
+    if queue.engine.depth().paused:
+        result += " The queue is still paused. To resume it, run vtrr_resume without --task."
+    return result
 
 
 def _needs_resuming(queue: Queue, key: str | None) -> bool:
@@ -85,6 +110,11 @@ def _queue_hints(queue: Queue) -> Iterator[str]:
         yield (
             f"Some tenants in queue {queue.name} are still {' or '.join(states)}. List them with "
             "vtrr_stats --tenants, and resume each with --tenant."
+        )
+    if tasks := queue.paused_tasks():
+        yield (
+            f"These tasks in queue {queue.name} are still paused: {', '.join(tasks)}. Resume each "
+            "with --task."
         )
     if (rate := queue.config.rate) is not None:
         yield f"The rate of {rate.rate} still applies to queue {queue.name}."

@@ -42,6 +42,7 @@ def explain_job(snapshot: Snapshot, job: JobInfo) -> Explanation:
     timed = queue_reasons.timed_limits(snapshot, tenant)
     reasons = [
         *queue_reasons.pauses(snapshot, tenant),
+        *job_reasons.task_pause(snapshot, job),
         *(one for one in timed if not (due_at and one.until and one.until <= due_at)),
         *own,
     ]

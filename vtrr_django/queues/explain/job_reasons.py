@@ -14,9 +14,22 @@ from vtrr_django.domain.job.locks import Stage, stored_lock
 from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.postponement import postponement_of
 from vtrr_django.domain.job.states import State
+from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.explain.snapshot import MAX_AHEAD, Snapshot
 
 MAX_HOLDERS: Final = 10
+
+
+def task_pause(snapshot: Snapshot, job: JobInfo) -> Iterator[Reason]:
+    """Yield a reason if a waiting job's task is paused, or its resume hasn't reached the job."""
+    if is_paused(snapshot.queue, snapshot.depth.task_pauses, job.task_name):
+        yield Reason(code="task_paused", message=gettext("Jobs of this kind are paused."))
+    elif job.is_set_aside:
+        yield Reason(
+            code="task_paused",
+            message=gettext("Jobs of this kind are being resumed."),
+            hint=gettext("Workers and “manage.py vtrr_reclaim” finish an interrupted resume."),
+        )
 
 
 def obstacles(snapshot: Snapshot, job: JobInfo) -> list[Reason]:
@@ -24,6 +37,8 @@ def obstacles(snapshot: Snapshot, job: JobInfo) -> list[Reason]:
     code = postponement_of(job).code
     if reason := _lock(snapshot, job):
         return [reason]  # A held job's due time means nothing.
+    if code == "task_paused":
+        return []  # Its due time means nothing either.
     if code == "unknown_task":
         return [_unknown_task(snapshot, job)]
     is_due = snapshot.is_due(job)

@@ -26,7 +26,7 @@ from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import Queue, get_queue
 
-_by_app_name: dict[str | None, FairOptions] = {}
+by_app_name: dict[str | None, FairOptions] = {}
 
 
 def make_fair(
@@ -57,7 +57,7 @@ def make_fair(
             f"{describe(tenant)}."
         )
     options = FairOptions(app, _hold(app, queues), tenant, rerun_after_crash, _loading_module())
-    _by_app_name[app.main] = options
+    by_app_name[app.main] = options
     _install(options)
     keep_tenant_until_commit()
     app.steps["consumer"].add(FairStep)
@@ -81,7 +81,7 @@ def _install_in_spawned_process(**kwargs: Any) -> None:
     app = current_app()
     if not app.conf.get(ATTRIBUTE) or hasattr(app, ATTRIBUTE):
         return
-    if options := _by_app_name.get(app.main):
+    if options := by_app_name.get(app.main):
         _install(replace(options, app=app))
     else:
         logger.warning(

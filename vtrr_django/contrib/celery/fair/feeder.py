@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
 from functools import partial
 from typing import Any, Final
@@ -28,7 +28,7 @@ from vtrr_django.contrib.celery.fair.slots import Slots
 from vtrr_django.contrib.celery.fair.way_back import forward
 from vtrr_django.contrib.celery.gate import gate
 from vtrr_django.contrib.celery.pool import has_processes
-from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, OutcomeKind
+from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome, OutcomeKind
 from vtrr_django.domain.leasing.queue_shares import level
 from vtrr_django.domain.leasing.suspects import DRAIN_SECONDS
 from vtrr_django.execution.leases import Lease, drain
@@ -69,6 +69,7 @@ class Feeder(BackgroundThread):
     def tick(self) -> float:
         consumer, order, was_closed = self.slots.consumer, self.order, gate.is_closed
         self.slots.withdraw_stuck()
+        self._withdraw_paused()
         self._collect()
         self._room = Fraction()
         consumed = self._consumed(consumer)
@@ -101,6 +102,12 @@ class Feeder(BackgroundThread):
         if not self.slots.is_stopped:
             due.append(self._leftovers.forward(consumed_queues(consumer)))
         return min([now + POLL_SECONDS, *due])
+
+    def _withdraw_paused(self) -> None:
+        """Release the jobs that wait for Celery's rate limit, if their task has been paused."""
+        for delivery in self.slots.parked():
+            if _outcomes_if_paused([delivery.lease]):
+                delivery.withdraw()
 
     def _skip_idle(self, feeds: list[Feed]) -> list[Feed]:
         stores = ([one for one in feeds if one.tracker in own.trackers] for own in self._threads)
@@ -146,8 +153,13 @@ class Feeder(BackgroundThread):
             return
         name = leases[0].job.queue
         before = self.slots.held(self._prefetch_count)[name]
+        paused = _outcomes_if_paused(leases)
         for lease in leases:
-            self._accept(lease)
+            if outcome := paused.get(lease.job.token):
+                lease.outcome = outcome
+                lease.tracker.defer([lease])
+            else:
+                self._accept(lease)
         self._held = self.slots.held(self._prefetch_count)
         self._room = max(Fraction(), self._room - (self._held[name] - before))
 
@@ -268,6 +280,12 @@ class Feeder(BackgroundThread):
                 feed.poll_at = time.monotonic() + POLL_SECONDS  # Let other workers go first.
             feed.tracker.defer([lease])
             feed.unsaved.append(delivery.slot)
+
+
+def _outcomes_if_paused(leases: Sequence[Lease]) -> Mapping[str, Outcome]:
+    """Return outcomes for those of one queue's jobs whose tasks are paused, by lease token."""
+    source, jobs = leases[0].tracker.source, [lease.job for lease in leases]
+    return source.set_aside(jobs) if any(map(source.may_be_paused, jobs)) else {}
 
 
 def _rank(held: defaultdict[str, Fraction], feed: Feed) -> tuple[int, float, float]:

@@ -23,7 +23,7 @@ ATTRIBUTE: Final = "vtrr_fair"
 TENANT: Final = "vtrr_tenant"
 """The header with the tenant of a message that goes through the broker."""
 
-_NEVER_HELD: Final = ("celery.chord_unlock", "celery.backend_cleanup", "vtrr_queue.")
+NEVER_HELD: Final = ("celery.chord_unlock", "celery.backend_cleanup", "vtrr_queue.")
 
 
 @dataclass(frozen=True)
@@ -70,7 +70,7 @@ class FairOptions:
 
     def queue_of(self, task_name: str, exchange: str | None, routing_key: str) -> Queue | None:
         """Return the queue that holds a message with this route, if any."""
-        if task_name.startswith(_NEVER_HELD):
+        if task_name.startswith(NEVER_HELD):
             return None
         return self.queues().get(self.destination(exchange, routing_key))
 
@@ -79,7 +79,7 @@ class FairOptions:
         if self.queue_of(task.name, exchange, routing_key) is not None:
             return True
         # The runner of a @queue.task enters the scope itself.
-        is_exempt = task.name.startswith(_NEVER_HELD) or hasattr(task, "vtrr_queue")
+        is_exempt = task.name.startswith(NEVER_HELD) or hasattr(task, "vtrr_queue")
         return self.covers_all and not is_exempt
 
     def destination(self, exchange: str | None, routing_key: str) -> str:

@@ -92,6 +92,10 @@ class Slots:
         """Whether every leased job has ended, and its outcome has been collected."""
         return not (self._all or self.ended)
 
+    def parked(self) -> list[Delivery]:
+        """Return the leased jobs that Celery is keeping back."""
+        return [delivery for delivery in self._all.copy() if delivery.is_parked]
+
     def add(self, delivery: Delivery) -> None:
         """Accept a leased job. Call :meth:`notify` afterwards."""
         self._all[delivery] = None

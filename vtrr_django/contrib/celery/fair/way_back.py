@@ -38,7 +38,7 @@ def unconfigured_queues() -> list[Queue]:
 
 
 def send_to_broker(queue: Queue) -> Iterator[Result]:
-    """Publish and remove the messages of tenants that aren't paused. Yield each one's result."""
+    """Publish and remove the messages that aren't paused. Yield each one's result."""
     if not _holds_messages(queue):
         return
     app = current_app()
@@ -96,7 +96,10 @@ def _held(queue: Queue, state: State) -> Iterator[JobInfo]:
 
 
 def _send_scheduled(queue: Queue, app: Any, producer: Any) -> Iterator[Result]:
-    for job in () if queue.engine.depth().paused else _held(queue, State.SCHEDULED):
+    depth = queue.engine.depth()
+    for job in () if depth.paused else _held(queue, State.SCHEDULED):
+        if job.task_name in depth.task_pauses.names:
+            continue
         if not any(tenant.paused for tenant in queue.partitions(job.partition_key)):
             message = HeldMessage.from_options(load_options(job.payload))
             publish(app, producer, message, job)

@@ -68,7 +68,7 @@ class CeleryMaintenanceThread(MaintenanceThread):
         self._resend_at = 0.0
         self._steps_lock = threading.Lock()
         # Pool processes can be short-lived, so these steps first wait for a full interval.
-        waiting = ("reclaim", "send", "archive", "stop", "unlock", "finish", "measure")
+        waiting = ("reclaim", "send", "pause", "archive", "stop", "unlock", "finish", "measure")
         for step in self.steps(waiting):
             step.due = time.monotonic() + step.interval
         self._first_due = {name: step.due for name in STEPS for step in self.steps([name])}
@@ -276,7 +276,7 @@ def _on_shutdown(**kwargs: object) -> None:
         for consumer in consumers:
             with consumer.maintenance.paused(deadline):
                 consumer.maintenance.catch_up(
-                    "reclaim", "send", "archive", "unlock", "finish", "inventory", "prune"
+                    "reclaim", "send", "pause", "archive", "unlock", "finish", "inventory", "prune"
                 )
     for consumer in consumers:
         consumer.maintenance.withdraw_slots()

@@ -13,8 +13,8 @@
 --          11... outcomes (see finish.lua)
 -- RETURNS  1 "1" or "0" for each outcome, 2 the time in microseconds, 3 the leased jobs (see
 --          scheduler.lua), 4 the reclaimed jobs (see expiry.lua), 5 busy slots or "", 6 "1" to
---          request that check. If a rate or throttle holds jobs back: 7 when to lease again, 8 "1"
---          for the queue's throttle, 9 keys with unknown plans
+--          request that check, 7 the paused tasks or "". If a rate or throttle holds jobs back:
+--          8 when to lease again, 9 "1" for the queue's throttle, 10 keys with unknown plans
 
 local queue_limit = tonumber(rule_queue_limit)
 local function room()
@@ -24,7 +24,7 @@ end
 local was_full = room() <= 0
 local done = finish_all(11, tonumber(ARGV[2]))
 local reclaimed, leased, busy, again_at, throttled, unknown = {}, {}, nil, nil, false, {}
-local needs_check = false
+local needs_check, task_pauses = false, false
 if ARGV[3] ~= '0' then
   local timestamp = text(now / 1e6)
   if #call('ZRANGEBYSCORE', key.scheduled, '-inf', timestamp, 'LIMIT', 0, 1) > 0 then
@@ -33,8 +33,10 @@ if ARGV[3] ~= '0' then
   if #call('ZRANGEBYSCORE', key.inflight, '-inf', timestamp, 'LIMIT', 0, 1) > 0 then
     reclaimed = expiry().reclaim(tonumber(ARGV[7]), ARGV[8])
   end
-  local state = call('HMGET', key.state, 'paused', 'throttled_until', 'check_database')
+  local state =
+    call('HMGET', key.state, 'paused', 'throttled_until', 'check_database', 'task_pauses')
   local paused, throttled_until = state[1], state[2]
+  task_pauses = state[4]
   throttled = (tonumber(throttled_until or '') or 0) > now
   needs_check = state[3] and ARGV[10] == '1'
   if throttled then
@@ -54,6 +56,7 @@ if ARGV[3] ~= '0' then
 end
 if was_full and room() > 0 then was_empty = true end -- Wake the other workers.
 save()
-local reply = { done, text(now), leased, reclaimed, busy and text(busy) or '', needs_check and '1' or '' }
-if again_at then reply[7], reply[8], reply[9] = text(again_at), throttled and '1' or '0', unknown end
+local reply = { done, text(now), leased, reclaimed, busy and text(busy) or '', needs_check and '1' or '',
+  task_pauses or '' }
+if again_at then reply[8], reply[9], reply[10] = text(again_at), throttled and '1' or '0', unknown end
 return reply

@@ -12,6 +12,7 @@ from vtrr_django.domain.attempts import encode_error
 from vtrr_django.domain.job import NewJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import may_free_lock
 from vtrr_django.domain.job.postponement import encode_postponement
+from vtrr_django.domain.job.task_pauses import decode_pauses
 from vtrr_django.domain.leasing.request import LeaseRequest, assign_slots
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import SECOND, Rate
@@ -131,4 +132,5 @@ def decode_arrivals(data: dict[str, Any]) -> Arrivals:
         unblocked=set(data.get("unblocked", ())),
         throttled_for=data.get("throttled_for", 0),
         blocked_for=data.get("blocked_for"),
+        task_pauses=decode_pauses(data.get("task_pauses")),
     )

@@ -12,7 +12,7 @@ DECLARE
     blocked_until_ bigint;
     arrivals jsonb;
 BEGIN
-    SELECT q.paused, GREATEST(0, q.throttled_until - now) AS throttled_for, (
+    SELECT q.paused, q.task_pauses, GREATEST(0, q.throttled_until - now) AS throttled_for, (
         SELECT scheduled_at FROM vtrr_django_job
         WHERE queue = name AND state = :SCHEDULED AND scheduled_at BETWEEN since AND now
         ORDER BY scheduled_at LIMIT 1
@@ -28,9 +28,11 @@ BEGIN
     IF facts.due <= now OR facts.expires <= now THEN
         RETURN NULL;
     ELSIF facts.paused THEN
-        RETURN '{"paused": true}';
+        RETURN jsonb_build_object('paused', true, 'task_pauses', facts.task_pauses);
     ELSIF facts.throttled_for > 0 THEN
-        RETURN jsonb_build_object('paused', true, 'throttled_for', facts.throttled_for);
+        RETURN jsonb_build_object(
+            'paused', true, 'task_pauses', facts.task_pauses, 'throttled_for', facts.throttled_for
+        );
     END IF;
 
     blocked_until_ := facts.blocked_until;
@@ -48,7 +50,8 @@ BEGIN
         END IF;
     END IF;
     arrivals := jsonb_build_object(
-        'unblocked', unblocked, 'outdated', unblocked, 'blocked_for', blocked_until_ - now
+        'unblocked', unblocked, 'outdated', unblocked, 'blocked_for', blocked_until_ - now,
+        'task_pauses', facts.task_pauses
     );
 
     SELECT count(*) AS jobs, bool_or(p.id IS NULL) AS has_missing,

@@ -7,7 +7,7 @@
 --
 -- state    hash: "sequence" (the last tick, see positions.lua), "paused" (set while paused),
 --          "backlog" (the number of packed jobs), "throttled_until" (microseconds),
---          "load_rank" (see loads.lua)
+--          "load_rank" (see loads.lua), "task_pauses" (see domain/job/task_pauses.py)
 
 local call = redis.call
 

@@ -1,0 +1,114 @@
+"""Find the task that an operator means, and the other names that its jobs can have."""
+
+from __future__ import annotations
+
+import difflib
+import time
+from collections.abc import Collection, Iterator
+from functools import cache
+from typing import Final
+
+from vtrr_django.conf import get_settings
+from vtrr_django.core.base import BaseQueue
+from vtrr_django.db.store import Store
+from vtrr_django.domain import integrations
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.task_pauses import TaskPauses
+from vtrr_django.domain.values import check_task_name
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues import unsent
+from vtrr_django.queues.by_task.pages import pages
+from vtrr_django.stats.counts import OTHER_TASKS
+from vtrr_django.tasks.discovery import load_tasks
+
+SEARCH_SECONDS: Final = 2.0
+"""How long to search each state's jobs for a task that is neither declared nor has run."""
+
+
+class UnknownTask(ValidationError):
+    """A queue has no task with the given name."""
+
+
+def find_task(queue: BaseQueue, task: object) -> str:
+    """Return the full name of a task, given the task, its name, or that without its module.
+
+    Raises:
+        ValidationError: The name is ambiguous, or the queue doesn't know it.
+    """
+    given = getattr(task, "module_path", None) or getattr(task, "name", task)
+    given = check_task_name(given.strip() if isinstance(given, str) else given, "task")
+    known: set[str] = set()
+    for names in _known_names(queue):
+        if given in names:
+            return names_of(queue, given)[0]
+        found = sorted({names_of(queue, one)[0] for one in names if one.endswith(f".{given}")})
+        if len(found) == 1:
+            return found[0]
+        if found:
+            problem = f"{given!r} matches several tasks. Use one of these: {', '.join(found)}."
+            raise ValidationError("task", problem)
+        known.update(names)
+    raise UnknownTask("task", _describe_unknown(queue, given, known))
+
+
+def _known_names(queue: BaseQueue) -> Iterator[Collection[str]]:
+    """Yield names from each source, quickest first. Only the last ones need the database."""
+    from vtrr_django.stats.reader import StatisticsReader  # noqa: PLC0415 - it imports models
+
+    yield {*queue.engine.task_pauses().names, *_declared_names(queue)}
+    yield _names_of_jobs(queue)
+    yield StatisticsReader(queue.name, Store(queue.config.database)).tasks(None).keys() - {
+        OTHER_TASKS
+    }
+    yield unsent.task_names(queue)
+
+
+def _declared_names(queue: BaseQueue) -> set[str]:
+    _load_tasks()
+    names = {name for one in queue.runnables.values() for name in (one.name, *one.aliases)}
+    if get_settings().django_tasks:
+        names.update(integrations.django_tasks().declared_names(queue.name))
+    if queue.holds_for:
+        names.update(integrations.fair_tasks().routed_to(queue))
+    return names
+
+
+def _names_of_jobs(queue: BaseQueue) -> set[str]:
+    names: set[str] = set()
+    for state in (State.LEASED, State.READY, State.SCHEDULED):
+        deadline = time.monotonic() + SEARCH_SECONDS
+        for page in pages(queue.engine, state):
+            names.update(job.task_name for job in page.jobs)
+            if time.monotonic() > deadline:
+                break
+    return names
+
+
+def _describe_unknown(queue: BaseQueue, given: str, known: Collection[str]) -> str:
+    # A long module that all tasks share would make any of them seem close.
+    by_function = {name.rpartition(".")[2]: name for name in sorted(known, reverse=True)}
+    close = difflib.get_close_matches(given.rpartition(".")[2], by_function, n=1)
+    problem = f"Queue {queue.name} has no task {given!r}."
+    if close:
+        problem += f" Did you mean {by_function[close[0]]!r}?"
+    if queue.holds_for:
+        problem += f" It only has the tasks that are sent to the Celery queue {queue.holds_for!r}."
+    return problem
+
+
+def names_of(queue: BaseQueue, task_name: str) -> tuple[str, ...]:
+    """Return the current name of a job's task, followed by its aliases."""
+    if queue.resolve(task_name) is None:
+        _load_tasks()  # A web server may have imported only some of them.
+    task = queue.resolve(task_name)
+    return (task_name,) if task is None else (task.name, *task.aliases)
+
+
+def is_paused(queue: BaseQueue, pauses: TaskPauses, task_name: str) -> bool:
+    """Return whether a task was paused under any of its names."""
+    return bool(pauses.names) and any(name in pauses.names for name in names_of(queue, task_name))
+
+
+@cache
+def _load_tasks() -> None:
+    load_tasks(strict=False)
