@@ -2,7 +2,9 @@
 
 import pytest
 
-from vtrr_django import Queue, ValidationError
+from tests.backend import tasks as django_tasks
+from tests.backend.helpers import on
+from vtrr_django import ConfigurationError, Queue, ValidationError
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -46,3 +48,21 @@ def test_a_remote_workers_task_is_known_from_its_jobs_or_statistics(shop):
     for name in ("ran", "waits"):
         shop.queue.pause_task(name)
     assert shop.queue.paused_tasks() == ["remote.ran", "remote.waits"]
+
+
+def test_a_django_task_is_known_before_its_first_job(shop, settings, monkeypatch):
+    settings.TASKS = {"default": django_tasks.FAIR | {"QUEUES": []}}
+    with pytest.raises(ValidationError, match="has no task 'echo'"):
+        shop.queue.pause_task("echo")
+    declared = on(shop.queue, django_tasks.echo)
+    monkeypatch.setattr("tests.app.tasks.echo", declared, raising=False)
+    shop.queue.pause_task("echo")
+    assert shop.queue.paused_tasks() == [declared.module_path]
+
+
+def test_a_custom_engine_can_purge_but_not_pause(shop, monkeypatch):
+    monkeypatch.setattr(shop.queue.engine, "set_aside_cursor", None)
+    shop.invoices([1])
+    with pytest.raises(ConfigurationError, match="doesn't support pausing a task"):
+        shop.pause()
+    assert shop.queue.purge_task(shop.invoice) == 1

@@ -26,6 +26,8 @@ from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import Expiry, OutcomeKind, Renewal
 from vtrr_django.domain.job.batch_status import BATCH_OPTION
+from vtrr_django.domain.job.states import State
+from vtrr_django.domain.job.task_pauses import TaskPauses
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import check_rate
@@ -117,6 +119,14 @@ def take_turns(engine, leased):
     assert engine.fail_ready(put(engine, "c")[0], "reason", "error")
 
 
+def pause_task(engine):
+    assert engine.replace_task_pauses(engine.task_pauses(), pauses := TaskPauses(("task",)))
+    ids = [one.id for one in engine.jobs(State.READY, partition_key="large", limit=10).jobs]
+    assert len(engine.set_aside(ids, pauses)) == 10
+    assert len(engine.jobs(State.SCHEDULED, after=engine.set_aside_cursor).jobs) == 10
+    assert len(engine.restore(ids)) == 10
+
+
 def use_many_slots(engine):
     put(engine, *"defghijk" * 3)
     leased = [take(engine)[0] for _ in range(30)]
@@ -164,6 +174,7 @@ def use(store, engine):
         put(engine, "a", msg_id="in a transaction")
         assert engine.finish_in_transaction(outcome(OutcomeKind.ACK, take(engine)[0]))
     engine.reclaim()
+    pause_task(engine)
     measured = store.engine_named(engine.name, cost="runtime", reserve=1)
     put(measured, "large", payload=json.dumps({"args": ["x" * 99_000], "kwargs": {}}), priority=9)
     for _ in range(6):  # The other tenants run out of jobs.

@@ -3,7 +3,7 @@
 import re
 import time
 import uuid
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from datetime import date
 from decimal import Decimal
 
@@ -170,6 +170,56 @@ def test_a_paused_tenant_waits(runner, key):
     assert runner.attempts(key) == []
     runner.queue.resume(key)
     assert runner.finished(job_id).status == "completed"
+
+
+@contextmanager
+def paused(queue, task):
+    queue.pause_task(task)
+    try:
+        yield
+    finally:
+        queue.resume_task(task)
+
+
+def wait_until_set_aside(runner, queue, *ids):
+    runner.until(lambda: all((job := queue.job(one)) and job.is_set_aside for one in ids))
+
+
+@supported("Pausing a task")
+def test_a_paused_task_waits(runner, key):
+    labels = [f"{number} {key}" for number in range(3)]
+    with paused(runner.queue, runner.queue.name):
+        ids = [runner.enqueue(label) for label in labels]
+        wait_until_set_aside(runner, runner.queue, *ids)
+        assert runner.queue.explain(ids[0]).codes[0] == "task_paused"
+        assert started_jobs(runner, key) == []
+    assert {runner.finished(job_id).status for job_id in ids} == {"completed"}
+    assert [seen(runner, label, "retries") for label in labels] == [[0]] * 3
+
+
+@supported("Pausing a task")
+@supported("Concurrency limits")  # The test acts while a job is running.
+def test_a_retry_of_a_paused_task_waits(runner, key):
+    """Under Celery, it is a message that keeps the job's lease."""
+    runner.enqueue(key, ["wait and retry", str(flag := runner.folder / key)])
+    runner.attempts(key, 1)
+    with paused(runner.queue, runner.queue.name):
+        flag.touch()
+        runner.until(lambda: any(job.is_set_aside for job in runner.queue.jobs("scheduled").jobs))
+        assert seen(runner, key, "retries") == [0]
+    assert seen(runner, key, "retries", 2) == [0, 1]
+
+
+@supported("Pausing a task")
+@supported("Django's tasks")
+def test_a_paused_django_task_waits(runner):
+    queue = runner.queues["async"]
+    task = on(queue, django_tasks.echo)
+    with paused(queue, task):
+        result = task.enqueue()
+        wait_until_set_aside(runner, queue, result.id)
+    runner.until(lambda: result.refresh() or result.is_finished)
+    assert (result.status, result.attempts) == ("SUCCESSFUL", 1)
 
 
 @supported("Pauses and rates")

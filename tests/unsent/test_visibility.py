@@ -163,6 +163,17 @@ def test_purge(queue, server):
     assert (queue.purge(), unsent(), LockRequest.objects.count()) == (500, 0, 0)
 
 
+def test_purging_a_task(queue):
+    with killed_before_the_push():
+        put(queue, "AB")
+        put(queue, "C", partition_key="b")
+        put(queue, "D", task="other")
+    assert (queue.purge_task("work", "a"), unsent()) == (2, 2)
+    with mock.patch("builtins.input", return_value="yes"), mock.patch("sys.stdin"):
+        assert "Deleted 1 job" in output("vtrr_purge", "--task=work")
+    assert unsent() == 1
+
+
 def test_erase(tasks, server, configure, clock):
     with down(server):
         tasks.batch("ok")

@@ -231,7 +231,13 @@ def _hang(self, label, how):
         time.sleep(3600 if how == "a blocking call" else 0.01)
 
 
+def _wait_and_retry(self, path):
+    until(Path(path).exists, "the test")
+    self.retry(countdown=2.5)  # By then, the worker has to read the paused tasks again.
+
+
 STEPS = {
+    "wait and retry": _wait_and_retry,
     "hang": _hang,
     "check process": _check_process,
     "crash": lambda self: os._exit(1),

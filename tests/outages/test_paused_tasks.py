@@ -1,0 +1,27 @@
+"""A Redis queue's tasks can be paused and resumed without its database."""
+
+import pytest
+
+from tests.relay import Link
+
+pytestmark = pytest.mark.stores("postgres")
+
+
+@pytest.mark.parametrize("runner", ["celery", "vtrr_worker"])
+def test_a_pause_holds_while_the_database_hangs(make_site, runner):
+    site = make_site(runner, shared={})
+    site.worker()
+    site.enqueue("pass", ["first"])
+    site.wait_for_ends(["first"])
+    with site.relay.held():
+        site.shell("get_queue('shared').pause_task('shared')")
+        site.enqueue("pass", range(300))
+        site.shell(
+            "get_queue('shared').resolve('second').enqueue('pass', 'other', partition_key='a')"
+        )
+        site.wait_for_ends(["other"])
+        assert site.starts() == ["first", "other"]
+    with site.relay.down(Link.cut):
+        site.shell("get_queue('shared').resume_task('shared')")
+        site.wait_for_ends(range(300))
+    assert site.starts() == ["first", "other", *range(300)]
