@@ -63,7 +63,15 @@ def test_a_job_waits_for_its_tenants_other_jobs(queue):
     found = [queue.explain(job_id) for job_id in (urgent, first, second)]
     assert [one.codes for one in found] == [["next"], ["jobs_ahead"], ["jobs_ahead"]]
     assert str(found[2]) == "2 other jobs of this tenant come first."
+    assert [one.reasons[0].place for one in found] == [None, 2, 3]
     assert {(one.blocked, one.earliest_start) for one in found} == {(False, None)}
+
+
+@pytest.mark.stores("sqlite", "redis")
+def test_a_tenant_only_sees_an_exact_place(queue):
+    ids = put(queue.engine, *"a" * 101)
+    reasons = [queue.for_tenant("a").explain(job_id).reasons[0] for job_id in ids[-2:]]
+    assert [(one.code, one.place) for one in reasons] == [("jobs_ahead", 100), ("jobs_ahead", None)]
 
 
 def test_a_large_backlog_takes_no_more_queries(queue):

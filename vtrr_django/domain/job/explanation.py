@@ -26,7 +26,9 @@ class Reason:
         blocking: Whether it keeps the job from starting even at its turn.
         until: When it ends, if that is known.
         jobs: The jobs that this one is waiting for, such as the holders of its lock.
-        place: For a lock, the job's place among those that are waiting for it. The next has 1.
+        place: The job's place among those that are waiting for its lock or, for "jobs_ahead",
+            among its tenant's ready jobs. The next has 1. It is None if it is unknown, as when
+            100 or more of the tenant's jobs come first.
         error_class: The dotted name of the exception that caused a retry.
         error: The start of the error's text. The tenant's view omits it.
         hint: What an operator can check or do. The tenant's view omits it.

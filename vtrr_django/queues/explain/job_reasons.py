@@ -153,7 +153,8 @@ def turn(snapshot: Snapshot, job: JobInfo) -> Iterator[Reason]:
         count = ids.index(job.id)
     else:
         count = sum(_rank(snapshot, one) <= _rank(snapshot, job) for one in ready)
-    if count == MAX_AHEAD:
+    place = count + 1 if count < MAX_AHEAD else None
+    if place is None:
         message = gettext("At least %(count)s of this tenant's %(total)s ready jobs come first.")
     else:
         message = ngettext(
@@ -163,7 +164,7 @@ def turn(snapshot: Snapshot, job: JobInfo) -> Iterator[Reason]:
         )
     if count:
         values = {"count": count, "total": f"{snapshot.tenant(job.partition_key).ready:,}"}
-        yield Reason(code="jobs_ahead", message=message % values, blocking=False)
+        yield Reason(code="jobs_ahead", message=message % values, blocking=False, place=place)
 
 
 def _rank(snapshot: Snapshot, job: JobInfo) -> tuple[int, float]:
