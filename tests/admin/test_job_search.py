@@ -12,9 +12,13 @@ from tests.admin.helpers import (
     VIEW_PERMISSIONS,
     add,
     both_engines,
+    confirm_run,
     fill,
     get_page,
+    logged,
+    parse,
     queue_url,
+    submit,
 )
 from tests.admin.html import numbers
 from tests.contract.jobs import drain, put
@@ -59,6 +63,59 @@ def test_a_tenants_jobs_are_found_in_every_state(queue, root):
     counts = [len(found(search(root, queue, "42", partition=key))) for key in ("acme ", "")]
     assert counts == [6, 7]
     assert len(found(search(root, queue, ""))) == 7
+
+
+@both_engines
+def test_the_state_filter_applies_to_arguments_and_ids(queue, root):
+    fill(queue, payload=payload(42))
+    options = search(root, queue, "42").select("#vtrr-state option")[1:]
+    assert len(options) == 5
+    for option, other in zip(options, [*options[1:], options[0]], strict=True):
+        page = search(root, queue, "42", state=option["value"])
+        assert page.texts("tbody .vtrr-state") == [option.text]
+        assert page.one("option", selected="").text == option.text
+        [job_id] = found(page)
+        assert found(search(root, queue, job_id, state=option["value"])) == [job_id]
+        assert found(search(root, queue, job_id, state=other["value"])) == []
+
+
+def test_the_next_page_keeps_the_state_filter(queue, root, limits):
+    limits(search_page=2, search_pages=1)
+    put(queue.engine, *["acme"] * 3)
+    link = search(root, queue, "", partition="", state="ready").one("a", rel="next")
+    page = get_page(root, link["href"])
+    assert (len(found(page)), page.one("option", selected="").text) == (1, "Ready")
+
+
+@both_engines
+def test_waiting_jobs_can_be_run_and_cancelled(queue, root):
+    fill(queue, payload=payload(42))
+    ready, scheduled = (queue.jobs(state).jobs[0].id for state in ("ready", "scheduled"))
+    page = search(root, queue, "42")
+    assert {box["value"] for box in page.select("tbody input")} == {ready, scheduled}
+
+    form = page.one("#content form", method="post")
+    run_url = form.select("button")[0]["formaction"]
+    confirmation = parse(root.post(run_url, form.fields | {"id": scheduled}))
+    assert confirm_run(root, confirmation).url == page.url
+    assert submit(root, page, "cancel", id=[ready, scheduled]).url == page.url
+
+    assert [message.split(".")[0] for message in logged()] == [
+        *("Ended the delay of 1 job", "Cancelled 2 jobs")
+    ]
+    assert get_page(root, page.url).select("#content table input") == []
+
+
+def test_actions_need_their_permissions(queue, staff):
+    fill(queue)
+    for permissions, buttons in [
+        ([], []),
+        (["steer_queues"], ["Run selected jobs now"]),
+        (["purge_queues"], ["Cancel selected jobs"]),
+    ]:
+        page = search(staff("view_queuestate", *permissions), queue, "")
+        assert page.texts(".vtrr-buttons button") == buttons
+        assert bool(page.select("tbody input")) == bool(buttons)
 
 
 @pytest.mark.extended
@@ -142,7 +199,9 @@ def test_ids_are_found_without_the_tenant_or_the_permission(queue, staff):
 
 def test_the_history_needs_its_view_permission(queue, staff):
     fill(queue)
-    page = search(staff("view_queuestate", "view_failedjob", "see_payloads"), queue, "")
+    viewer = staff("view_queuestate", "view_failedjob", "see_payloads")
+    assert found(search(viewer, queue, "", state="completed")) == []
+    page = search(viewer, queue, "")
     assert ("Completed" in page.texts("tbody .vtrr-state"), len(found(page))) == (False, 4)
     assert "Completed" in page.one(".vtrr-note").text
 
@@ -172,7 +231,7 @@ def test_large_payloads_and_many_matches_end_a_search(queue, root, limits, limit
 
 
 def test_invalid_parameters_are_reported(queue, root):
-    for query in ({"completed": "x"}, {"ready": "x"}, {"partition": "a\0"}):
+    for query in ({"completed": "x"}, {"ready": "x"}, {"partition": "a\0"}, {"state": "x"}):
         assert search(root, queue, "42", **query).select(".vtrr-trouble")
 
 

@@ -58,13 +58,20 @@ class JobSearch:
             reverse=True,
         )
 
-    def look_up(self) -> None:
-        """Find a job by its ID, even if it is too old for the scan."""
+    def look_up(self, state: str = "") -> None:
+        """Find a job by its ID, even if it is too old for the scan. It must be in a given state."""
         for job_id in self.terms.job_ids:
             with suppress(ValidationError):  # The text is not an ID.
                 job = self.queue.find(job_id)
-                if job and self.key in (None, job.partition_key) and self.terms.match_task(job):
+                if job is None or self.key not in (None, job.partition_key):
+                    continue
+                if self.terms.match_task(job) and (not state or state == self._state_of(job)):
                     self._found[job.id, job.enqueued_at] = job
+
+    def _state_of(self, job: JobStatus) -> str:
+        """Return one of ``STATES``. A status doesn't distinguish ready from scheduled jobs."""
+        live = self.queue.job(job.id) if job.finished_at is None else None
+        return live.state.name.lower() if live else job.status
 
     def scan(self, cursors: Mapping[str, str | None]) -> None:
         """Search these states, each from its cursor or from the start."""

@@ -1,4 +1,4 @@
-"""The page that finds jobs by their task and an argument, error or ID."""
+"""The page that finds jobs by their state, their task and an argument, error or ID."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.arguments import task_cell
-from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
+from vtrr_django.admin.permissions import PURGE, SEE_PAYLOADS, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.search import MESSAGE_VAR
 from vtrr_django.domain.job import JobInfo
@@ -27,18 +27,22 @@ class JobSearchView(QueueView):
 
     def get(self, request: HttpRequest) -> HttpResponse:
         params, self.see_payloads = request.GET, has_perm(request, SEE_PAYLOADS)
-        typed = {name: params.get(name, "") for name in ("partition", "task", "q")}
+        typed = {name: params.get(name, "") for name in ("partition", "task", "q", "state")}
         key = typed["partition"] or ("" if "none" in params else None)
         terms = SearchTerms(typed["task"], typed["q"], see_payloads=self.see_payloads)
         search, error = JobSearch(self.queue, key, terms), ""
-        states, notes = self._states(), list[str]()
+        allowed, notes = self._states(), list[str]()
+        states = [state for state in allowed if typed["state"] in ("", state)]
         cursors = {state: params[state] or None for state in states if state in params}
         has_searched = key is not None or any(typed.values())
         try:
             search.key = key = checked_key(key and (strip_key(self.queue, key) or None))
-            if has_searched:
+            if typed["state"] not in ("", *STATES):
+                error = gettext("Unknown job state: %(state)s")
+                error %= {"state": markup.plain_name(typed["state"])}
+            elif has_searched and states:
                 if not cursors:
-                    search.look_up()
+                    search.look_up(typed["state"])
                 search.scan(cursors or dict.fromkeys(states))
             if key and not (search.scanned or cursors):
                 notes += self.unknown_tenant_notes(key, self.queue.engine.depth())
@@ -47,17 +51,26 @@ class JobSearchView(QueueView):
         jobs, kept = search.jobs, self.queue.config.completed_retention
         spared = self.queue.config.spared_completed
         self.names.load([key, *(job.partition_key for job in jobs)])
-        query = {"task": typed["task"], "q": typed["q"], **search.remaining}
+        query = {
+            "task": typed["task"],
+            "q": typed["q"],
+            "state": typed["state"],
+            **search.remaining,
+        }
+        rows = [self._row(job) for job in jobs]
         context = {
             "title": gettext("Find jobs"),
             "key": key,
             "typed": typed,
+            "states": [(state, markup.state_label(state)) for state in allowed],
             "key_name": None if key is None else self.names.html(key),
             "key_url": None if key is None else self.links.tenant(self.queue.name, key),
             "error": error,
-            "notes": notes + self._notes(search, states),
+            "notes": notes + self._notes(search, allowed),
             "has_searched": has_searched,
-            "jobs": [self._row(job) for job in jobs],
+            "jobs": rows,
+            "may_cancel": has_perm(request, PURGE) and any(row["is_waiting"] for row in rows),
+            "may_run": has_perm(request, STEER) and any(row["may_have_delay"] for row in rows),
             "failed_url": any(map(terms.match_error, jobs)) and self._failed_url(search, typed),
             "scanned": search.scanned,
             "scanned_text": markup.number(search.scanned),
@@ -106,6 +119,10 @@ class JobSearchView(QueueView):
             finished_at, reason = job.finished_at, job.reason if self.see_payloads else ""
             error = markup.error(job.error_class, reason) if job.error_class or reason else ""
         return {
+            "id": job.id,
+            # A job that was only found by its ID is "waiting", whether it is ready or scheduled.
+            "is_waiting": state in ("ready", "scheduled", "waiting"),
+            "may_have_delay": state in ("scheduled", "waiting"),
             "name": markup.name(job.id),
             "url": self.links.job(self.queue.name, job.id),
             "task": task_cell(job.task_name, job.payload if self.see_payloads else None),
