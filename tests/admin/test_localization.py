@@ -1,6 +1,7 @@
-"""Translation and number formats."""
+"""Translation, number formats and time zones."""
 
 import re
+from datetime import UTC, datetime
 
 import pytest
 from django.utils import translation
@@ -19,6 +20,7 @@ from tests.admin.helpers import (
     fill,
     finish,
     get_page,
+    job_url,
     messages,
     parse,
     queue_url,
@@ -27,13 +29,18 @@ from tests.admin.helpers import (
     tenant_stats,
 )
 from tests.contract.jobs import put
+from vtrr_django.admin import markup
+from vtrr_django.engines.shared import losses
+from vtrr_django.engines.shared.losses import Loss
 from vtrr_django.models import CompletedJob, FailedJob, WorkerSighting
 
 pytestmark = pytest.mark.stores("sqlite")
 
 
 @pytest.mark.parametrize("language", ["de", pytest.param("fa", marks=pytest.mark.slow)])
-def test_numbers_are_not_localized(queue, root, settings, limits, small_chunks, language):
+def test_ids_and_form_values_are_not_localized(
+    queue, root, settings, limits, small_chunks, language
+):
     # These formats put "¤" into every localized number that has two or more digits.
     settings.FORMAT_MODULE_PATH = "tests.admin.formats"
     settings.LANGUAGE_CODE, settings.USE_THOUSAND_SEPARATOR = language, True
@@ -53,16 +60,49 @@ def test_numbers_are_not_localized(queue, root, settings, limits, small_chunks, 
     pages += [parse(choose(root, "copy")), get_page(root, start(root, "copy").url)]
 
     for page in pages:
-        if page.select("#changelist"):  # Django localizes its own counters there.
-            assert "¤" not in page.one(".vtrr-listed").text
-            for element in page.descendants:
-                assert "¤" not in str(element.attrs | {"data-actions-icnt": ""})
-        else:
-            assert "¤" not in page.html, page.url
+        for element in page.descendants:  # Django localizes its own counter.
+            assert "¤" not in str(element.attrs | {"data-actions-icnt": ""}), page.url
     inputs = [
         one["value"] for page in pages for one in page.select(".vtrr-setting input", type="text")
     ]
     assert inputs == ["1234.5", "12345", ""]
+
+
+@pytest.mark.parametrize(
+    ("language", "expected"),
+    [
+        ("en-us", ["1,315", "-1,234.5", "0.3", "3", "100,000+", "1.5 s"]),
+        ("de", ["1.315", "-1.234,5", "0,3", "3", "100.000+", "1,5 s"]),
+    ],
+)
+def test_number_formats(language, expected):
+    with translation.override(language):
+        shown = [markup.number(value) for value in (1315, -1234.5, 0.1 + 0.2, 3 - 1e-15)]
+        assert [*shown, markup.capped_count(10**6), markup.duration(1.5)] == expected
+
+
+@pytest.mark.extended
+def test_a_german_admin_has_no_english_numbers(queue, root, settings):
+    settings.LANGUAGE_CODE = "de"
+    fill(queue)
+    *_, last = put(queue.engine, *["acme"] * 1314)
+
+    for url in all_urls(queue):
+        assert not re.findall(r"\d,\d{3}|\d\.\d s", get_page(root, url).text), url
+    assert "1.315 ready jobs" in get_page(root, job_url(queue, last)).text
+    assert "1,315 ready jobs" in str(queue.explain(last))  # Commands show this.
+
+
+def test_times_are_in_the_current_time_zone(queue, root, settings, monkeypatch):
+    settings.TIME_ZONE = "Asia/Tokyo"
+    loss = Loss(queue.name, "redis", 1, datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC))
+    monkeypatch.setattr(losses, "find", lambda engines: [loss])
+    assert "2026-01-02 12:04:05 JST" in get_page(root, queue_url(queue)).text
+    assert "2026-01-02 03:04:05 UTC" in str(loss)  # Commands show this.
+
+    add_failed("default", queue.name)
+    page = parse(choose(root, "copy", "?failed_at__gte=2026-01-02T03:04Z"))
+    assert "failed since: 2026-01-02 12:04" in page.text
 
 
 def test_purge_count_has_no_thousands_separator(queue, root):

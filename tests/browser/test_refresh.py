@@ -1,6 +1,9 @@
 """The queue page refreshes itself."""
 
+from datetime import timedelta
+
 import pytest
+from django.utils import timezone
 
 from tests.admin.helpers import queue_url
 from tests.browser.data import measure_now, put
@@ -53,6 +56,20 @@ def test_the_page_is_updated_unless_it_is_in_use(page, queue):
     put(queue, "acme")
     wait_two_intervals(page)
     assert ready(page) == "3"
+
+
+def test_the_time_of_an_update_is_the_servers(page):
+    command = page.driver.execute_cdp_cmd
+    command("Emulation.setTimezoneOverride", {"timezoneId": "Asia/Kathmandu"})
+    try:
+        first = page.wait_for("#vtrr-refresh span")
+        until(lambda: page.wait_for("#vtrr-refresh span") != first, "an update")
+        shown = page.wait_for("#vtrr-refresh span")
+    finally:
+        command("Emulation.setTimezoneOverride", {"timezoneId": ""})
+    now = timezone.localtime()
+    recent = [now - timedelta(seconds=seconds) for seconds in range(600)]
+    assert {first, shown} <= {f"Updated at {time:%H:%M:%S %Z}." for time in recent}
 
 
 def test_an_expired_session_is_reported(page):

@@ -11,6 +11,7 @@ from operator import itemgetter
 from typing import Final
 
 from django.utils import timezone
+from django.utils.formats import get_format, number_format
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy, ngettext
@@ -68,19 +69,19 @@ _INVISIBLE_CATEGORIES: Final = {"Cc", "Cf", "Co", "Cs", "Zl", "Zp", "Zs"}
 
 
 def number(value: float | None) -> str:
-    """Return ``1,234``, ``0.5`` or a dash."""
+    """Return ``1,234`` or ``0.5`` in the active language's format, or a dash."""
     if value is None:
         return EMPTY
-    if float(value).is_integer():
-        return f"{int(value):,}"
-    return f"{value:,.12g}"  # This hides floating-point noise.
+    if not float(value).is_integer():
+        value = float(f"{value:.12g}")  # This hides floating-point noise.
+    return number_format(int(value) if float(value).is_integer() else value, force_grouping=True)
 
 
 def capped_count(value: int | None) -> str:
     """Format a result of ``count_history()``, such as ``100,000+``."""
     if value is None or value <= MAX_HISTORY_COUNT:
         return number(value)
-    return f"{MAX_HISTORY_COUNT:,}+"
+    return f"{number(MAX_HISTORY_COUNT)}+"
 
 
 def state_label(state: str) -> str:
@@ -143,7 +144,9 @@ def progress_bar(done: float, total: float | None) -> str:
 
 def duration(seconds: float | None) -> str:
     """Format seconds, such as ``3 min``."""
-    return EMPTY if seconds is None else durations.duration(seconds)
+    if seconds is None:
+        return EMPTY
+    return durations.duration(seconds).replace(".", get_format("DECIMAL_SEPARATOR"))
 
 
 def time_left(estimate: Estimate | None) -> str:

@@ -125,7 +125,7 @@ def _stack(series: Sequence[Series]) -> list[str]:
 
 def _with_tooltip(column: str, index: int, time: str, series: Sequence[Series]) -> str:
     values = [(item.label, item.values[index]) for item in series]
-    text = ", ".join(f"{label} {value:,}" for label, value in values if value)
+    text = ", ".join(f"{label} {number(value)}" for label, value in values if value)
     if not text:
         known = any(value is not None for _, value in values)
         text = gettext("No jobs") if known else gettext("No data")

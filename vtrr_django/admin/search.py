@@ -25,6 +25,7 @@ from vtrr_django.admin.history_queries import (
     history_database,
     queue_names,
 )
+from vtrr_django.admin.markup import local
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.execution.error_text import MAX_REASON
 from vtrr_django.models import FailedJob
@@ -217,8 +218,8 @@ class Selection:
             (gettext("error message contains"), self.message),
             (gettext("tenant"), None if key is None else TenantNames([key]).label(key)),
             (gettext("parent job"), self.parent),
-            (gettext("failed since"), self.since and f"{self.since:%Y-%m-%d %H:%M}"),
-            (gettext("failed before"), self.until and f"{self.until:%Y-%m-%d %H:%M}"),
+            (gettext("failed since"), self.since and f"{local(self.since):%Y-%m-%d %H:%M}"),
+            (gettext("failed before"), self.until and f"{local(self.until):%Y-%m-%d %H:%M}"),
             (search, self.term or None),
         ]
         return [f"{label}: {value or repr('')}" for label, value in filters if value is not None]

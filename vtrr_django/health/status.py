@@ -8,6 +8,7 @@ from typing import Final
 
 from django.utils.translation import gettext, ngettext
 
+from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.statistics.durations import duration
@@ -161,7 +162,7 @@ def queue_notes(probe: Probe) -> list[str]:
             "This queue has reached its LIMIT of %(limit)s. The next job will start when a running "
             "job finishes."
         )
-        notes.append(note % {"limit": f"{limit:,}"})
+        notes.append(note % {"limit": format_count(limit)})
     if is_recent(activity.unknown_task_at, activity.now):
         notes.append(
             gettext(
@@ -195,7 +196,7 @@ def _no_worker_notes(
         )
     else:
         return []
-    note = need % {"count": f"{count:,}"}
+    note = need % {"count": format_count(count)}
     if activity.worker_seen_at is None:
         seen = gettext("No worker was seen in the last day.")
     else:

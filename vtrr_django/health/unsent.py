@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from django.utils.translation import gettext
 
+from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Finding, finding
@@ -26,4 +27,8 @@ def unsent_warning(probe: Probe) -> str:
     return gettext(
         "Unsent jobs of queue %(queue)s: %(jobs)s. The oldest was saved in the database %(age)s "
         'ago. Workers and "manage.py vtrr_reclaim" send them once Redis is up and has room.'
-    ) % {"queue": probe.queue.name, "jobs": f"{overdue.jobs:,}", "age": duration(overdue.seconds)}
+    ) % {
+        "queue": probe.queue.name,
+        "jobs": format_count(overdue.jobs),
+        "age": duration(overdue.seconds),
+    }

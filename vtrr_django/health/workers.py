@@ -8,6 +8,7 @@ from typing import Final
 
 from django.utils.translation import gettext
 
+from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.health.probe import Probe, ProbeSession
@@ -161,7 +162,7 @@ def _stalled(
     longest = max(wait for _, wait in ready)
     names = ", ".join(sorted(worker.worker_id for worker in idle)[:_MAX_NAMES])
     if len(idle) > _MAX_NAMES:
-        names += f" and {len(idle) - _MAX_NAMES:,} more"
+        names += f" and {format_count(len(idle) - _MAX_NAMES)} more"
     since = min(idle_seconds(worker, totals.now) for worker in idle)
     # The admin's queue page shows this finding, so it is translated.
     problem = gettext(

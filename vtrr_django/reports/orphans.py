@@ -13,6 +13,7 @@ from django.utils.translation import gettext, ngettext
 
 from vtrr_django.conf import get_settings
 from vtrr_django.db.store import Store
+from vtrr_django.domain.formats import format_count, format_time
 from vtrr_django.domain.job import OrphanedJobs
 from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
 from vtrr_django.engines.base import Engine
@@ -126,7 +127,7 @@ def _counts(orphaned: OrphanedJobs | Inventory) -> str:
         (orphaned.scheduled, gettext("%(count)s scheduled")),
         (orphaned.leased, gettext("%(count)s running")),
     )
-    return ", ".join(text % {"count": f"{count:,}"} for count, text in counts if count)
+    return ", ".join(text % {"count": format_count(count)} for count, text in counts if count)
 
 
 def _warning(orphaned: OrphanedJobs) -> str:
@@ -155,7 +156,7 @@ def describe(left: LeftBehind) -> str:
         if inventory.jobs:
             sentences.append(gettext("Queue %(queue)s has orphaned jobs in %(place)s: %(jobs)s."))
     else:
-        values["time"] = f"{left.seen_at:%Y-%m-%d %H:%M} UTC"
+        values["time"] = format_time(left.seen_at, "%Y-%m-%d %H:%M")
         sentences.append(gettext("Queue %(queue)s may have orphaned jobs in %(place)s."))
         if inventory.jobs:
             sentences.append(gettext("The last count there, at %(time)s, found %(jobs)s."))

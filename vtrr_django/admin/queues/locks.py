@@ -39,7 +39,7 @@ def lock_fields(
         return []
     is_visible = see_payloads and _is_unredacted(job)
     name = markup.long_name(lock.name) if is_visible else gettext("Hidden, like the arguments")
-    limit = gettext("1, in order") if lock.ordered else f"{lock.limit:,}"
+    limit = gettext("1, in order") if lock.ordered else markup.number(lock.limit)
     fields = [(gettext("Lock"), name), (gettext("Lock limit"), limit)]
     if isinstance(job, JobInfo):
         with suppress(*OUTAGE_ERRORS):  # The page reports the outage.

@@ -13,6 +13,7 @@ from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern, path
 
+from vtrr_django.admin import markup
 from vtrr_django.admin.links import Links, admin_url
 from vtrr_django.admin.permissions import ReadOnlyMixin
 from vtrr_django.admin.queues.actions import ActionView
@@ -35,6 +36,7 @@ from vtrr_django.admin.queues.tenant_detail import TenantDetailView
 from vtrr_django.admin.queues.tenant_overview import TenantOverviewView
 from vtrr_django.admin.rendering import render
 from vtrr_django.connections import outside_transactions
+from vtrr_django.domain.formats import Formats, use_formats
 from vtrr_django.models import QueueState
 
 if TYPE_CHECKING:
@@ -60,6 +62,7 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
     def get_urls(self) -> list[URLPattern]:
         def url(route: str, view: Any, name: str) -> URLPattern:
             view = view.as_view(model_admin=self) if hasattr(view, "as_view") else view
+            view = use_formats(Formats(markup.number, markup.local))(view)
             # With ATOMIC_REQUESTS, an outage would break the page that should report it.
             wrapped: Callable[..., HttpResponse] = outside_transactions(
                 self.admin_site.admin_view(view)

@@ -19,6 +19,7 @@ from django.utils.translation import gettext
 
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
+from vtrr_django.domain.formats import format_count, format_time
 from vtrr_django.domain.job.stores import Census, Inventory
 from vtrr_django.engines.base import Engine
 from vtrr_django.models import StoreSighting
@@ -45,8 +46,8 @@ class Loss:
         ) % {
             "store": self.store,
             "queue": self.queue,
-            "time": f"{self.counted_at:%Y-%m-%d %H:%M:%S} UTC",
-            "jobs": f"{self.jobs:,}",
+            "time": format_time(self.counted_at, "%Y-%m-%d %H:%M:%S"),
+            "jobs": format_count(self.jobs),
         }
 
 

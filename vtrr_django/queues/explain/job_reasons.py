@@ -8,6 +8,7 @@ from typing import Final
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.core.unique.starting import jobs_to_wait_for
+from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.explanation import Reason, RelatedJob
 from vtrr_django.domain.job.locks import Stage, stored_lock
@@ -70,7 +71,7 @@ def _lock(snapshot: Snapshot, job: JobInfo) -> Reason | None:
     if own is not None and own.stage == Stage.WAITING:
         place = locks.waiting.place(own)
         sentence = gettext("This job is number %(place)s among those that are waiting for it.")
-        message += " " + sentence % {"place": f"{place:,}"}
+        message += " " + sentence % {"place": format_count(place)}
     hint = _removed_queue(snapshot, {one.queue for one in others} - {job.queue})
     hint = hint or locks.other_store_hint(holders)
     jobs = tuple(others[:MAX_HOLDERS])
@@ -163,7 +164,7 @@ def turn(snapshot: Snapshot, job: JobInfo) -> Iterator[Reason]:
             count,
         )
     if count:
-        values = {"count": count, "total": f"{snapshot.tenant(job.partition_key).ready:,}"}
+        values = {"count": count, "total": format_count(snapshot.tenant(job.partition_key).ready)}
         yield Reason(code="jobs_ahead", message=message % values, blocking=False, place=place)
 
 

@@ -9,6 +9,7 @@ from functools import partial
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.core.base import BaseQueue
+from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.explanation import Reason
 from vtrr_django.limits.plans import read_plans
@@ -79,7 +80,7 @@ def slot_limits(snapshot: Snapshot, tenant: PartitionStats) -> Iterator[Reason]:
         yield Reason(
             code="queue_limit",
             message=gettext("The queue has reached its limit of running jobs."),
-            hint=gettext("Its LIMIT is %(limit)s.") % {"limit": f"{config.limit:,}"},
+            hint=gettext("Its LIMIT is %(limit)s.") % {"limit": format_count(config.limit)},
         )
     is_at_limit = tenant.limit is not None and tenant.leased >= tenant.limit
     if is_at_limit and tenant.limit != config.partition_cap:  # That cap comes from RESERVE.
@@ -88,7 +89,8 @@ def slot_limits(snapshot: Snapshot, tenant: PartitionStats) -> Iterator[Reason]:
             "This tenant has reached its limit of %(limit)s running jobs.",
             tenant.limit or 0,
         )
-        yield Reason(code="concurrency_limit", message=message % {"limit": f"{tenant.limit:,}"})
+        limit = format_count(tenant.limit or 0)
+        yield Reason(code="concurrency_limit", message=message % {"limit": limit})
     elif is_at_limit or (
         config.reserve and tenant.leased and 0 < snapshot.free_slots <= config.reserve
     ):
@@ -153,5 +155,5 @@ def busy(snapshot: Snapshot) -> Reason:
         code="next",
         message=gettext("This is the tenant's next job. It is waiting for a free worker."),
         blocking=False,
-        hint=hint % {"count": f"{snapshot.depth.leased:,}"},
+        hint=hint % {"count": format_count(snapshot.depth.leased)},
     )

@@ -10,12 +10,12 @@
   const page = document.getElementById("vtrr-page");
   const control = document.getElementById("vtrr-refresh");
   const [status, checkbox] = control.querySelectorAll("span, input");
-  let updatedAt = new Date();
+  let updatedAt = control.dataset.time; // It is in the same time zone as the rest of the page.
   let triedAt = Date.now();
   let touchedAt = 0;
 
   const report = (text) => {
-    status.textContent = text.replace("{time}", updatedAt.toTimeString().slice(0, 8));
+    status.textContent = text.replace("{time}", updatedAt);
   };
 
   // A row that moves under the pointer or the focus could make the user pause the wrong tenant.
@@ -40,11 +40,12 @@
     // The redirect to the login page is a failure too.
     const response = await fetch(location.href, { redirect: "manual", signal: AbortSignal.timeout(TIMEOUT) });
     if (!response.ok) throw new Error(`HTTP status ${response.status}`);
-    const fresh = new DOMParser().parseFromString(await response.text(), "text/html").getElementById(page.id);
+    const parsed = new DOMParser().parseFromString(await response.text(), "text/html");
+    const fresh = parsed.getElementById(page.id);
     if (!fresh) throw new Error("The response is a different page.");
     if (!isWanted()) return;
     replaceContent(fresh);
-    updatedAt = new Date();
+    updatedAt = parsed.getElementById(control.id).dataset.time;
     report(control.dataset.updated);
     status.className = "vtrr-quiet";
   };
