@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import pytest
+from django.contrib.admin.models import LogEntry
 
 from tests.admin.helpers import (
     BULK_ACTIONS,
@@ -195,3 +196,12 @@ def test_buttons_on_a_failed_jobs_page_select_only_that_job(alias, root):
     submit(root, parse(root.post(form["action"], form.fields | {"action": "requeue"})))
 
     assert (failed_ids(), live_ids()) == ({other.id}, {row.id})
+
+
+@pytest.mark.stores("sqlite")
+def test_a_long_description_is_logged_with_an_ellipsis(queue, root):
+    task = "x" * 250
+    add_failed("default", queue.name, 2, task_name=task)
+    run(root, "discard", f"?task={task}")
+    title = LogEntry.objects.get(content_type__model="failedjob").object_repr
+    assert (len(title), title[-2:]) == (200, "x…")

@@ -292,7 +292,7 @@ def test_queue_filter_selects_the_database(settings, root):
     assert "uploads" in page.one(".vtrr-listed").text
     page = get_page(root, FAILED + page.links["uploads"])
     assert job_ids(page) == [remote.id]
-    assert remote.id in get_page(root, page.links[remote.id]).text
+    assert remote.id in get_page(root, page.one("#result_list tbody a")["href"]).text
 
 
 @pytest.mark.extended

@@ -123,7 +123,7 @@ def test_site_with_only_failed_jobs(alias, root):
     [row] = add_failed(alias, "one", parent_id=parent.id)
     base = on(minimal, FAILED)
 
-    page = get_page(root, get_page(root, base).links[row.id])
+    page = get_page(root, get_page(root, base).one("#result_list tbody a")["href"])
     assert parent.id in page.text
     assert '"/admin/' not in page.html
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.admin.helpers import COMPLETED, FAILED, QUEUES, all_urls, fill, queue_url
 from tests.browser.accessibility import PHONE, is_too_wide
-from tests.browser.data import put
+from tests.browser.data import complete, fail, payload, put
 from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.models import PartitionSample, WorkerSighting
 
@@ -49,6 +49,40 @@ const style = getComputedStyle(document.querySelector(".breadcrumbs"));
 const link = getComputedStyle(document.querySelector(".breadcrumbs a"));
 return [style.backgroundColor, style.color, link.color];
 """
+
+
+_CUT_WITHOUT_ELLIPSIS = """
+return [...document.querySelectorAll("#result_list tbody *")].filter((one) => {
+  const style = getComputedStyle(one);
+  return one.scrollHeight > one.clientHeight + 1 && style.webkitLineClamp === "none"
+    || one.scrollWidth > one.clientWidth + 1 && style.textOverflow !== "ellipsis";
+}).map((one) => one.outerHTML);
+"""
+
+
+@pytest.mark.parametrize("url", [FAILED, COMPLETED])
+def test_a_finished_job_takes_three_lines(boss, queue, url):
+    fields = {
+        "task_name": "documents.tasks.generate_thumbnails_for_upload",
+        "payload": payload(*["incoming/2026/report.pdf"] * 9),
+    }
+    error = ConnectionRefusedError("Max retries exceeded for crm.example.com. " * 9)
+    keys = ["42", str(UUID(int=2**127 + 1)), "W" * 255]
+    complete(queue, *keys, **fields)
+    fail(queue, *keys, reason=error, **fields)
+    boss.resize(1440)
+    boss.open(url)
+    boss.ask("localStorage.setItem('django.admin.navSidebarIsOpen', 'true')")
+    boss.open(url)
+
+    three_lines = 3 * 16 + 17  # With the padding and the border.
+    heights = [box["height"] for box in boss.ask(_BOXES, "#result_list tbody tr")]
+    assert len(heights) == 3
+    assert max(heights) <= three_lines
+    assert boss.ask(_CUT_WITHOUT_ELLIPSIS) == []
+    task, *_, job = boss.ask(_BOXES, "#result_list tbody tr:first-child [class*=field-]")
+    assert task["width"] > 2 * job["width"]
+    assert boss.texts("#result_list tbody a .vtrr-clip") == [fields["task_name"]] * 3
 
 
 def test_long_keys_and_names_fit(boss, queue):

@@ -20,10 +20,12 @@ MAX_LENGTH: Final = 120
 
 def task_cell(task_name: str, payload: str | None) -> str:
     """Return a task's name above its arguments. Pass no payload without ``see_payloads``."""
-    task = markup.long_name(task_name)
+    task = markup.clippable_name(task_name)
     if payload is None or not (text := _short_arguments(task_name, payload)):
         return task
-    return format_html('<div>{}<bdi dir="ltr" class="vtrr-reason">{}</bdi></div>', task, text)
+    return format_html(
+        '<div>{0}<bdi dir="ltr" class="vtrr-reason" title="{1}">{1}</bdi></div>', task, text
+    )
 
 
 def _short_arguments(task_name: str, payload: str) -> str:
@@ -34,7 +36,7 @@ def _short_arguments(task_name: str, payload: str) -> str:
     args, kwargs = arguments
     parts = chain(map(_short, args), (f"{name}={_short(value)}" for name, value in kwargs.items()))
     text = ", ".join(islice(parts, MAX_LENGTH))
-    return markup.escape_invisible(text[:MAX_LENGTH]) + ("…" if len(text) > MAX_LENGTH else "")
+    return markup.escape_invisible(markup.shorten(text, MAX_LENGTH))
 
 
 def _short(value: object) -> str:

@@ -111,6 +111,11 @@ def listing(items: Sequence[str], total: int) -> str:
     }
 
 
+def shorten(text: str, max_length: int) -> str:
+    """Truncate a long text, and add an ellipsis."""
+    return f"{text[:max_length]}…" if len(text) > max_length else text
+
+
 def truncate(text: str, max_length: int) -> str:
     """Truncate a long text, and add how many characters were left out."""
     more = len(text) - max_length
@@ -280,6 +285,16 @@ def long_name(text: str | None) -> SafeString:
     return SafeString(tag + end + _PARTS.sub("<wbr>", rest))
 
 
+def clippable(html: str, text: str) -> SafeString:
+    """Wrap HTML that a list may cut with an ellipsis, and add the whole text as a tooltip."""
+    return format_html('<span class="vtrr-clip" title="{}">{}</span>', escape_invisible(text), html)
+
+
+def clippable_name(text: str | None) -> SafeString:
+    """Like ``long_name()``, for a list that may cut the name."""
+    return clippable(long_name(text), text or "")
+
+
 def plain_name(text: str) -> str:
     """Return the plain-text equivalent of ``name()``."""
     return f"\u2068{escape_invisible(truncate_middle(text or NO_KEY))}\u2069"
@@ -288,10 +303,10 @@ def plain_name(text: str) -> str:
 def error(error_class: str, reason: str, *, is_latest: bool = False) -> SafeString:
     """Return an error's class above the start of its message, which may be a group's latest."""
     label = format_html('<div class="vtrr-quiet">{}</div>', gettext("Latest message:"))
-    shown = f"{reason[:REASON_LENGTH]}…" if len(reason) > REASON_LENGTH else reason
+    shown = shorten(reason, REASON_LENGTH)
     return format_html(
-        '<div>{}{}<bdi dir="auto" class="vtrr-reason">{}</bdi></div>',
-        long_name(error_class),
-        label if is_latest and reason else "",
-        shown.removeprefix(f"{error_class.rpartition('.')[2]}: "),
+        '<div>{name}{label}<bdi dir="auto" class="vtrr-reason" title="{text}">{text}</bdi></div>',
+        name=clippable_name(error_class),
+        label=label if is_latest and reason else "",
+        text=shown.removeprefix(f"{error_class.rpartition('.')[2]}: "),
     )

@@ -11,7 +11,7 @@ from django.utils.translation import gettext_lazy, ngettext
 
 from vtrr_django.admin.bulk.actions import ACTIONS, skipped_message
 from vtrr_django.admin.links import job_key
-from vtrr_django.admin.markup import number
+from vtrr_django.admin.markup import number, shorten
 from vtrr_django.admin.rendering import translate_db_errors
 from vtrr_django.admin.search import Selection
 from vtrr_django.models import BulkAction, FailedJob, QueueState
@@ -38,7 +38,7 @@ def create(run: BulkAction) -> None:
     entry = _entries().create(
         user_id=run.user,
         content_type=types.get_for_model(FailedJob),
-        object_repr=str(job or run.description)[:200],
+        object_repr=shorten(str(job or run.description), 199),  # The column holds 200.
         action_flag=ACTIONS[run.action].log_flag,
         change_message=_message(run),
     )

@@ -15,6 +15,7 @@ from django.contrib.admin.views.main import ERROR_FLAG, IGNORED_PARAMS, PAGE_VAR
 from django.core.exceptions import BadRequest, PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import URLPattern, path
+from django.utils.html import format_html
 from django.utils.module_loading import import_string
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy
@@ -76,11 +77,11 @@ class HistoryAdmin(ReadOnlyMixin, _ModelAdmin):
 
     @admin.display(description=gettext_lazy("Job"))
     def job(self, row: Any) -> str:
-        return str(row.id)
+        return markup.clippable(format_html('<bdi dir="ltr">{}</bdi>', row.id), row.id)
 
     @admin.display(description=gettext_lazy("Queue"))
     def queue_name(self, row: Any) -> str:
-        return markup.name(row.queue)
+        return markup.clippable(markup.name(row.queue), row.queue)
 
     @admin.display(description=gettext_lazy("Task"))
     def task(self, row: Any) -> str:
@@ -89,7 +90,7 @@ class HistoryAdmin(ReadOnlyMixin, _ModelAdmin):
     @admin.display(description=gettext_lazy("Tenant"))
     def partition(self, row: Any) -> str:
         names: TenantNames = getattr(row, "tenant_names", TenantNames())
-        return names.html(row.partition_key)
+        return markup.clippable(names.html(row.partition_key), names.label(row.partition_key))
 
     def changelist_view(
         self, request: HttpRequest, extra_context: dict[str, Any] | None = None
@@ -152,7 +153,7 @@ class CompletedJobAdmin(HistoryAdmin):
     """List and search completed jobs."""
 
     date_hierarchy = "completed_at"
-    list_display = ("job", "completed", "queue_name", "task", "partition", "worker", "ran")
+    list_display = ("task", "partition", "queue_name", "completed", "ran", "worker", "job")
     list_filter = (
         filters.QueueFilter,
         filters.TaskFilter,
@@ -163,7 +164,7 @@ class CompletedJobAdmin(HistoryAdmin):
 
     @admin.display(description=gettext_lazy("Worker"))
     def worker(self, row: CompletedJob) -> str:
-        return markup.long_name(row.worker_id)
+        return markup.clippable_name(row.worker_id)
 
     @admin.display(description=gettext_lazy("Run time"))
     def ran(self, row: CompletedJob) -> str:
@@ -182,7 +183,7 @@ class FailedJobAdmin(HistoryAdmin):
         "Search by exact job ID, msg_id or tenant key, or by part of a task name or error."
     )
     date_hierarchy = "failed_at"
-    list_display = ("job", "failed", "queue_name", "task", "partition", "error_class_name")
+    list_display = ("task", "error_class_name", "partition", "queue_name", "failed", "job")
     list_filter = (
         filters.QueueFilter,
         filters.TaskFilter,
@@ -202,7 +203,7 @@ class FailedJobAdmin(HistoryAdmin):
 
     @admin.display(description=gettext_lazy("Error class"))
     def error_class_name(self, row: FailedJob) -> str:
-        return markup.long_name(row.error_class)
+        return markup.clippable_name(row.error_class)
 
     @admin.display(description=gettext_lazy("Error"))
     def error(self, row: Any) -> SafeString:
