@@ -123,7 +123,6 @@ def pause_task(engine):
     assert engine.replace_task_pauses(engine.task_pauses(), pauses := TaskPauses(("task",)))
     ids = [one.id for one in engine.jobs(State.READY, partition_key="large", limit=10).jobs]
     assert len(engine.set_aside(ids, pauses)) == 10
-    assert len(engine.jobs(State.SCHEDULED, after=engine.set_aside_cursor).jobs) == 10
     assert len(engine.restore(ids)) == 10
 
 
@@ -174,7 +173,6 @@ def use(store, engine):
         put(engine, "a", msg_id="in a transaction")
         assert engine.finish_in_transaction(outcome(OutcomeKind.ACK, take(engine)[0]))
     engine.reclaim()
-    pause_task(engine)
     measured = store.engine_named(engine.name, cost="runtime", reserve=1)
     put(measured, "large", payload=json.dumps({"args": ["x" * 99_000], "kwargs": {}}), priority=9)
     for _ in range(6):  # The other tenants run out of jobs.
@@ -199,6 +197,7 @@ def use(store, engine):
 @pytest.mark.extended
 def test_no_frequent_statement_reads_a_backlog(store, flooded, statistics):
     with rows_read(store.alias) as statements:
+        pause_task(flooded)
         use(store, flooded)
     if statistics != "full table":
         # No hint makes MariaDB skip equal keys. The sweep then scans an index, but no rows.

@@ -71,7 +71,7 @@ class Plan:
         if self.column == "make_fair()":
             make_fair(app, queues={name: name for name in map(self.queue_name, KINDS)})
             for kind, name in zip(KINDS, map(self.queue_name, KINDS), strict=True):
-                app.task(name=name, bind=True, shared=False, **KINDS[kind])(act)
+                app.task(name=name, queue=name, bind=True, shared=False, **KINDS[kind])(act)
         return app
 
     def declare(self):

@@ -129,7 +129,10 @@ class Browser:
         A row comparison such as ``(a, b) > (x, y)`` would need only one query, but not every
         database uses an index for it.
         """
-        using = self.store.dialect.hint(listing.index)
+        dialect = self.store.dialect
+        # Workers read this page for a paused task. In a transaction, it would cost round trips.
+        is_frequent = listing is _PARTITION_READY and not (position or self.store.in_transaction)
+        using = dialect.using(listing.index) if is_frequent else dialect.hint(listing.index)
         for same, greater in _keyset_filters(list(listing.order), position):
             equal = {**fixed, **same}
             where = "".join(f" AND {column} = %s" for column in equal)

@@ -35,6 +35,8 @@ def find_task(queue: BaseQueue, task: object) -> str:
     Raises:
         ValidationError: The name is ambiguous, or the queue doesn't know it.
     """
+    if getattr(task, "queue_name", None) == queue.name:  # Django's tasks are not registered.
+        return check_task_name(getattr(task, "module_path", None), "task")
     given = getattr(task, "module_path", None) or getattr(task, "name", task)
     given = check_task_name(given.strip() if isinstance(given, str) else given, "task")
     known: set[str] = set()

@@ -22,7 +22,7 @@ def test_a_task_is_only_known_to_the_queue_that_it_is_routed_to(site):
 
 
 def test_a_task_that_stays_in_the_broker_is_refused(site):
-    site.app.task(name="batched", Strategy="celery_batches:strategy", shared=False)(lambda: None)
+    site.app.task(name="batched", Strategy="celery_batches:strategy", shared=False)(tasks.perform)
     for name in ("batched", "celery.chord_unlock"):
         with pytest.raises(ConfigurationError, match="leaves it in Celery's broker"):
             site.queue.pause_task(name)
