@@ -76,6 +76,13 @@ def load_callback(queue: BaseQueue, stored: str, batch: BatchStatus) -> tuple[Ba
     return other, NewJob(batch.id, str(batch.callback), payload, given_id=True, **fields)
 
 
+def without_payload(stored: str) -> str:
+    """Return a callback without its arguments, which a finished batch no longer needs."""
+    fields = json.loads(stored)
+    fields.pop("payload", None)
+    return json.dumps(fields)
+
+
 def callback_kwargs(stored: str) -> dict[str, Any]:
     """Return the keyword arguments of a callback that is a Django task, which are plain JSON."""
     return load_payload(json.loads(stored)["payload"])[1]

@@ -17,7 +17,7 @@ from functools import partial
 from django.db.models import QuerySet, Value
 from django.db.models.functions import Coalesce
 
-from vtrr_django.batches.callback import load_callback
+from vtrr_django.batches.callback import load_callback, without_payload
 from vtrr_django.batches.cancelling import CANCEL_PAGE_SIZE, cancel_members
 from vtrr_django.batches.reading import PAGE_SIZE, BatchReader
 from vtrr_django.core.base import BaseQueue, logger
@@ -183,8 +183,9 @@ class Batches(BatchReader):
         other, statuses = self.queue, self.statuses(batch)
         if not statuses or statuses[0].pending:
             return False
-        if found[0].callback_job is not None:
-            other, *jobs = load_callback(self.queue, found[0].callback_job, statuses[0])
+        if (callback := found[0].callback_job) is not None:
+            other, *jobs = load_callback(self.queue, callback, statuses[0])
+            callback = without_payload(callback)
         insertion = Insertion(other, jobs, exempt=Exempt.SETTINGS)
 
         def write(cursor: Cursor) -> bool:
@@ -193,7 +194,8 @@ class Batches(BatchReader):
             if self.statuses(batch) != statuses:  # A member was requeued.
                 self.queue.engine.changed_batches.add(batch_id)
                 return False
-            batch.update(finished_at=from_microseconds(cursor.now()), store=other.engine.store_id)
+            now = from_microseconds(cursor.now())
+            batch.update(finished_at=now, store=other.engine.store_id, callback_job=callback)
             # On Redis, the job exists if an earlier attempt failed to commit.
             with suppress(DuplicateJobError):
                 if jobs and other.engine.known(jobs) == [None]:
@@ -215,6 +217,17 @@ class Batches(BatchReader):
                 for _ in self.delete(batch_id):
                     if time.monotonic() > self._deadline:
                         return
+
+    def drop_callback_payloads(self, before: int) -> None:
+        """Remove the callbacks' arguments from batches that finished before a time in microseconds.
+
+        A batch only still has them if an older release finished it, or if its process then died.
+        """
+        batches = self.own.filter(finished_at__lt=before, callback_job__contains='"payload":')
+        for batch_id in self.read(batches.values_list("id", flat=True)):
+            batch = self.batches.filter(id=batch_id)
+            for stored in self.read(batch.values_list("callback_job", flat=True)):
+                self.store.with_retries(partial(batch.update, callback_job=without_payload(stored)))
 
     def erase(self, key: str) -> Iterator[dict[str, int]]:
         """Delete a tenant's batches without calling back, and yield after each step."""

@@ -84,6 +84,8 @@ def _result(
     """Hide an expired result, unless the batch ``keeps`` results despite that ``RESULT_TTL``."""
     values = {field.name: getattr(job, field.name) for field in fields(job)}
     is_old = is_expired(job.finished_at or batch.created_at, now, queue.config.result_ttl)
+    if job.finished_at is None and is_expired(batch.created_at, now, queue.config.history_ttl):
+        is_old = True  # HISTORY_TTL also deletes the results that a batch keeps.
     if is_old and not (job.has_result and keeps(queue.config.result_ttl)):
         task = queue.resolve(job.task_name)
         values["result_expired"] = job.has_result or task is None or task.store_result

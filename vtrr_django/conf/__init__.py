@@ -15,7 +15,7 @@ from vtrr_django.conf.errors import Errors, did_you_mean
 from vtrr_django.conf.parsers import Parser
 from vtrr_django.conf.task_backends import declared_queues, fair_backends
 from vtrr_django.domain.context.propagation import Propagator, check_propagators
-from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.config import MIN_RETENTION_SECONDS, QueueConfig
 from vtrr_django.domain.values import MAX_INT32, check_queue_name
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
 
@@ -171,6 +171,7 @@ COMMON: Mapping[str, Parser] = {
     "MAX_RESULT_BYTES": parsers.integer(100),
     "RESULT_TTL": parsers.seconds(1, optional=True),
     "BATCH_TTL": parsers.seconds(1, optional=True),
+    "HISTORY_TTL": parsers.seconds(MIN_RETENTION_SECONDS, optional=True),
 }
 """Keys that apply to all queues, and that a queue can override."""
 

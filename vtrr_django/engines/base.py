@@ -160,6 +160,8 @@ class Engine(ABC):
             self._unsupported("PARTITION_RATE or a PARTITION_LIMIT for each tenant")
         if not self.limits_queue and config.limit is not None:
             self._unsupported("LIMIT")
+        if not self.has_batches and config.history_ttl is not None:  # Its history is not in SQL.
+            self._unsupported("HISTORY_TTL")
 
     def _unsupported(self, feature: str) -> NoReturn:
         raise ConfigurationError(f"The ENGINE of queue {self.name!r} doesn't support {feature}.")

@@ -20,6 +20,7 @@ from vtrr_django.domain.job.explanation import Explanation
 from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration, Key, check_queue_name
+from vtrr_django.exceptions import count_progress
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.queues.controls import ControlledQueue
 from vtrr_django.queues.explain import explain
@@ -261,11 +262,15 @@ class Queue(ControlledQueue, FinishMixin):
 
     def prune(self) -> dict[str, int]:
         """Trim history to the retention settings; return ``{"completed": n, "failed": m}``."""
-        pruned = self.engine.prune()
-        self.source.running_jobs().prune()
-        self.source.steps().prune()
-        self._batches().prune()
-        return pruned
+        from vtrr_django.queues.history_ttl import expire_history
+
+        pruned = expire_history(self)
+        with count_progress(pruned.total):
+            pruned.update(self.engine.prune())
+            self.source.running_jobs().prune()
+            self.source.steps().prune()
+            self._batches().prune()
+        return dict(pruned)
 
     def measure(self, worker_id: Key = "", *, beat: bool = False) -> None:
         """Save this process's statistics, and sample the queue's size once a minute.

@@ -108,7 +108,7 @@ class BatchResult(JobStatus):
     """A completed member of a batch. If its job was pruned, only ``id`` and ``queue`` are known.
 
     Attributes:
-        result_expired: Its result is gone because of ``RESULT_TTL``, or may be if its task is
+        result_expired: Its result is gone because of its age, or may be if its task is
             unknown. It is False for a task that stores no result.
     """
 

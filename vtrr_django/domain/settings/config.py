@@ -15,6 +15,10 @@ Shares = Mapping[str, float] | Callable[[str], float | None]
 
 DEFAULT_MAX_PAYLOAD_BYTES = 1024 * 1024
 
+MIN_RETENTION_SECONDS = 120
+"""Finished jobs are kept at least this long, so that an enqueue repeated after a lost reply is
+recognized. The HTTP client retries for 30 seconds."""
+
 PARTITION_RETENTION_SECONDS = 7 * 86_400
 """How long ``PARTITION_RETENTION`` spares a finished job."""
 
@@ -81,6 +85,7 @@ class QueueConfig:
     max_payload_bytes: int = DEFAULT_MAX_PAYLOAD_BYTES
     result_ttl: float | None = 86_400.0
     batch_ttl: float | None = 7 * 86_400.0
+    history_ttl: float | None = None
     max_result_bytes: int = DEFAULT_MAX_PAYLOAD_BYTES
     time_limit: float | None = None
     soft_time_limit: float | None = None

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field, fields, replace
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from django.db import transaction
 
@@ -21,7 +21,7 @@ from vtrr_django.domain.job.locks import held_briefly
 from vtrr_django.domain.job.merging import revived
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import is_unique
-from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.settings.config import MIN_RETENTION_SECONDS, QueueConfig
 from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.engines.shared.members import Members
@@ -51,10 +51,6 @@ _MAX_RECOUNTED, _COUNT_SECONDS = 100_000, 60.0
 """With ``PARTITION_RETENTION``, a larger count of completed jobs is cached for this long."""
 
 _OMITTED_PAYLOAD = '{"omitted":"The database could not store the arguments."}'
-
-MIN_RETENTION_SECONDS: Final = 120
-"""Finished jobs are kept at least this long, so that an enqueue repeated after a lost reply is
-recognized. The HTTP client retries for 30 seconds."""
 
 
 class Failure(NamedTuple):

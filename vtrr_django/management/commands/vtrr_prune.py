@@ -17,6 +17,7 @@ class Command(QueueCommand):
     help = (
         "Deletes the oldest completed and failed jobs that exceed COMPLETED_RETENTION and "
         "FAILED_RETENTION, except those that PARTITION_RETENTION keeps for each tenant. "
+        "Also deletes all those that are older than HISTORY_TTL, if that is set. "
         "Workers do this every minute. Jobs that finished in the last two "
         "minutes are kept, except completed jobs if COMPLETED_RETENTION is 0. If one queue is "
         "unavailable, the others are still pruned and the exit status is 1."
