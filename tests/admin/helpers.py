@@ -22,6 +22,7 @@ FAILED = "/admin/vtrr_django/failedjob/"
 COMPLETED = "/admin/vtrr_django/completedjob/"
 RUN = f"{FAILED}run/"
 
+TASK = "shop.tasks.upload"
 NOW = datetime(2026, 11, 30, 12, tzinfo=UTC)
 JSON = {"accept": "application/json"}
 BULK_ACTIONS = ("requeue", "copy", "discard")
@@ -32,6 +33,8 @@ PERMISSIONS = VIEW_PERMISSIONS | {"see_payloads", "steer_queues", "requeue_jobs"
 QUEUE_ACTIONS = {
     "pause": "steer_queues",
     "resume": "steer_queues",
+    "pause_task": "steer_queues",
+    "resume_task": "steer_queues",
     "reclaim": "steer_queues",
     "share": "steer_queues",
     "limit": "steer_queues",
@@ -43,6 +46,7 @@ QUEUE_ACTIONS = {
     "run_now": "steer_queues",
     "cancel_batch": "purge_queues",
     "purge": "purge_queues",
+    "purge_task": "purge_queues",
 }
 
 # The internal names that the limits fixture overrides.
@@ -66,6 +70,9 @@ LIMITS = {
     "requeue_clock": "vtrr_django.admin.queues.actions.monotonic",
     "grouped": "vtrr_django.admin.queues.tasks.MAX_GROUPED",
     "groups": "vtrr_django.admin.queues.tasks.MAX_GROUPS",
+    "task_count_seconds": "vtrr_django.admin.queues.task_purge.COUNT_SECONDS",
+    "task_purge_seconds": "vtrr_django.admin.queues.task_purge.PURGE_SECONDS",
+    "task_resume_seconds": "vtrr_django.admin.queues.actions.RESUME_SECONDS",
     "search_page": "vtrr_django.reports.job_search.PAGE_SIZE",
     "search_pages": "vtrr_django.reports.job_search.MAX_PAGES",
     "search_characters": "vtrr_django.reports.job_search.MAX_CHARACTERS",
@@ -108,7 +115,9 @@ def lookup_url(text):
     return reverse("admin:vtrr_django_queuestate_lookup", query={"q": text})
 
 
-def action_url(queue, action):
+def action_url(queue, action, task=TASK):
+    if action == "purge_task":
+        return queue_url(queue, action, task=task)
     return queue_url(queue, "purge") if action == "purge" else queue_url(queue, "do", action)
 
 
@@ -266,7 +275,7 @@ def add(model, alias, queue, count=1, **fields):
     values = {
         "queue": queue,
         "partition_key": "acme",
-        "task_name": "shop.tasks.upload",
+        "task_name": TASK,
         "payload": '{"args": [], "kwargs": {}}',
         "created_at": NOW - timedelta(minutes=3),
         "ready_at": NOW - timedelta(minutes=2),

@@ -59,6 +59,7 @@ def test_untrusted_text_is_escaped_on_every_page(queue, root, small_chunks, text
     assert sum(text[:20] in chart for chart in page.texts("figure")) == 3
 
     parse(root.post(action_url(queue, "share"), {"partition": text, "share": text}, follow=True))
+    parse(root.post(action_url(queue, "pause_task"), {"task": text}, follow=True))
     get_page(root, start(root, "copy", query).url)
     start(root, "copy", rows=rows)
     parse(choose(root, "copy"))
@@ -70,6 +71,7 @@ def test_untrusted_text_is_escaped_on_every_page(queue, root, small_chunks, text
         queue_url(queue, q=text),
         queue_url(queue, "purge", key=text),
         queue_url(queue, "erase", key=text),
+        *(queue_url(queue, name, task=text) for name in ("pause_task", "purge_task")),
         queue_url(queue, "jobs", "ready", partition=text, after=text),
         queue_url(queue, "retries", partition=text, task=text),
         queue_url(queue, "run_retries", partition=text, task=text),

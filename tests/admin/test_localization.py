@@ -179,8 +179,12 @@ def test_pages_are_translated(queue, root, small_chunks, monkeypatch):
     pages += [parse(choose(root, "discard")), get_page(root, started.url)]
     pages.append(get_page(root, finish(root, started).url))
     WorkerSighting.objects.all().delete()
-    data = {"partition": "acme", "share": 2, "limit": 1, "seen": 99, "id": "x"}
-    pages += [parse(root.post(action_url(queue, one), data, follow=True)) for one in QUEUE_ACTIONS]
+    data = {"partition": "acme", "share": 2, "limit": 1, "seen": 99, "id": "x", "task": "T"}
+    pages += [
+        get_page(root, queue_url(queue, one, task="T")) for one in ("pause_task", "purge_task")
+    ]
+    for action in QUEUE_ACTIONS:
+        pages.append(parse(root.post(action_url(queue, action, "T"), data, follow=True)))
     pages.append(get_page(root, queue_url(queue, "history")))
 
     for page in pages:

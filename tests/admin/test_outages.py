@@ -114,6 +114,13 @@ def test_queue_pages_report_the_outage(offline, root, name, cause):
         assert not post_forms(page)
 
 
+def test_the_task_pages_report_the_outage(offline, root):
+    for name in ("tasks", "pause_task", "purge_task"):
+        page = get_page(root, queue_url(offline, name, task="x"))
+        assert "Redis" in alerts(page)[0]
+        assert not page.select("#vtrr-page form")
+
+
 def test_a_long_error_is_shown_in_full(queue, root, monkeypatch):
     error = StoreUnavailable(f"{'Long. ' * 100}The hint.")
     monkeypatch.setattr(type(queue.engine), "depths", Mock(side_effect=error))
@@ -126,7 +133,7 @@ def test_queue_actions_report_the_outage(offline, root):
     add_failed("default", offline.name, id="x")
     Batch.objects.create(id="x", queue=offline.name, created_at=0)
     BatchMember.objects.create(queue=offline.name, job_id="x", batch="x")
-    data = {"partition": "acme", "share": 1, "limit": 1, "id": "x"}
+    data = {"partition": "acme", "share": 1, "limit": 1, "id": "x", "task": "x"}
 
     for action in QUEUE_ACTIONS:
         assert "Redis" in error_message(root.post(action_url(offline, action), data)), action

@@ -15,6 +15,7 @@ from tests.admin.helpers import (
     QUEUE_ACTIONS,
     QUEUES,
     RUN,
+    TASK,
     VIEW_PERMISSIONS,
     action_url,
     add,
@@ -108,25 +109,29 @@ def test_even_superusers_cannot_add_change_or_delete_rows(alias, root):
 
 
 def test_every_queue_action_is_tested():
-    assert set(QUEUE_ACTIONS) == {*ACTION_PERMISSIONS, "purge", "run_now"}
+    assert set(QUEUE_ACTIONS) == {*ACTION_PERMISSIONS, "purge", "purge_task", "run_now"}
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("action", "permission"), QUEUE_ACTIONS.items())
 def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, action, permission):
     def state():
-        return queue.partitions(), failed_ids(), live_ids(), queue.depth().paused
+        paused = queue.depth().paused, queue.paused_tasks()
+        return queue.partitions(), failed_ids(), live_ids(), paused
 
     retries = add_retries(queue, "acme") if action == "run_now" else []
-    job_ids = fail_jobs(queue, 1) + put(queue.engine, "acme", "acme")
+    job_ids = fail_jobs(queue, 1) + put(queue.engine, "acme", "acme", task_name=TASK)
     queue.lease(1, "crashed")
     store.lapse(queue.name, "crashed")
     if action == "resume":
         queue.pause("acme")
+    if action == "resume_task":
+        queue.pause_task(TASK)
     if action == "cancel_batch":
         job_ids = Tasks(queue).batch("ok")[0]
     job_ids = retries or job_ids
     data = {"partition": "acme", "share": 5, "limit": 5, "rate": "5/s", "id": job_ids, "seen": 1}
+    data["task"] = TASK
     url, before = action_url(queue, action), state()
 
     for missing in (permission, "view_queuestate"):
@@ -134,7 +139,9 @@ def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, 
         assert client.post(url, data).status_code == client.get(url).status_code == 403
     client = staff(permission, "view_queuestate")
     for method in (client.get, client.put, client.delete):
-        assert method(url, query_params=data).status_code == (200 if action == "purge" else 302)
+        assert method(url.partition("?")[0], query_params=data).status_code == (
+            200 if "purge" in action else 302
+        )
     assert log_in(client.user, enforce_csrf_checks=True).post(url, data).status_code == 403
     assert (state(), logged()) == (before, [])
 

@@ -22,7 +22,8 @@ pytestmark = pytest.mark.stores("sqlite")
 
 
 def rows(page, section):
-    return [row.texts("th") + row.texts("td") for row in page.select(f"{section} tbody tr")]
+    cells = ".vtrr-n" if section == "#tasks" else "td"
+    return [row.texts("th") + row.texts(cells) for row in page.select(f"{section} tbody tr")]
 
 
 def test_tasks_are_listed_with_rates_and_run_times(queue, root):

@@ -191,5 +191,7 @@ def _is_gone(one: WebElement) -> bool:
         # In the midst of it the driver says this instead.
         if "does not belong to the document" in str(error.msg):
             return True
+        if "aborted by navigation" in str(error.msg):  # The next look gets an answer.
+            return False
         raise
     return False

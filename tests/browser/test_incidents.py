@@ -83,6 +83,37 @@ def test_two_kinds_of_failure_have_the_same_class(boss, wait, tmp_path):
     assert [queue.find(job_id).finished_at for job_id in bad] == failed_at
 
 
+def test_a_release_breaks_one_task(boss, wait, tmp_path):
+    call = {"args": [str(tmp_path / "up"), 400]}
+    wait(have_status("failed", *tasks.deliver.queue("acme", [call])))
+    wait(lambda: queue.figures.tasks())
+
+    boss.open(queue_url(queue))
+    boss.follow("[href$='/tasks/']")
+    boss.follow("[action$='pause_task/'] button")
+
+    tasks.deliver.queue("acme", [call] * 300)
+    wait(have_status("completed", *tasks.write.queue("acme", [{"args": [str(tmp_path / "done")]}])))
+    wait(lambda: queue.depth().scheduled == 300)
+
+    boss.open(queue_url(queue))
+    boss.follow(".vtrr-note a")
+    boss.follow("#paused .vtrr-danger")
+    boss.follow("#vtrr-page form button")
+
+    assert "Purged 300 waiting jobs" in boss.arrive_at(".messagelist")
+    assert (queue.depth().ready, queue.depth().scheduled) == (0, 0)
+
+
+def test_a_task_that_has_never_run_is_paused_by_its_name(boss, fresh):
+    boss.open(queue_url(queue))
+    boss.follow("[href$='/tasks/']")
+    boss.leave(lambda: boss.fill("#vtrr-task", "deliver\n"))
+    boss.follow("#vtrr-page form button")
+
+    assert queue.paused_tasks() == [tasks.deliver.name]
+
+
 @pytest.mark.parametrize("earlier", [0, pytest.param(100_000, marks=pytest.mark.slow)])
 def test_retries_wait_among_reminders_after_an_outage(boss, wait, tmp_path, earlier):
     call = {"args": [str(tmp_path / "up")], "kwargs": {"retry_after": 6 * 3600}}

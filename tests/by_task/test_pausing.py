@@ -7,6 +7,7 @@ from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tests.health.conftest import findings
+from tests.races.waiting import until
 from vtrr_django import Queue, StoreUnavailable
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
@@ -106,7 +107,8 @@ def test_paused_jobs_use_no_rate_and_are_not_counted(make_shop, setting):
     shop.pause()
     ids = shop.invoices(range(3), weight=50)
     shop.thumbnails(["first", "second"])
-    assert shop.run() == ["first"]
+    # A refunded token can take a millisecond to become available.
+    assert until(shop.run, "a job that can use the rate") == ["first"]
     shop.queue.measure()
     counts = shop.queue.figures.totals().counts
     assert [counts[name] for name in ("leases", "snoozed", "retried")] == [1, 0, 0]

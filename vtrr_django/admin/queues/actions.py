@@ -26,8 +26,15 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.settings.rates import check_rate
-from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError, VTRRError, count_progress
+from vtrr_django.exceptions import (
+    OUTAGE_ERRORS,
+    ConfigurationError,
+    ValidationError,
+    VTRRError,
+    count_progress,
+)
 from vtrr_django.models import QueueState
+from vtrr_django.queues.by_task.names import find_task, is_paused
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.activity import count_history
 
@@ -36,6 +43,8 @@ T = TypeVar("T")
 ACTION_PERMISSIONS: Final = {
     "pause": STEER,
     "resume": STEER,
+    "pause_task": STEER,
+    "resume_task": STEER,
     "reclaim": STEER,
     "share": STEER,
     "limit": STEER,
@@ -48,6 +57,7 @@ ACTION_PERMISSIONS: Final = {
 }
 """The methods of ``ActionView`` that a URL can name, and their permissions."""
 
+RESUME_SECONDS: Final = 5.0
 REQUEUE_SECONDS: Final = 5.0
 REQUEUE_CHUNK: Final = 1000
 MAX_LOGGED_IDS: Final = 20
@@ -138,7 +148,7 @@ class ActionView(ButtonView):
     def post(self, request: HttpRequest, verb: str) -> HttpResponse:
         try:
             getattr(self, verb)()
-        except (*OUTAGE_ERRORS, ValidationError) as error:
+        except (*OUTAGE_ERRORS, ValidationError, ConfigurationError) as error:
             report_unchanged(request, error)
         return self.redirect_back()
 
@@ -167,6 +177,33 @@ class ActionView(ButtonView):
             return self.queue.engine.depth()
         [stats] = self.queue.partitions(self.key) or [PartitionStats(partition_key=self.key)]
         return stats
+
+    def pause_task(self) -> None:
+        name, was_paused = self._read_task()
+        shown = {"task": markup.escape_invisible(name)}
+        if was_paused:
+            self.notify(gettext("Task %(task)s is already paused.") % shown)
+            return
+        self.attempt(lambda: self.queue.pause_task(name))
+        detail = gettext("Its running jobs will finish, and no others will start.")
+        self.changed(gettext("Paused task %(task)s.") % shown, detail)
+
+    def resume_task(self) -> None:
+        name, was_paused = self._read_task()
+        shown = {"task": markup.escape_invisible(name)}
+        if not was_paused:
+            self.notify(gettext("Task %(task)s is not paused.") % shown)
+            return
+        self.attempt(lambda: self.queue.source.pauser.resume(name, RESUME_SECONDS))
+        detail = ""
+        if self.queue.engine.last_pauses.resume_id:
+            detail = gettext("Workers will make the rest of its jobs ready.")
+        self.changed(gettext("Resumed task %(task)s.") % shown, detail)
+
+    def _read_task(self) -> tuple[str, bool]:
+        """Return the full name of the form's task, and whether it is paused."""
+        name = find_task(self.queue, self.request.POST.get("task", ""))
+        return name, is_paused(self.queue, self.queue.engine.task_pauses(), name)
 
     def reclaim(self) -> None:
         n = self.attempt(self.queue.reclaim_and_dispatch)

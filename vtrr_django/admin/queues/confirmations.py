@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.html import format_html
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
@@ -10,8 +11,9 @@ from vtrr_django.admin.links import unquote_job_id
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.actions import count_failed
 from vtrr_django.admin.queues.base import QueueView
-from vtrr_django.exceptions import OUTAGE_ERRORS
+from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import QueueState
+from vtrr_django.queues.by_task.names import find_task
 from vtrr_django.tasks.discovery import load_tasks
 
 
@@ -62,6 +64,33 @@ class RunScheduleView(QueueView):
             "action": self.links.url(QueueState, "schedule", self.queue.name),
             "fields": {"schedule": schedule.name, "action": "run_now"},
             "back_url": self.links.queue(self.queue.name),
+        }
+        return self.render("confirm.html", context)
+
+
+class PauseTaskView(QueueView):
+    """Confirm the pause of a task whose name was typed, possibly without its module."""
+
+    def has_permission(self) -> bool:
+        return super().has_permission() and has_perm(self.request, STEER)
+
+    def get(self, request: HttpRequest) -> HttpResponse:
+        context: dict[str, object] = {
+            "title": gettext("Pause a task"),
+            "back_url": self.links.url(QueueState, "tasks", self.queue.name),
+        }
+        try:
+            name = find_task(self.queue, request.GET.get("task", ""))
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            return self.render(
+                "confirm.html", context | {"error": getattr(error, "problem", error)}
+            )
+        text = gettext("No jobs of {task} will start for any tenant until you resume it.")
+        context |= {
+            "text": format_html(text, task=markup.long_name(name)),
+            "button": gettext("Pause task"),
+            "action": self.links.url(QueueState, "do", self.queue.name, "pause_task"),
+            "fields": {"task": name},
         }
         return self.render("confirm.html", context)
 

@@ -19,6 +19,8 @@ def badge_state(job: JobInfo, explanation: Explanation) -> str:
     """Return a job's state for its badge. A job that cannot start is not called ready."""
     if "lock" in explanation.codes:
         return "locked"
+    if job.is_set_aside:
+        return "paused"
     state = job.state.name.lower()
     is_only_scheduled = state == "scheduled" and explanation.earliest_start
     return "blocked" if explanation.blocked and not is_only_scheduled else state
@@ -44,6 +46,14 @@ def reason_rows(
 
 
 def _button(snapshot: Snapshot, job: JobInfo, reason: Reason) -> dict[str, Any] | None:
+    if reason.code == "task_paused" and not reason.hint:  # A hint means that it is being resumed.
+        label = gettext("Resume task")
+        return {
+            "verb": "resume_task",
+            "label": label,
+            "queue": snapshot.queue,
+            "task": job.task_name,
+        }
     buttons = {
         "queue_paused": ("resume", gettext("Resume queue")),
         "tenant_paused": ("resume", gettext("Resume tenant")),

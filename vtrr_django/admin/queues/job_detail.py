@@ -158,7 +158,7 @@ class JobDetailView(QueueView):
 def _unfinished_fields(job: JobInfo, now: datetime | None, is_held: bool) -> list[tuple[str, str]]:
     ready = gettext("Due at") if job.state is State.SCHEDULED else gettext("Ready at")
     fields = [(gettext("Enqueued at"), markup.absolute_time(job.enqueued_at, now))]
-    if not is_held:
+    if not (is_held or job.is_set_aside):
         fields.append((ready, markup.absolute_time(job.ready_at, now)))
     if job.state is State.LEASED:
         fields += [

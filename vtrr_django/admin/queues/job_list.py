@@ -148,6 +148,8 @@ class JobListView(BaseJobListView):
             cells[gettext("Lease expires")] = markup.relative_time(job.lease_expires_at, now)
             if now and job.lease_expires_at and job.lease_expires_at < now:
                 cells[gettext("Run time")] = markup.state_badge("expired")
+        elif job.is_set_aside:
+            cells[gettext("Due")] = markup.state_badge("paused")
         elif is_held:
             cells[gettext("Due")] = markup.state_badge("locked")
         elif job.state is State.SCHEDULED:

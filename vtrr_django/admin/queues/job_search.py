@@ -113,7 +113,8 @@ class JobSearchView(QueueView):
 
     def _row(self, job: JobInfo | JobStatus) -> dict[str, Any]:
         if isinstance(job, JobInfo):
-            state, finished_at, error = job.state.name.lower(), None, ""
+            state = "paused" if job.is_set_aside else job.state.name.lower()
+            finished_at, error = None, ""
         else:
             state = "stopped" if job.stopped else job.status
             finished_at, reason = job.finished_at, job.reason if self.see_payloads else ""
@@ -121,7 +122,7 @@ class JobSearchView(QueueView):
         return {
             "id": job.id,
             # A job that was only found by its ID is "waiting", whether it is ready or scheduled.
-            "is_waiting": state in ("ready", "scheduled", "waiting"),
+            "is_waiting": state in ("ready", "scheduled", "paused", "waiting"),
             "may_have_delay": state in ("scheduled", "waiting"),
             "name": markup.name(job.id),
             "url": self.links.job(self.queue.name, job.id),

@@ -19,7 +19,12 @@ from vtrr_django.admin.permissions import ReadOnlyMixin
 from vtrr_django.admin.queues.actions import ActionView
 from vtrr_django.admin.queues.base import configured_queue
 from vtrr_django.admin.queues.batches import BatchDetailView, BatchListView
-from vtrr_django.admin.queues.confirmations import ForceStopView, RequeueAllView, RunScheduleView
+from vtrr_django.admin.queues.confirmations import (
+    ForceStopView,
+    PauseTaskView,
+    RequeueAllView,
+    RunScheduleView,
+)
 from vtrr_django.admin.queues.erase import EraseView
 from vtrr_django.admin.queues.job_detail import JobDetailView
 from vtrr_django.admin.queues.job_list import JobListView
@@ -31,6 +36,7 @@ from vtrr_django.admin.queues.queue_list import queue_list_context
 from vtrr_django.admin.queues.retries import RetryListView, RunRetriesView
 from vtrr_django.admin.queues.run_now import RunNowView
 from vtrr_django.admin.queues.schedules import ScheduleActionView
+from vtrr_django.admin.queues.task_purge import TaskPurgeView
 from vtrr_django.admin.queues.tasks import TaskListView
 from vtrr_django.admin.queues.tenant_detail import TenantDetailView
 from vtrr_django.admin.queues.tenant_overview import TenantOverviewView
@@ -83,6 +89,8 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
             url("<slug:name>/job/<str:quoted_id>/force/", ForceStopView, "force_stop"),
             url("<slug:name>/search/", JobSearchView, "search"),
             url("<slug:name>/tasks/", TaskListView, "tasks"),
+            url("<slug:name>/tasks/pause/", PauseTaskView, "pause_task"),
+            url("<slug:name>/tasks/purge/", TaskPurgeView, "purge_task"),
             url("<slug:name>/batches/", BatchListView, "batches"),
             url("<slug:name>/batch/<str:batch_id>/", BatchDetailView, "batch"),
             url("<slug:name>/purge/", PurgeView, "purge"),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from django.contrib import messages
 from django.http import HttpRequest, HttpResponse
 from django.utils.translation import gettext, ngettext
@@ -34,8 +36,8 @@ class PurgeView(BaseActionView):
         confirmed = text.isascii() and text.isdecimal()
         seen = int(text[:18]) if confirmed else 0
         try:
-            if sum(self._count(self.key)) <= seen or (confirmed and "since" in request.POST):
-                self._purge(seen)
+            if (confirmed and "since" in request.POST) or self.count() <= seen:
+                self.purge(seen)
                 return self.redirect_back()
         except (*OUTAGE_ERRORS, ValidationError) as error:
             report_unchanged(request, error)
@@ -49,40 +51,56 @@ class PurgeView(BaseActionView):
         messages.warning(request, warning)
         return self._confirm(self.key, grew=confirmed)
 
+    def count(self) -> int:
+        """Return how many jobs the submitted form would delete."""
+        return sum(self._count(self.key))
+
+    def describe(self, key: str | None) -> dict[str, Any]:
+        """Return the context that tells what will be deleted."""
+        ready, scheduled = self._count(key)
+        return {
+            "key": key,
+            "key_name": None if key is None else TenantNames([key]).html(key),
+            "waiting": ready + scheduled,
+            "ready": number(ready),
+            "scheduled": number(scheduled),
+        }
+
+    def cancel_url(self, key: str | None) -> str:
+        name = self.queue.name
+        return self.links.queue(name) if key is None else self.links.tenant(name, key)
+
+    def purge(self, seen: int) -> None:
+        if n := self.attempt(lambda: self.queue.purge(or_all(self.key))):
+            text = ngettext("Purged %s waiting job.", "Purged %s waiting jobs.", n)
+            self.changed(text % number(n), describe_excess(n, seen))
+        else:
+            self.notify(gettext("There are no waiting jobs to purge."))
+
     def _count(self, key: str | None) -> tuple[int, int]:
         stats = [self.queue.depth()] if key is None else self.queue.partitions(key)
         ready, scheduled = (stats[0].ready, stats[0].scheduled) if stats else (0, 0)
         return ready + unsent.count(self.queue, key), scheduled
 
     def _confirm(self, key: str | None, *, grew: bool = False) -> HttpResponse:
-        name, title = self.queue.name, gettext("Purge waiting jobs")
-        try:
-            ready, scheduled = self._count(key)
-        except (*OUTAGE_ERRORS, ValidationError) as error:
-            return self.render("purge.html", {"title": title, "error": str(error)})
-        context = {
-            "title": title,
+        context: dict[str, Any] = {
+            "title": gettext("Purge waiting jobs"),
             "grew": grew,
-            "key": key,
-            "key_name": None if key is None else TenantNames([key]).html(key),
-            "waiting": ready + scheduled,
-            "jobs": number(ready + scheduled),
-            "ready": number(ready),
-            "scheduled": number(scheduled),
-            "cancel_url": self.links.queue(name) if key is None else self.links.tenant(name, key),
+            "cancel_url": self.cancel_url(key),
         }
-        return self.render("purge.html", context)
+        try:
+            context |= self.describe(key)
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            return self.render("purge.html", context | {"error": getattr(error, "problem", error)})
+        return self.render("purge.html", context | {"jobs": number(context["waiting"])})
 
-    def _purge(self, seen: int) -> None:
-        n, detail = self.attempt(lambda: self.queue.purge(or_all(self.key))), ""
-        if not n:
-            self.notify(gettext("There are no waiting jobs to purge."))
-            return
-        if n > seen:
-            detail = ngettext(
-                "That is %s more than the confirmation page showed.",
-                "That is %s more than the confirmation page showed.",
-                n - seen,
-            ) % number(n - seen)
-        text = ngettext("Purged %s waiting job.", "Purged %s waiting jobs.", n)
-        self.changed(text % number(n), detail)
+
+def describe_excess(purged: int, seen: int) -> str:
+    """Return a sentence if more jobs were purged than the user has confirmed."""
+    if purged <= seen:
+        return ""
+    return ngettext(
+        "That is %s more than the confirmation page showed.",
+        "That is %s more than the confirmation page showed.",
+        purged - seen,
+    ) % number(purged - seen)

@@ -6,8 +6,8 @@ from datetime import datetime
 from functools import partial
 from typing import Any, NamedTuple
 
-from django.utils.html import format_html
-from django.utils.translation import gettext
+from django.utils.html import format_html, format_html_join
+from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.links import Links
@@ -18,7 +18,7 @@ from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.probe import Probe, overviews
 from vtrr_django.health.status import queue_notes, queue_state
 from vtrr_django.health.unsent import unsent_warning
-from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.reports import orphans
 from vtrr_django.reports.losses import loss_warnings
@@ -69,7 +69,12 @@ def summarize(probe: Probe, links: Links) -> dict[str, Any]:
         "queue": probe.queue,
         "stats": stats,
         "state": markup.state_badge(queue_state(probe)),
-        "notes": throttled + _rate_notes(probe.limits) + queue_notes(probe),
+        "notes": [
+            *_paused_task_notes(links, name, stats),
+            *throttled,
+            *_rate_notes(probe.limits),
+            *queue_notes(probe),
+        ],
         "throttled": bool(throttled),
         "error": probe.error,
         "history_error": probe.history_error,
@@ -78,6 +83,17 @@ def summarize(probe: Probe, links: Links) -> dict[str, Any]:
         "failed": activity and activity.failed and capped_count(activity.failed),
         "waiting": stats and number(stats.ready + stats.scheduled),
     }
+
+
+def _paused_task_notes(links: Links, queue: str, stats: QueueStats | None) -> list[str]:
+    """Return a list of the paused tasks, if there are any."""
+    if not (names := stats and stats.task_pauses.names):
+        return []
+    url = links.url(QueueState, "tasks", queue)
+    rows = [(url, markup.long_name(name)) for name in names]
+    tasks = format_html_join(", ", '<a href="{}">{}</a>', rows)
+    text = ngettext("Paused task: {tasks}.", "Paused tasks: {tasks}.", len(names))
+    return [format_html(text, tasks=tasks)]
 
 
 def throttle_notes(stats: PartitionStats | QueueStats, now: datetime | None) -> list[str]:

@@ -1,4 +1,4 @@
-"""The page of a queue's tasks, with their statistics and their failed jobs."""
+"""The page of a queue's tasks, with their statistics, their buttons and their failed jobs."""
 
 from __future__ import annotations
 
@@ -14,10 +14,12 @@ from django.utils.translation import gettext, ngettext
 from vtrr_django.admin import markup
 from vtrr_django.admin.history_queries import all_rows
 from vtrr_django.admin.markup import REASON_LENGTH, duration, number, percent
-from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
+from vtrr_django.admin.permissions import PURGE, SEE_PAYLOADS, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.domain.job.task_pauses import NO_PAUSES, TaskPauses
 from vtrr_django.exceptions import OUTAGE_ERRORS
-from vtrr_django.models import FailedJob
+from vtrr_django.models import FailedJob, QueueState
+from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.stats.counts import OTHER_TASKS, TaskCounts
 
 MAX_GROUPED: Final = 20_000
@@ -40,6 +42,8 @@ SORT_KEYS: Final[Mapping[str, Callable[[TaskCounts], float]]] = {
 class TaskListView(QueueView):
     """Show the last hour of each task, and the failed jobs by task and error class."""
 
+    pauses: TaskPauses = NO_PAUSES
+
     def get(self, request: HttpRequest) -> HttpResponse:
         order = request.GET.get("o", "")
         order = order if order.removeprefix("-") in SORT_KEYS else DEFAULT_ORDER
@@ -47,15 +51,39 @@ class TaskListView(QueueView):
             "title": gettext("Tasks and errors"),
             "table": {"order": order, "anchor": "tasks"},
             "failed_url": self.links.url(FailedJob, "changelist", queue=self.queue.name),
+            "paused_badge": markup.state_badge("paused"),
         }
         try:
-            context["tasks"] = _task_rows(self.queue.figures.tasks(), order)
+            self.pauses = self.queue.engine.task_pauses()
+            context["paused"] = [self._task(name) for name in self.pauses.names]
+            context["has_buttons"] = has_perm(request, STEER) or has_perm(request, PURGE)
+        except OUTAGE_ERRORS as error:
+            context["error"] = str(error)
+        try:
+            context["tasks"] = self._task_rows(self.queue.figures.tasks(), order)
             context["retries"] = self._retries()
             if context["failed_url"]:
                 context |= self._failures()
         except OUTAGE_ERRORS as error:
             context["history_error"] = str(error)
         return self.render("tasks.html", context)
+
+    def _task_rows(self, tasks: Mapping[str, TaskCounts], order: str) -> list[dict[str, Any]]:
+        get_value, reverse = SORT_KEYS[order.removeprefix("-")], order.startswith("-")
+        names = sorted(tasks, key=lambda name: (get_value(tasks[name]), name), reverse=reverse)
+        return [self._task(name) | {"cells": _cells(tasks[name])} for name in names]
+
+    def _task(self, name: str) -> dict[str, Any]:
+        """Return a task's name, and the context of its buttons."""
+        if name == OTHER_TASKS:
+            return {"name": gettext("Other tasks")}
+        return {
+            "key": name,
+            "name": markup.long_name(name),
+            "label": markup.plain_name(name),
+            "is_paused": is_paused(self.queue, self.pauses, name),
+            "purge_url": self.links.url(QueueState, "purge_task", self.queue.name, task=name),
+        }
 
     def _retries(self) -> list[dict[str, Any]]:
         """Return the latest retry of each recent error class. Attempts don't record their task."""
@@ -117,24 +145,15 @@ class TaskListView(QueueView):
         }
 
 
-def _task_rows(tasks: Mapping[str, TaskCounts], order: str) -> list[dict[str, Any]]:
-    get_value = SORT_KEYS[order.removeprefix("-")]
-    names = sorted(tasks, key=lambda name: (get_value(tasks[name]), name), reverse=order[0] == "-")
-    return [_task_row(name, tasks[name]) for name in names]
-
-
-def _task_row(name: str, task: TaskCounts) -> dict[str, Any]:
-    return {
-        "name": gettext("Other tasks") if name == OTHER_TASKS else markup.long_name(name),
-        "cells": [
-            number(task.attempts),
-            f"{percent(_failure_rate(task))} ({number(task.failed)})",
-            f"{percent(task.retried / task.attempts)} ({number(task.retried)})",
-            duration(_mean(task)),
-            *(duration(_run_time(task, quantile)) for quantile in (0.5, 0.95)),
-            duration(task.runs.total),
-        ],
-    }
+def _cells(task: TaskCounts) -> list[str]:
+    return [
+        number(task.attempts),
+        f"{percent(_failure_rate(task))} ({number(task.failed)})",
+        f"{percent(task.retried / task.attempts)} ({number(task.retried)})",
+        duration(_mean(task)),
+        *(duration(_run_time(task, quantile)) for quantile in (0.5, 0.95)),
+        duration(task.runs.total),
+    ]
 
 
 def _failure_rate(task: TaskCounts) -> float | None:

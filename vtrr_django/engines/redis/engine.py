@@ -368,13 +368,17 @@ class RedisEngine(BuiltinEngine):
         return bool(self.commands.run("task_pauses", old.encode(), new.encode()))
 
     def set_aside(self, ids: Sequence[str], pauses: TaskPauses) -> list[str]:
-        return self._change_jobs(ids, "set_aside", pauses.encode(), SET_ASIDE_SECONDS)
+        replies = [
+            self.commands.run("set_aside", pauses.encode(), SET_ASIDE_SECONDS, *chunk)
+            for chunk in chunked(ids, _CHUNK)
+        ]
+        return list(map(codec.text, chain(*replies)))
 
     def restore(self, ids: Sequence[str]) -> list[str]:
-        return self._change_jobs(ids, "restore", SET_ASIDE_SECONDS)
-
-    def _change_jobs(self, ids: Sequence[str], script: str, *args: object) -> list[str]:
-        replies = (self.commands.run(script, *args, *chunk) for chunk in chunked(ids, _CHUNK))
+        replies = [
+            self.commands.run("restore", SET_ASIDE_SECONDS, *chunk)
+            for chunk in chunked(ids, _CHUNK)
+        ]
         return list(map(codec.text, chain(*replies)))
 
     def set_rate(self, partition_key: str, rate: Rate | None) -> None:

@@ -57,8 +57,9 @@ def _known_names(queue: BaseQueue) -> Iterator[Collection[str]]:
     """Yield names from each source, quickest first. Only the last ones need the database."""
     from vtrr_django.stats.reader import StatisticsReader  # noqa: PLC0415 - it imports models
 
-    yield {*queue.engine.task_pauses().names, *_declared_names(queue)}
-    yield _names_of_jobs(queue)
+    paused = queue.engine.task_pauses().names
+    yield {*paused, *_declared_names(queue), *_names_of_jobs(queue, seconds=0.0)}
+    yield _names_of_jobs(queue, SEARCH_SECONDS)
     yield StatisticsReader(queue.name, Store(queue.config.database)).tasks(None).keys() - {
         OTHER_TASKS
     }
@@ -75,13 +76,14 @@ def _declared_names(queue: BaseQueue) -> set[str]:
     return names
 
 
-def _names_of_jobs(queue: BaseQueue) -> set[str]:
+def _names_of_jobs(queue: BaseQueue, seconds: float) -> set[str]:
+    """Read the first page of each state, and more for up to ``seconds``."""
     names: set[str] = set()
     for state in (State.LEASED, State.READY, State.SCHEDULED):
-        deadline = time.monotonic() + SEARCH_SECONDS
+        deadline = time.monotonic() + seconds
         for page in pages(queue.engine, state):
             names.update(job.task_name for job in page.jobs)
-            if time.monotonic() > deadline:
+            if time.monotonic() >= deadline:
                 break
     return names
 

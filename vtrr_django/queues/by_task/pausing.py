@@ -12,7 +12,7 @@ from vtrr_django.core.base import BaseQueue
 from vtrr_django.domain import integrations
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.task_pauses import NO_PAUSES, TaskPauses
-from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
+from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, count_progress
 from vtrr_django.queues.by_task.names import is_paused, names_of
 from vtrr_django.queues.by_task.pages import PAGE_SIZE, pages
 from vtrr_django.queues.by_task.setting_aside import TURN_SECONDS, set_aside
@@ -52,9 +52,11 @@ class TaskPauser:
 
     def pause(self, name: str) -> None:
         self._change(lambda old: old._replace(names=tuple(sorted({*old.names, name}))))
-        self._sweep(None, SWEEP_SECONDS)
+        with count_progress(lambda: 1):
+            self._sweep(None, SWEEP_SECONDS)
 
-    def resume(self, name: str) -> None:
+    def resume(self, name: str, seconds: float = math.inf) -> None:
+        """End a pause, and restore its jobs for up to ``seconds``. Maintenance does the rest."""
         own = names_of(self._queue, name)
 
         def without_task(old: TaskPauses) -> TaskPauses:
@@ -62,8 +64,9 @@ class TaskPauser:
             return old if names == old.names else TaskPauses(names, secrets.token_hex(8))
 
         self._change(without_task)
-        if self._restore(math.inf):
-            self._queue.limits.record_resume(None)
+        with count_progress(lambda: 1):
+            if self._restore(seconds):
+                self._queue.limits.record_resume(None)
 
     def maintain(self, seconds: float) -> tuple[int, bool]:
         """Continue a resume, and set aside the jobs that workers haven't reached.
