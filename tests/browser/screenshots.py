@@ -31,7 +31,7 @@ PICTURES = {
     "admin-queues": ("", "light", WIDTH, 620),
     "admin-queue": ("uploads/", "light", WIDTH, 1285),
     "admin-queue-dark": ("uploads/", "dark", WIDTH, 1285),
-    "admin-tasks": ("uploads/tasks/", "light", WIDTH, 760),
+    "admin-tasks": ("uploads/tasks/", "light", WIDTH, 694),
     "admin-failed": ("../failedjob/", "light", 1440, 900),
     "dashboard": (f"{DASHBOARD}uploads", "light", WIDTH, 1104),
 }
