@@ -115,3 +115,20 @@ def test_paused_jobs_can_be_cancelled_and_erased(shop):
     assert (shop.queue.cancel(first), shop.queue.erase("gone").waiting) == ([first], 1)
     shop.resume()
     assert shop.run() == [2]
+
+
+def test_every_way_back_into_the_queue_leads_to_the_pause(shop, store):
+    failed, *_ = shop.invoices(["requeued", "retried", "reclaimed"])
+    [early] = shop.invoices(["run now"], delay=600)
+    first, second = shop.queue.lease(2)
+    shop.queue.lease(1, "dead")
+    shop.pause()
+    assert shop.queue.fail(first, "broken")
+    assert shop.queue.retry(second, 0)
+    store.lapse(shop.queue.name, "dead")
+    shop.queue.reclaim()
+    shop.queue.archive()
+    assert (shop.queue.requeue([failed]), shop.queue.run_now(early)) == ([failed], True)
+    assert (shop.run(), shop.queue.run_now(early)) == ([], False)
+    shop.resume()
+    assert sorted(shop.run()) == ["reclaimed", "requeued", "retried", "run now"]

@@ -127,15 +127,8 @@ def _statements(dialect: Dialect, limit: int) -> _Statements:
         "WHERE queue = %s AND eligible = %s ORDER BY virtual_time LIMIT 1)"
     )
     pauses = f"(SELECT task_pauses FROM {QUEUE} WHERE queue = %s)"
-    columns = (
-        closed,
-        due,
-        expires,
-        blocked,
-        eligible,
-        dialect.clock,
-        pauses,
-    )  # See _queue_state().
+    # See _queue_state().
+    columns = (closed, due, expires, blocked, eligible, dialect.clock, pauses)
     state = ", ".join(columns)
     marked = (
         f"FROM {JOB}{dialect.using('vtrr_job_lease')} WHERE queue = %s "

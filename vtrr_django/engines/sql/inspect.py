@@ -41,27 +41,30 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
     queues = ", ".join(
         f"(SELECT paused FROM {QUEUE} WHERE queue = %s) AS paused_{n}, "
         f"(SELECT throttled_until FROM {QUEUE} WHERE queue = %s) AS throttled_{n}, "
-        f"(SELECT task_pauses FROM {QUEUE} WHERE queue = %s) AS tasks_{n}, "
         f"(SELECT MIN(scheduled_at) FROM {JOB} WHERE queue = %s AND state = %s) AS oldest_{n}"
         for n in range(len(names))
     )
+    # MariaDB writes a derived table to disk if it has a text column.
+    tasks = ", ".join([f"(SELECT task_pauses FROM {QUEUE} WHERE queue = %s)"] * len(names))
     # If it has to group by a constant column, MariaDB sorts the jobs instead of using the index.
     queue, groups = ("queue", "queue, state") if len(names) > 1 else ("MIN(queue)", "state")
     rows = store.read(
-        f"SELECT parts.*, queues.* FROM (SELECT {clock} AS now, {queues}) queues "
+        f"SELECT parts.*, queues.*, {tasks} FROM (SELECT {clock} AS now, {queues}) queues "
         f"LEFT JOIN (SELECT name, state, SUM(jobs), COUNT(*) FROM (SELECT {queue} AS name, state, "
         f"COUNT(*) AS jobs FROM {JOB} WHERE queue IN {placeholders(names)} "
         f"GROUP BY {groups}, partition_key) by_partition GROUP BY name, state) parts ON 1 = 1",
         [
+            *names,
             *store.dialect.clock_params(),
-            *(value for name in names for value in (name, name, name, name, READY)),
+            *(value for name in names for value in (name, name, name, READY)),
             *names,
         ],
     )
     # Without live jobs there is one row, in which all of a queue's columns are NULL.
     counts = {(row[0], row[1]): (int(row[2]), int(row[3])) for row in rows if row[0] is not None}
     _, _, _, _, now, *columns = rows[0]
-    for name, (paused, throttled, tasks, oldest) in zip(names, chunked(columns, 4), strict=True):
+    states, pauses = chunked(columns[: -len(names)], 3), columns[-len(names) :]
+    for name, (paused, throttled, oldest), text in zip(names, states, pauses, strict=True):
         ready, waiting = counts.get((name, READY), (0, 0))
         yield QueueStats(
             paused=bool(paused),
@@ -71,7 +74,7 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
             partitions_waiting=waiting,
             oldest_ready_at=None if oldest is None else from_microseconds(oldest),
             now=from_microseconds(int(now)),
-            task_pauses=decode_pauses(tasks),
+            task_pauses=decode_pauses(text),
             **availability(0, throttled, int(now)),
         )
 
