@@ -148,6 +148,11 @@ def test_jobs_that_arrive_after_the_confirmation_need_consent(queue, root, invoi
     assert messages(submit(root, page, since="1")) == [("success", 4, 1)]
 
 
+def test_a_purge_warns_of_running_jobs(queue, root, invoices):
+    assert len(queue.lease(3)) == 3
+    assert messages(submit(root, purge_page(root, queue))) == [("success", 1), ("warning", 2)]
+
+
 def test_a_long_queue_is_purged_in_several_requests(queue, root, invoices, limits):
     limits(task_count_seconds=-1.0, task_purge_seconds=-1.0)
     page = purge_page(root, queue)

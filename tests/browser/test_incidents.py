@@ -86,7 +86,7 @@ def test_two_kinds_of_failure_have_the_same_class(boss, wait, tmp_path):
 def test_a_release_breaks_one_task(boss, wait, tmp_path):
     call = {"args": [str(tmp_path / "up"), 400]}
     wait(have_status("failed", *tasks.deliver.queue("acme", [call])))
-    wait(lambda: queue.figures.tasks())
+    wait(queue.figures.tasks)
 
     boss.open(queue_url(queue))
     boss.follow("[href$='/tasks/']")

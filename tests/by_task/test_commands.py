@@ -1,5 +1,6 @@
 """``--task`` for ``vtrr_pause``, ``vtrr_resume`` and ``vtrr_purge``."""
 
+import shlex
 from unittest import mock
 
 import pytest
@@ -50,6 +51,22 @@ def test_all_queues_means_those_that_have_the_task(make_queues):
     Shop(first), Shop(last)
     call("vtrr_pause", "--all-queues", "--task=send_invoice")
     assert [one.paused_tasks() for one in (first, without, last)] == [[NAME], [], [NAME]]
+
+
+def test_a_paused_job_shows_the_command_that_resumes_it(shop):
+    [job_id] = shop.invoices([1])
+    shop.pause()
+    command = call("vtrr_job", job_id).partition("To resume: manage.py")[2].splitlines()[0]
+    call(*shlex.split(command))
+    assert shop.run() == [1]
+
+
+def test_a_purge_counts_the_jobs_that_are_still_running(shop):
+    shop.invoices([1, 2, 3])
+    shop.thumbnails([4], key="b")
+    assert len(shop.queue.lease(3)) == 3
+    output = call("vtrr_purge", "--task=send_invoice", "--no-input")
+    assert output.splitlines()[1:] == ["Still running, and may be retried: 2 jobs."]
 
 
 def test_a_purge_asks_first(shop):

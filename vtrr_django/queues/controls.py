@@ -29,9 +29,8 @@ from vtrr_django.engines.base import UNSET, Unset
 from vtrr_django.exceptions import JobStopped, StoreUnavailable, ValidationError, count_progress
 from vtrr_django.execution import error_text
 from vtrr_django.limits.throttles import check_throttle
-from vtrr_django.queues import unsent
+from vtrr_django.queues import task_purging, unsent
 from vtrr_django.queues.batches import BatchingQueue
-from vtrr_django.queues.by_task import purging
 from vtrr_django.queues.by_task.names import find_task
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.inspect import checked_ids
@@ -82,8 +81,7 @@ class ControlledQueue(BatchingQueue):
 
     def resume_task(self, task: object) -> None:
         """Undo :meth:`pause_task`. The task's jobs return to their places."""
-        name, _ = find_task(self, task), self.dispatcher
-        self.locks.after_commit(partial(self.source.pauser.resume, name))
+        self.locks.after_commit(partial(self.source.pauser.resume, find_task(self, task)))
 
     def paused_tasks(self) -> list[str]:
         """Return the names of the paused tasks."""
@@ -186,7 +184,7 @@ class ControlledQueue(BatchingQueue):
             key = checks.check_partition_key(partition_key, "partition_key", required=False)
         name, count = find_task(self, task), 0
         with count_progress(lambda: count):
-            for deleted in purging.purge(self, name, key):
+            for deleted in task_purging.purge(self, name, key):
                 count += deleted
         self._finish_changed_batches()
         return count

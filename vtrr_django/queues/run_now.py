@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from vtrr_django.db.transactions import after_commit
@@ -41,7 +41,7 @@ def _run_now(snapshot: Snapshot, job: JobInfo) -> bool:
     queue = snapshot.queue
     dispatcher = queue.dispatcher  # Fail before the first write if Celery is missing.
     if job.state is State.LEASED:
-        token = _token_of_retry_message(queue, job.id)
+        token = tokens_of_retry_messages(queue, [job.id]).get(job.id)
         make_ready = partial(_end_retry_message, queue, job.id, token) if token else None
     else:
         is_delayed = has_delay(job_reasons.obstacles(snapshot, job))
@@ -71,14 +71,14 @@ def _end_delay(queue: InspectableQueue, job: JobInfo) -> bool:
     return bool(queue.engine.reschedule([job.id], 0.0))
 
 
-def _token_of_retry_message(queue: InspectableQueue, job_id: str) -> str | None:
-    """Return a job's token if it only keeps its lease for a delayed Celery message.
+def tokens_of_retry_messages(queue: InspectableQueue, ids: Sequence[str]) -> dict[str, str]:
+    """Return the tokens of those jobs that only keep their leases for delayed Celery messages.
 
-    The token is read before the job, because the message replaces it when it starts the job.
+    A token is read before its job, because the message replaces it when it starts the job.
     """
-    token = queue.engine.lease_tokens([job_id]).get(job_id)
-    job = queue.job(job_id)
-    return token if job and has_delay(job_reasons.lease(Snapshot(queue), job)) else None
+    tokens = queue.engine.lease_tokens(ids)
+    jobs, snapshot = list(filter(None, map(queue.job, tokens))), Snapshot(queue)
+    return {job.id: tokens[job.id] for job in jobs if has_delay(job_reasons.lease(snapshot, job))}
 
 
 def _end_retry_message(queue: InspectableQueue, job_id: str, token: str) -> bool:

@@ -15,7 +15,7 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.queues.purge import PurgeView, describe_excess
 from vtrr_django.exceptions import OUTAGE_ERRORS, count_progress
 from vtrr_django.models import QueueState
-from vtrr_django.queues.by_task import purging
+from vtrr_django.queues import task_purging
 from vtrr_django.queues.by_task.names import find_task
 
 COUNT_SECONDS: Final = 5.0
@@ -37,7 +37,7 @@ class TaskPurgeView(PurgeView):
         return find_task(self.queue, self.request.GET.get("task", ""))
 
     def count(self) -> int:
-        return self._sum(purging.count(self.queue, self.task, None), COUNT_SECONDS)
+        return self._sum(task_purging.count(self.queue, self.task, None), COUNT_SECONDS)
 
     def describe(self, key: str | None) -> dict[str, Any]:
         waiting = self.count()
@@ -51,7 +51,7 @@ class TaskPurgeView(PurgeView):
         return self.links.url(QueueState, "tasks", self.queue.name)
 
     def purge(self, seen: int) -> None:
-        chunks = purging.purge(self.queue, self.task, None)
+        chunks = task_purging.purge(self.queue, self.task, None)
         if n := self.attempt(lambda: self._sum(chunks, PURGE_SECONDS)):
             text = ngettext(
                 "Purged %(count)s waiting job of task %(task)s.",
@@ -69,6 +69,17 @@ class TaskPurgeView(PurgeView):
                 "vtrr_purge --task”, which has no time limit."
             )
             self.notify(warning, messages.WARNING)
+        with suppress(*OUTAGE_ERRORS):  # The purge is done even if they can't be counted.
+            self._report_running(task_purging.count_running(self.queue, self.task, None))
+
+    def _report_running(self, n: int) -> None:
+        if n:
+            text = ngettext(
+                "%s of its jobs is still running, and may be retried.",
+                "%s of its jobs are still running, and may be retried.",
+                n,
+            )
+            self.notify(text % markup.number(n), messages.WARNING)
 
     def _sum(self, chunks: Iterator[int], seconds: float) -> int:
         """Add up the chunks' jobs until there are no more, or ``seconds`` have passed."""

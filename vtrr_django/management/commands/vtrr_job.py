@@ -215,6 +215,8 @@ def _remedies(job: JobStatus, reason: Reason) -> Iterator[str]:
         yield f"To resume: manage.py vtrr_resume {queue}"
     elif reason.code in ("tenant_paused", "tenant_throttled"):
         yield f"To resume: manage.py vtrr_resume {queue} {tenant}"
+    elif reason.code == "task_paused":
+        yield f"To resume: manage.py vtrr_resume {queue} --task={shlex.quote(job.task_name)}"
     elif option := {"concurrency_limit": "--limit N", "tenant_rate": "--rate RATE"}.get(
         reason.code
     ):

@@ -12,8 +12,7 @@ from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import count_waiting, describe_scope
 from vtrr_django.management.commands._options import add_noinput_argument, only_value
 from vtrr_django.management.commands._tasks import add_task_argument, select_task
-from vtrr_django.queues import left_behind, unsent
-from vtrr_django.queues.by_task import purging
+from vtrr_django.queues import left_behind, task_purging, unsent
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports import orphans
 
@@ -47,7 +46,11 @@ class Command(TenantCommand):
             self._purge_orphaned(queue, options)
             return
         if task is not None:
-            self._purge_task(queue, select_task(queue, task), key, options)
+            self._purge_task(queue, name := select_task(queue, task), key, options)
+            if running := task_purging.count_running(queue, name, key):
+                self.info(
+                    f"Still running, and may be retried: {pluralize(running, 'job')}.", options
+                )
             return
         if options["interactive"]:
             ready, scheduled = count_waiting(queue, key)
@@ -71,7 +74,7 @@ class Command(TenantCommand):
     ) -> None:
         scope = describe_scope(key, queue)
         if options["interactive"]:
-            if not (count := sum(purging.count(queue, name, key))):
+            if not (count := sum(task_purging.count(queue, name, key))):
                 self.info(f"Task {name} has no waiting jobs for {scope}.", options)
                 return
             self.confirm(

@@ -1,1 +1,1 @@
-"""Pause, resume and purge one task. No index has a task's jobs, so these read pages of jobs."""
+"""Find, pause and resume one task. No index has its jobs, so these read pages of jobs."""

@@ -1,11 +1,13 @@
-"""After an outage, an operator runs the retries that are waiting in Celery's broker."""
+"""After an outage, an operator runs or purges the retries that are waiting in Celery's broker."""
 
 import pytest
 
 from tests.admin import helpers as admin
 from tests.admin.test_retries import find_all
 from tests.api.signing import staff_user
+from tests.contract.jobs import put
 from tests.races.waiting import until
+from vtrr_django.queues import task_purging
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
@@ -25,3 +27,18 @@ def test_all_retry_messages_of_a_burst_can_run_now(open_site, settings):
         assert confirmation.texts("#content button") == ["Run 240 retries now"]
         admin.confirm_run(client, confirmation)
         site.heard("start", "down", 1, count=240)
+
+
+@pytest.mark.parametrize("store", ["redis", "postgres"])
+def test_purging_a_task_deletes_its_retry_messages_but_no_running_job(open_site, store):
+    with open_site(store, "redis", {"plain": {}}) as site:
+        queue, task = site.queue("plain"), site.tasks["plain"]
+        ids = task.queue("a", [{"args": ["down", ["retry", 2000]]}] * 3)
+        site.worker("--concurrency", "1")
+        until(lambda: queue.figures.totals().counts["retried"] == 3, "the statistics to be saved")
+        [running] = put(queue.engine, "a", task_name=task.name)
+        queue.lease(1)
+
+        assert sum(task_purging.count(queue, task.name, None)) == 3
+        assert (queue.purge_task(task, "b"), queue.purge_task(task)) == (0, 3)
+        assert set(queue.engine.live_ids([*ids, running])) == {running}
