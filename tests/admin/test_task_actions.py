@@ -96,10 +96,14 @@ def test_a_pause_that_could_not_hold_is_refused(queue, root, invoices):
     assert logged() == []
 
 
-def test_a_pause_that_an_outage_interrupts_is_logged(queue, root, invoices):
+def test_changes_that_an_outage_interrupts_are_logged(queue, root, invoices):
     with mock.patch.object(queue.engine, "set_aside", side_effect=StoreUnavailable("down")):
         assert "Paused task" in error_message(do(root, queue, "pause_task"))
     assert (queue.paused_tasks(), len(logged())) == ([INVOICE], 1)
+    queue.pause_task(INVOICE)
+    with mock.patch.object(queue.engine, "restore", side_effect=StoreUnavailable("down")):
+        assert "Resumed task" in error_message(do(root, queue, "resume_task"))
+    assert (queue.paused_tasks(), len(logged())) == ([], 2)
 
 
 def test_workers_finish_a_long_resume(queue, root, invoices, limits):

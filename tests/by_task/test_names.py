@@ -4,6 +4,7 @@ import pytest
 
 from tests.backend import tasks as django_tasks
 from tests.backend.helpers import on
+from tests.contract.jobs import put
 from vtrr_django import ConfigurationError, Queue, ValidationError
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -27,6 +28,12 @@ def test_a_misspelled_name_gets_a_suggestion(shop, method, name):
 def test_another_task_of_the_same_module_is_not_suggested(shop):
     with pytest.raises(ValidationError, match=r"has no task 'billing\.tasks\.refund'\.$"):
         shop.queue.purge_task("billing.tasks.refund")
+
+
+def test_a_waiting_jobs_exact_name_comes_before_a_declared_tasks_end(shop):
+    put(shop.queue.engine, "a", task_name="thumbnail")
+    shop.queue.pause_task("thumbnail")
+    assert shop.queue.paused_tasks() == ["thumbnail"]
 
 
 def test_an_ambiguous_name_is_refused(shop):

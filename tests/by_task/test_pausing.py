@@ -247,6 +247,15 @@ def test_maintenance_finishes_an_interrupted_resume(shop, small_pages, notices):
     assert (shop.run(), shop.queue.engine.task_pauses().encode()) == (list(range(10)), "")
 
 
+def test_a_resume_looks_again_for_jobs_that_it_has_missed(shop):
+    shop.invoices([1, 2])
+    shop.pause()
+    restore = shop.queue.engine.restore
+    with mock.patch.object(shop.queue.engine, "restore", lambda ids: restore(ids[:1])):
+        shop.resume()
+    assert shop.counts() == (2, 0, 0)
+
+
 def test_a_slow_resume_does_not_end_a_new_delay(shop):
     [job_id] = shop.invoices([1])
     shop.pause()

@@ -28,7 +28,6 @@ from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.exceptions import (
     OUTAGE_ERRORS,
-    ConfigurationError,
     ValidationError,
     VTRRError,
     count_progress,
@@ -148,7 +147,7 @@ class ActionView(ButtonView):
     def post(self, request: HttpRequest, verb: str) -> HttpResponse:
         try:
             getattr(self, verb)()
-        except (*OUTAGE_ERRORS, ValidationError, ConfigurationError) as error:
+        except (*OUTAGE_ERRORS, ValidationError) as error:
             report_unchanged(request, error)
         return self.redirect_back()
 
