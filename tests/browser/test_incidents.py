@@ -1,5 +1,6 @@
 """End incidents with a real worker and default settings, in at most four clicks each."""
 
+import time
 from contextlib import closing
 
 import pytest
@@ -10,6 +11,7 @@ from tests.browser.site_process import Site
 from tests.contract.jobs import put
 from tests.management.manage import is_running, start_worker
 from tests.races.waiting import until
+from vtrr_django.queues.by_task.setting_aside import FRESH_SECONDS
 
 queue = tasks.default
 
@@ -92,6 +94,7 @@ def test_a_release_breaks_one_task(boss, wait, tmp_path):
     boss.follow("[href$='/tasks/']")
     boss.follow("[action$='pause_task/'] button")
 
+    time.sleep(FRESH_SECONDS)  # Until then, a lease that began before the pause can start a job.
     tasks.deliver.queue("acme", [call] * 300)
     wait(have_status("completed", *tasks.write.queue("acme", [{"args": [str(tmp_path / "done")]}])))
     wait(lambda: queue.depth().scheduled == 300)

@@ -6,9 +6,13 @@ import pytest
 from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
+from tests.clock import Clock
 from tests.health.conftest import findings
 from tests.races.waiting import until
 from vtrr_django import Queue, StoreUnavailable
+from vtrr_django.domain.job.task_pauses import TaskPauses
+from vtrr_django.engines import base
+from vtrr_django.engines.sql import exchange
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.maintenance import create_steps
@@ -214,6 +218,23 @@ def test_a_job_that_starts_long_after_its_lease_checks_again(shop, monkeypatch):
     monkeypatch.setattr(setting_aside, "FRESH_SECONDS", 0)
     Runner().run(lease)
     assert (shop.ran, tracker.finish_and_lease([lease], 1), shop.counts()) == ([], [], (0, 1, 0))
+
+
+@pytest.mark.stores("sqlite")
+def test_a_lease_that_has_waited_for_a_lock_checks_again(shop, monkeypatch):
+    shop.invoices([1])
+    transact, clock = exchange.Exchange._transact, Clock()
+    for module in (base, exchange, setting_aside):
+        monkeypatch.setattr(module, "time", clock)
+
+    def wait(*args):
+        monkeypatch.setattr(exchange.Exchange, "_transact", transact)
+        shop.queue.engine.replace_task_pauses(TaskPauses(), TaskPauses((shop.invoice.name,)))
+        clock.sleep(setting_aside.FRESH_SECONDS + 1)
+        return transact(*args)
+
+    monkeypatch.setattr(exchange.Exchange, "_transact", wait)
+    assert (shop.queue.lease(), shop.counts()) == ([], (0, 1, 0))
 
 
 def test_the_last_known_pauses_apply_if_the_store_is_down(shop, monkeypatch):

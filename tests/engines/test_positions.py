@@ -1,6 +1,7 @@
 """Beside an old snapshot, leases start from remembered positions, and overlook no job."""
 
 import threading
+import time
 from contextlib import closing, contextmanager
 
 import pytest
@@ -30,6 +31,8 @@ def bloat(store, clock):
     def run(engine):
         ids = put(engine, *["big"] * (positions.MANY_ENTRIES + 600))
         store.advance(engine.name, 60)
+        # That leaves dead rows with the real time, which the positions must not reach back to.
+        time.sleep(positions.MARGIN / 1e6)
         for _ in range(positions.MANY_ENTRIES // 500 + 1):
             ack_all(engine, take(engine, 500))
         for _ in range(2):

@@ -21,6 +21,7 @@ from tests.runners.project import jobs
 from vtrr_django import ValidationError, tenant
 from vtrr_django.client import RemoteQueue
 from vtrr_django.models import QueueTotals
+from vtrr_django.queues.by_task.setting_aside import FRESH_SECONDS
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 supported, unsupported = pytest.mark.supported, pytest.mark.unsupported
@@ -175,6 +176,7 @@ def test_a_paused_tenant_waits(runner, key):
 @contextmanager
 def paused(queue, task):
     queue.pause_task(task)
+    time.sleep(FRESH_SECONDS)  # Until then, a lease that began before the pause can start a job.
     try:
         yield
     finally:

@@ -432,8 +432,8 @@ class Engine(ABC):
         """Return the paused tasks. Leases ignore them, so the queue must set their jobs aside."""
         return NO_PAUSES
 
-    def _remember(self, pauses: TaskPauses) -> TaskPauses:
-        self.last_pauses, self.pauses_read_at = pauses, time.monotonic()
+    def _remember(self, pauses: TaskPauses, read_at: float | None = None) -> TaskPauses:
+        self.last_pauses, self.pauses_read_at = pauses, read_at or time.monotonic()
         return pauses
 
     def replace_task_pauses(self, old: TaskPauses, new: TaskPauses) -> bool:

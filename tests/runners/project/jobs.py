@@ -69,9 +69,11 @@ class Plan:
         app = Celery(self.run)
         app.conf.update(self.celery)
         if self.column == "make_fair()":
-            make_fair(app, queues={name: name for name in map(self.queue_name, KINDS)})
-            for kind, name in zip(KINDS, map(self.queue_name, KINDS), strict=True):
-                app.task(name=name, queue=name, bind=True, shared=False, **KINDS[kind])(act)
+            names = list(map(self.queue_name, KINDS))
+            app.conf.task_routes = {name: {"queue": name} for name in names}
+            make_fair(app, queues={name: name for name in names})
+            for kind, name in zip(KINDS, names, strict=True):
+                app.task(name=name, bind=True, shared=False, **KINDS[kind])(act)
         return app
 
     def declare(self):

@@ -54,7 +54,7 @@ class Exchange:
 
     ``reclaim(limit, deadline)`` reclaims expired leases. ``report_errors(True)`` is a context
     manager that reports errors instead of raising them. ``on_pauses`` gets the paused tasks that
-    each lease has read.
+    each lease has read, and when it began.
     """
 
     finisher: Finisher
@@ -64,7 +64,7 @@ class Exchange:
     lock_calls: LockCalls
     reclaim: Callable[[int, float], object]
     report_errors: Callable[[bool], AbstractContextManager[None]]
-    on_pauses: Callable[[TaskPauses], object]
+    on_pauses: Callable[[TaskPauses, float], object]
     _in_flood: bool = field(default=False, init=False)
     _positions: Positions = field(default_factory=Positions, init=False)
 
@@ -76,6 +76,7 @@ class Exchange:
     def run(self, request: LeaseRequest) -> LeaseReply:
         if not request.outcomes and not request.count:
             return LeaseReply()
+        began = time.monotonic()
         try:
             done, leased, arrivals = self._step(request, None if request.count else Arrivals())
         except SwappedTokens:
@@ -85,7 +86,7 @@ class Exchange:
                 reply = self.run(replace(request, outcomes=()))
             return replace(reply, accepted=done)
         if request.count:
-            self.on_pauses(arrivals.task_pauses)
+            self.on_pauses(arrivals.task_pauses, began)  # It may have waited for a lock since.
         if request.count and not (arrivals.paused or leased.jobs or leased.at_limit):
             with self.report_errors(any(done)):
                 self._retry_lease(leased, arrivals, replace(request, outcomes=()))
