@@ -42,8 +42,8 @@ from benchmarks.results import BenchmarkFailed, Result, table
 BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]] = {
     "throughput": (workers.throughput, list(workers.PEERS)),
     "latency": (latency.measure, ["postgres", "mariadb"]),
-    "pickup": (workers.pickup, list(workers.PEERS)),
-    "idle": (idle.measure, ["postgres"]),
+    "pickup": (workers.pickup, STORES),
+    "idle": (idle.measure, ["postgres", "mariadb"]),
     "waits": (workers.waits, list(workers.PEERS)),
     "short-waits": (workers.short_waits, STORES),
     "snapshot": (snapshot.measure, ["postgres", "mariadb"]),
@@ -156,15 +156,15 @@ def _parse() -> argparse.Namespace:
         "--only",
         default="",
         help="use only the parts of pages, rates, tokens, neighbors, batches, latency, replay, "
-        "simulate, shares, overlap, fleet or snapshot, or the peers of throughput, waits and "
-        "locks, with this in their names; make_fair limits waits to Celery with and without "
+        "simulate, shares, overlap, fleet or snapshot, or the peers of throughput, pickup, waits "
+        "and locks, with this in their names; make_fair limits waits to Celery with and without "
         "make_fair()",
     )
     parser.add_argument(
         "--baseline",
         type=Path,
         help="another checkout to compare with in throughput, latency, locks, overlap, fleet, "
-        "idle and simulate",
+        "idle, pickup and simulate",
     )
     parser.add_argument(
         "--chart",

@@ -26,8 +26,10 @@ FAULTS = ("crash", "memory", "hang")
 JOBS, BAD_JOBS, TIME_LIMIT, MAX_MEGABYTES = 1000, 5, 1, 300
 LEASE_SECONDS, CAP_SECONDS = 60, 150
 
+THREADS, PROCESSES = Library("--concurrency 4", "tasks"), Library("--processes 4", "tasks")
 COMMANDS = {
-    Library("vtrr-django", "tasks"): "django vtrr_worker --concurrency 4",
+    THREADS: "django vtrr_worker --concurrency 4",
+    PROCESSES: "django vtrr_worker --processes 4",
     CELERY: "celery --app benchmarks.sites.celery worker --pool prefork --concurrency 4",
 }
 
@@ -170,13 +172,14 @@ def _stop(worker: subprocess.Popen[bytes], programs: list[int], ended: dict[int,
 def measure(bench: Bench, fault: str) -> Iterator[Result]:
     """Run the jobs without and with the bad tenant. On Redis, do the same with Celery."""
     libraries = [library for library in COMMANDS if library != CELERY or bench.store == "redis"]
-    columns = []
+    columns = {}
     with bench.deploy_all(libraries) as deployments:
         for library, deployment in deployments.items():
             alone = Trial(bench, deployment, COMMANDS[library], "")
             trial = Trial(bench, deployment, COMMANDS[library], fault)
             rows = {"time without the bad tenant": alone.duration()} | trial.rows()
-            columns.append(rows | (trial.hang_rows() if fault == "hang" else {}))
-    for what, ours in columns[0].items():
-        other = f"Celery {columns[1][what]}" if CELERY in libraries else ""
-        yield Result(f"{fault}: {what}", ours, other)
+            columns[library] = rows | (trial.hang_rows() if fault == "hang" else {})
+    for side in (THREADS, PROCESSES):
+        for what, ours in columns[side].items():
+            other = f"Celery {columns[CELERY][what]}" if CELERY in libraries else ""
+            yield Result(f"{fault}, {side.name}: {what}", ours, other)

@@ -21,6 +21,10 @@ def _library(name: str, count: int, checkout: str = "") -> Library:
     return Library(name, "idle", {name: {"COST": "runtime"} for name in names}, checkout=checkout)
 
 
+def _counted(bench: Bench) -> str:
+    return "statements" if bench.store == "mariadb" else "transactions"
+
+
 def _run(bench: Bench, deployment: Deployment) -> Measurements:
     call, seconds, jobs = deployment.producer.call, bench.size(60), bench.size(20)
     with deployment.worker(concurrency=4):
@@ -31,20 +35,26 @@ def _run(bench: Bench, deployment: Deployment) -> Measurements:
         after, connections = call("read_counters")
         call("trickle", n=jobs, pause=0.3, seconds=0)
         wait = median(deployment.all_reports(jobs, name="waits"))
-    return {"transactions": (after - before) / seconds, "connections": connections, "pickup": wait}
+    return {_counted(bench): (after - before) / seconds, "connections": connections, "pickup": wait}
 
 
 def measure(bench: Bench) -> Iterator[Result]:
     """Compare an idle worker's transactions, connections and pickup with 30 queues and with one."""
-    many, others = _library(f"{QUEUES} queues", QUEUES), [_library("one queue", 1)]
+    many, one = _library(f"{QUEUES} queues", QUEUES), _library("one queue", 1)
+    pairs = [(many, one)]
     if bench.baseline:
-        others.append(_library("baseline", QUEUES, str(bench.baseline.resolve())))
-    runs = bench.measure([many, *others], partial(_run, bench))
-    for other in others:
+        checkout = str(bench.baseline.resolve())
+        pairs += [
+            (many, _library(f"baseline, {QUEUES} queues", QUEUES, checkout)),
+            (one, _library("baseline, one queue", 1, checkout)),
+        ]
+    libraries = list(dict.fromkeys(library for pair in pairs for library in pair))
+    runs = bench.measure(libraries, partial(_run, bench))
+    for side, other in pairs:
         for what, unit in (
-            ("transactions", "{:.1f}/s".format),
+            (_counted(bench), "{:.1f}/s".format),
             ("connections", "{:.0f}".format),
             ("pickup", milliseconds),
         ):
-            ours, theirs = runs[many][what], runs[other][what]
-            yield compare(f"{many.name}: {what}", unit, ours, other.name, theirs)
+            ours, theirs = runs[side][what], runs[other][what]
+            yield compare(f"{side.name}: {what}", unit, ours, other.name, theirs)

@@ -75,7 +75,10 @@ def throughput(bench: Bench) -> Iterator[Result]:
 
 def pickup(bench: Bench) -> Iterator[Result]:
     """Measure how soon an idle worker starts a job, and its CPU use."""
-    jobs, idle_seconds, peers = bench.size(20), bench.size(10), PEERS[bench.store]
+    jobs, lone_jobs, idle_seconds = bench.size(20), bench.size(10), bench.size(10)
+    peers = [peer for peer in PEERS.get(bench.store, ()) if bench.only in peer.name]
+    if bench.baseline:
+        peers.append(Library("baseline", "vtrr", checkout=str(bench.baseline.resolve())))
 
     def run(deployment: Deployment) -> Measurements:
         with deployment.worker() as worker:
@@ -86,12 +89,18 @@ def pickup(bench: Bench) -> Iterator[Result]:
             before = worker.cpu_seconds()
             time.sleep(idle_seconds)
             used = worker.cpu_seconds() - before
-        return {"wait": median(waits), "cpu": used / idle_seconds}
+            # These pauses are long enough for a worker to poll less often.
+            deployment.producer.call("trickle", n=lone_jobs, pause=6, seconds=0)
+            lone = deployment.all_reports(3 + jobs + lone_jobs, name="waits")[3 + jobs :]
+        return {"wait": median(waits), "longest": max(lone), "cpu": used / idle_seconds}
 
     runs = bench.measure([VTRR, *peers], run)
     for peer in peers:
-        ours, theirs = runs[VTRR]["wait"], runs[peer]["wait"]
-        yield compare("idle pickup", milliseconds, ours, peer.name, theirs)
+        for key, what in (("wait", "idle pickup"), ("longest", "longest pickup after a pause")):
+            yield compare(what, milliseconds, runs[VTRR][key], peer.name, runs[peer][key])
+    if not peers:
+        yield Result("idle pickup", milliseconds(median(runs[VTRR]["wait"])))
+        yield Result("longest pickup after a pause", milliseconds(median(runs[VTRR]["longest"])))
     cpu = {library: f"{median(found['cpu']):.2%}" for library, found in runs.items()}
     others = ", ".join(f"{peer.name} {cpu[peer]}" for peer in peers)
     yield Result("idle worker, share of a core", cpu[VTRR], others)

@@ -7,12 +7,13 @@ from functools import partial
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction
-from django.core.exceptions import ImproperlyConfigured
+from django.core.exceptions import ImproperlyConfigured, SynchronousOnlyOperation
 from django.http import HttpRequest
 from django.utils.decorators import sync_and_async_middleware
 
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import schemas
+from vtrr_django.core.enqueue import suggest_async_methods
 from vtrr_django.domain.context.current_tenant import restart_block, tenant
 
 _Handler = Callable[[HttpRequest], Any]
@@ -31,12 +32,19 @@ def tenant_middleware(get_response: _Handler) -> _Handler:
             "request and returns its tenant's key."
         )
 
+    def key_of(request: HttpRequest) -> Any:
+        try:
+            return get_key(request)
+        except SynchronousOnlyOperation as error:
+            suggest_async_methods(error)
+            raise
+
     def middleware(request: HttpRequest) -> Any:
-        with tenant(partial(get_key, request)):
+        with tenant(partial(key_of, request)):
             return get_response(request)
 
     async def async_middleware(request: HttpRequest) -> Any:
-        with tenant(partial(get_key, request)):
+        with tenant(partial(key_of, request)):
             return await get_response(request)
 
     handler = async_middleware if iscoroutinefunction(get_response) else middleware

@@ -1,4 +1,4 @@
-"""vtrr-django with many queues, on PostgreSQL."""
+"""vtrr-django with many queues, on PostgreSQL or MariaDB."""
 
 from __future__ import annotations
 
@@ -29,8 +29,15 @@ def send_to_each_queue() -> int:
 
 
 def read_counters() -> list[int]:
-    """Return the database's transactions so far, and the connections of other processes."""
+    """Return the database's transactions so far, and the connections of other processes.
+
+    MariaDB counts statements instead, and only for the whole server.
+    """
     with connection.cursor() as cursor:
+        if connection.vendor == "mysql":
+            cursor.execute("SHOW GLOBAL STATUS")
+            status = dict(cursor.fetchall())
+            return [int(status["Questions"]), int(status["Threads_connected"]) - 1]
         cursor.execute(
             "SELECT xact_commit + xact_rollback, numbackends - 1 FROM pg_stat_database "
             "WHERE datname = current_database()"

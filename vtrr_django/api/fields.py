@@ -5,7 +5,6 @@ Django's form fields don't fit: they coerce types, ignore unknown keys and can't
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Callable, Collection
 from datetime import datetime
@@ -14,6 +13,7 @@ from typing import Any
 from vtrr_django.api.schema import Schema, doc, nullable
 from vtrr_django.domain import values
 from vtrr_django.domain.calls.codecs import kind_of
+from vtrr_django.domain.hints import name_hint
 from vtrr_django.domain.http.protocol import time_from_text
 from vtrr_django.domain.values import child_path, describe
 from vtrr_django.exceptions import ValidationError
@@ -70,8 +70,7 @@ class Object(Field):
             if name not in self.fields:
                 keys = ", ".join(self.fields)
                 hint = f"Valid keys: {keys}." if keys else "This route takes none."
-                if matches := difflib.get_close_matches(name[:100].lower(), self.fields, n=1):
-                    hint += f" Did you mean {matches[0]!r}?"
+                hint += name_hint(name, self.fields)
                 raise ValidationError(child_path(path, name), f"Unknown key. {hint}")
 
 

@@ -86,7 +86,12 @@ def read_body(request: HttpRequest, *, required: bool) -> bytes:
     if header and not (header.isascii() and header.isdecimal() and len(header) <= 18):
         raise ApiError(411, "Content-Length must be a number of bytes.")
     length = int(header or 0)
-    _check_size(length, MAX_BODY_BYTES)
+    if length > MAX_BODY_BYTES:  # An unauthenticated client must not learn the queue's settings.
+        raise _too_large(
+            length,
+            f"{DEFAULT_BODY_BYTES:,}, or up to {MAX_BODY_BYTES:,} if the queue has a larger "
+            "MAX_PAYLOAD_BYTES",
+        )
     if not length:
         return b""
     try:
@@ -110,16 +115,19 @@ def _read(request: HttpRequest, length: int) -> bytes:
     return b"".join(chunks)
 
 
-def _check_size(size: int, limit: int) -> None:
-    if size > limit:
-        message = f"The body is {size:,} bytes, but the limit is {limit:,}."
-        raise ApiError(413, f"{message} Split it into several requests.")
+def _too_large(size: int, limit: str) -> ApiError:
+    return ApiError(
+        413,
+        f"The body is {size:,} bytes, but the limit is {limit}. Split it into several requests, "
+        "or store a job's data elsewhere and pass its key.",
+    )
 
 
 def parse_body(request: HttpRequest, raw: bytes, max_payload_bytes: int) -> dict[str, Any]:
     """Parse a UTF-8 JSON object, rejecting duplicate keys and numbers that can't be stored."""
     # Parsed JSON can take 50 times the memory of its text. ASCII escapes can triple a payload.
-    _check_size(len(raw), max(DEFAULT_BODY_BYTES, 3 * max_payload_bytes + 1024 * 1024))
+    if len(raw) > (limit := max(DEFAULT_BODY_BYTES, 3 * max_payload_bytes + 1024 * 1024)):
+        raise _too_large(len(raw), f"{limit:,}")
     encoding = request.headers.get("Content-Encoding", "identity").strip().lower()
     if encoding != "identity":
         raise ApiError(

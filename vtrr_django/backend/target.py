@@ -50,7 +50,7 @@ class DjangoTarget(Target):
         cls, queue: Owner, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> DjangoTarget:
         """Return the target of a later call, or raise a ValidationError for its arguments."""
-        Parameters(task.module_path, call_signature(task), (), bind=False).check(args, kwargs, "")
+        Parameters(task.module_path, call_signature(task)).check(args, kwargs, "")
         return cls(queue, new_result(task, "", args, kwargs, datetime.min))  # noqa: DTZ901 - unused
 
     def prepare(self, job: NewJob, now: datetime) -> NewJob:

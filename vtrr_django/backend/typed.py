@@ -19,6 +19,7 @@ from typing import (
 
 from vtrr_django.backend.compat import DEFAULT, task_package
 from vtrr_django.backend.task import FairTask, Options, with_options
+from vtrr_django.domain.calls.parameters import option_hints
 from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.values import describe
 
@@ -147,7 +148,7 @@ def fair_task(function: Any = None, /, **options: Any) -> Any:
     if unknown := sorted(options.keys() - valid):
         raise TypeError(
             f"fair_task() does not support {', '.join(unknown)}. The supported options are "
-            f"{', '.join(valid)}."
+            f"{', '.join(valid)}.{option_hints(unknown, valid)}"
         )
     djangos = {name: value for name in names if (value := options.pop(name, None)) is not None}
     lock = {name: options.pop(name) for name in LOCK_OPTIONS if name in options}

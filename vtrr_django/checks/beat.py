@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -39,6 +40,8 @@ def check_beat_rows(
     """W015: A periodic task is missing from the database."""
     if not databases or not configured_queues() or not apps.is_installed("django_celery_beat"):
         return
+    if sys.argv[1:2] in (["migrate"], ["migrate_schemas"]):
+        return  # The command runs this check first, and adds the periodic tasks when it ends.
     if schemas.is_tenant_selected(schemas.database()):
         return  # The periodic tasks are only in the public schema.
     missing = import_string("vtrr_django.contrib.beat.inspect.missing_tasks")(databases)

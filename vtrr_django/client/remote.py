@@ -20,6 +20,7 @@ from vtrr_django.domain.context.propagation import Propagator, check_propagators
 from vtrr_django.domain.context.successors import is_successor
 from vtrr_django.domain.http.protocol import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.payloads.payload import ClientLimit
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import (
@@ -37,7 +38,7 @@ from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.task import Task
 
 MAX_JOBS_PER_REQUEST = 500
-MAX_PAYLOAD_BYTES = 15 * 1024 * 1024  # The server enforces the queue's own limit.
+MAX_PAYLOAD_BYTES = ClientLimit(15 * 1024 * 1024)  # The server enforces the queue's own limit.
 
 _JOB_PATH = re.compile(r"jobs\[([0-9]{1,9})\]")
 
@@ -110,6 +111,7 @@ class RemoteQueue(RemoteLeases):
             retry=retry,
             event_loop=parsers.event_loop(event_loop, "event_loop"),
             max_payload_bytes=MAX_PAYLOAD_BYTES,
+            max_result_bytes=ClientLimit(QueueConfig().max_result_bytes),
         )
 
     def __repr__(self) -> str:

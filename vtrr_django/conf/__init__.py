@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
@@ -14,6 +14,7 @@ from vtrr_django.conf import parsers, rates
 from vtrr_django.conf.errors import Errors, did_you_mean
 from vtrr_django.conf.parsers import Parser
 from vtrr_django.conf.task_backends import declared_queues, fair_backends
+from vtrr_django.conf.unknown_keys import describe_unknown
 from vtrr_django.domain.context.propagation import Propagator, check_propagators
 from vtrr_django.domain.settings.config import MIN_RETENTION_SECONDS, QueueConfig
 from vtrr_django.domain.values import MAX_INT32, check_queue_name
@@ -369,14 +370,6 @@ def _parse_keys(
             with errors.collect():
                 parsed[key] = known[key](given, where)
         else:
-            errors.add(f"{where}: {_unknown_key(key, known)}")
+            problem = describe_unknown(key, known, _TOP_KEYS, [*_QUEUE_KEYS, *_ENGINE_OPTIONS])
+            errors.add(f"{where}: {problem}")
     return parsed
-
-
-def _unknown_key(key: Any, known: Iterable[str]) -> str:
-    if key in _TOP_KEYS:
-        return f"This is a global setting. Move it to VTRR[{key!r}]."
-    if key in _QUEUE_KEYS or key in _ENGINE_OPTIONS:
-        return f"This is a queue setting. Move it to VTRR['QUEUES'][name][{key!r}]."
-    names = sorted(known)
-    return f"Unknown setting.{did_you_mean(str(key), names)} Valid settings are {', '.join(names)}."

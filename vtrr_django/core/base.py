@@ -106,6 +106,13 @@ class BaseQueue(TaskRegistry):
     def sibling(self, name: str) -> BaseQueue:
         """Return the queue with this name, which may be this queue."""
 
+    def other_queue_with(self, task_name: str) -> str | None:
+        """Return the name of a queue that has a task which this one lacks, if there is one."""
+        if self.resolve(task_name) is not None:
+            return None
+        names = conf.declared_settings().queues
+        return next((name for name in names if self.sibling(name).resolve(task_name)), None)
+
     @cached_property
     def locks(self) -> QueueLocks:
         """The object that keeps the locks of the queue's jobs. It is not a public interface."""

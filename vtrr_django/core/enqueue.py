@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
 from vtrr_django.core.atomic import require_database
@@ -30,6 +31,8 @@ from vtrr_django.tasks.items import Items
 CHUNK = 500
 """The number of jobs that :func:`store_each` stores at a time."""
 
+_ASYNC_HINT = "To enqueue from async code, await aenqueue(), aqueue() or apublish()."
+
 
 def enqueue(
     queue: BaseQueue,
@@ -47,8 +50,19 @@ def enqueue(
     """
     if (runnable := options.get("task") or options.get("runnable")) and runnable.atomic:
         require_database(queue)
-    with queue.build(items, context=Exempt.CONTEXT not in exempt, **options) as jobs:
-        return store(queue, jobs if adjust is None else list(map(adjust, jobs)), on_commit, exempt)
+    try:
+        with queue.build(items, context=Exempt.CONTEXT not in exempt, **options) as built:
+            jobs = built if adjust is None else list(map(adjust, built))
+            return store(queue, jobs, on_commit, exempt)
+    except SynchronousOnlyOperation as error:
+        suggest_async_methods(error)
+        raise
+
+
+def suggest_async_methods(error: SynchronousOnlyOperation) -> None:
+    """Add our methods to Django's error about a query in async code."""
+    if _ASYNC_HINT not in str(error):
+        error.args = (f"{error} {_ASYNC_HINT}",)
 
 
 def store(

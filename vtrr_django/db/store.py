@@ -284,7 +284,9 @@ class Store:
         if is_missing_table(error):
             raise StoreUnavailable(
                 f'Database {self.alias!r} is missing vtrr_django tables. Run "manage.py migrate '
-                f'--database {self.alias}". Error: {error}'
+                f'--database {self.alias}". If this error has stopped that command, run "migrate '
+                'vtrr_django" first, as "Data migrations" in docs/reference/transactions.md '
+                f"describes. Error: {error}"
             ) from error
         if is_read_only(error):
             discard(self.connection)

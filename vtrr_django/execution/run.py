@@ -50,6 +50,11 @@ from vtrr_django.steps.run import UNREACHED
 UNKNOWN_TASK_DELAY = 5.0
 MAX_LOGGED_TASK_NAMES = 1000
 
+MOVED_TASK_ADVICE = (
+    "A task that moves to another queue must also stay on the old one until its jobs there have "
+    'finished. See "Moving a task" in docs/reference/tasks.md.'
+)
+
 FATAL_EXCEPTIONS = (SystemExit, KeyboardInterrupt, GeneratorExit)
 """A job that raises one of these counts as a crash: it has no outcome, and its lease expires."""
 
@@ -273,7 +278,8 @@ class Runner:
             if self._should_log(queue, task_name):
                 logger.exception(
                     "Could not load task %r on queue %s. Its jobs are postponed by %d s at a "
-                    "time. Fix the error and restart this worker.",
+                    "time. Fix the error and restart this worker. If you have moved a Django task, "
+                    "import it in its old module too.",
                     task_name,
                     queue,
                     UNKNOWN_TASK_DELAY,
@@ -281,15 +287,7 @@ class Runner:
                 )
             return None
         if runnable is None and self._should_log(queue, task_name):
-            logger.error(
-                "Task %r is not registered on queue %s in this worker. Its jobs are postponed by "
-                "%d s at a time without using a retry. Define the task in the tasks.py of an "
-                "installed app, or import it there, and restart the worker. Or cancel the jobs.",
-                task_name,
-                queue,
-                UNKNOWN_TASK_DELAY,
-                extra=lease.log_extra,
-            )
+            _log_unknown_task(lease)
         return runnable
 
     def _should_log(self, queue: str, task_name: str) -> bool:
@@ -299,6 +297,26 @@ class Runner:
                 return False
             logged.add((queue, task_name))
             return True
+
+
+def _log_unknown_task(lease: Lease) -> None:
+    task_name = lease.job.task_name
+    if other := lease.tracker.source.other_queue_with(task_name):
+        advice = f"It is registered on queue {other}. {MOVED_TASK_ADVICE}"
+    else:
+        advice = (
+            "Define the task in the tasks.py of an installed app, or import it there, and restart "
+            "the worker. Or cancel the jobs."
+        )
+    logger.error(
+        "Task %r is not registered on queue %s in this worker. Its jobs are postponed by %d s at a "
+        "time without using a retry. %s",
+        task_name,
+        lease.tracker.name,
+        UNKNOWN_TASK_DELAY,
+        advice,
+        extra=lease.log_extra,
+    )
 
 
 def _outcome_if_paused(lease: Lease) -> Outcome | None:

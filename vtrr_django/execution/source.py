@@ -138,6 +138,10 @@ class JobSource(ABC):
     def resolve_job(self, job: LeasedJob) -> Runnable | None:
         """Return the job's task or handler, or None if it is unknown."""
 
+    def other_queue_with(self, task_name: str) -> str | None:
+        """Return the name of a queue that has a task which this one lacks, if there is one."""
+        return None
+
     @abstractmethod
     def save_progress(self, reports: Sequence[Report]) -> None:
         """Save the progress of jobs whose leases are still held."""

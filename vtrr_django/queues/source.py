@@ -320,6 +320,9 @@ class LocalSource(JobSource):
             return self.queue.resolve(job.task_name)
         return cast("Runnable", integrations.django_tasks().TaskRun(self.queue, job))
 
+    def other_queue_with(self, task_name: str) -> str | None:
+        return self.queue.other_queue_with(task_name)
+
     def start_unique(self, job: LeasedJob) -> LeasedJob | Outcome:
         return start(self.queue, job, self.queue.resolve(job.task_name))
 

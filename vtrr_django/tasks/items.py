@@ -8,7 +8,7 @@ from typing import Any
 from asgiref.sync import sync_to_async
 
 from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS, ITEM_KEYS
-from vtrr_django.domain.calls.parameters import celery_hint
+from vtrr_django.domain.calls.parameters import option_hints
 from vtrr_django.domain.chunks import check_total_size, enumerate_limited
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.payloads.payload import payload_size
@@ -18,6 +18,10 @@ from vtrr_django.exceptions import ValidationError
 Items = Sequence[Mapping[str, Any]]
 
 _ITEM_KEYS = frozenset(ITEM_KEYS)
+_QUEUE_HINT = (
+    'queue() takes a list, with a dict such as {"args": [...]} for each job. To add one job, call '
+    "enqueue()."
+)
 
 
 async def atask_tenant(partition_key: Key) -> Key:
@@ -44,26 +48,31 @@ def merge_kwargs(kwargs: Mapping[str, Any] | None, keywords: dict[str, Any]) -> 
 
 def tenant_and_tasks(first: Any, tasks: Any) -> tuple[Key, Any]:
     """Return the two arguments of :meth:`Task.queue`, whose caller may have omitted the first."""
-    if tasks is None and isinstance(first, Iterable) and not isinstance(first, str):
+    if tasks is not None:
+        return first, tasks
+    if isinstance(first, Iterable) and not isinstance(first, str):
         return CURRENT, first
-    return first, tasks
+    raise ValidationError("tasks", f"This argument is required. {_QUEUE_HINT}")
 
 
 def checked_items(tasks: object, max_bytes: int) -> list[Mapping[str, Any]]:
     """Read the items, stopping at the first limit so that a generator cannot fill the memory."""
     if isinstance(tasks, (str, bytes, Mapping)) or not isinstance(tasks, Iterable):
-        raise ValidationError("tasks", f"Must be a list of dicts, not {describe(tasks)}.")
+        raise ValidationError(
+            "tasks", f"Must be a list of dicts, not {describe(tasks)}. {_QUEUE_HINT}"
+        )
     items: list[Mapping[str, Any]] = []
     size = 0
     for index, item in enumerate_limited(tasks, "tasks"):
         path = f"tasks[{index}]"
         if type(item) is not dict and not isinstance(item, Mapping):
-            raise ValidationError(path, f"Must be a dict, not {describe(item)}.")
+            raise ValidationError(path, f"Must be a dict, not {describe(item)}. {_QUEUE_HINT}")
         if not _ITEM_KEYS.issuperset(item):
             unknown = item.keys() - _ITEM_KEYS
             raise ValidationError(
                 child_path(path, min(map(str, unknown))),
-                f"Unknown key. Valid keys are {', '.join(ITEM_KEYS)}.{celery_hint(unknown)}",
+                f"Unknown key. Valid keys are {', '.join(ITEM_KEYS)}."
+                f"{option_hints(unknown, ITEM_KEYS)}",
             )
         args, kwargs = item.get("args", ()), item.get("kwargs", {})
         size += payload_size(args, kwargs, max_bytes=max_bytes, path=path)

@@ -11,7 +11,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any
 
+from vtrr_django.domain.calls.job_options import UsingOptions
 from vtrr_django.domain.calls.locks import check_combination, check_lock_limit
+from vtrr_django.domain.calls.parameters import option_hints
 from vtrr_django.domain.calls.unique import check_unique, check_unique_on
 from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.settings.retry import RetryPolicy
@@ -168,9 +170,12 @@ class TaskOptions:
         allowed = [option.name for option in fields(cls) if option.name != "given"]
         unknown = sorted(set(given) - set(allowed))
         if unknown:
+            hints = option_hints(unknown, allowed)
+            if per_job := [name for name in unknown if name in UsingOptions.__annotations__]:
+                hints += f" Pass {', '.join(per_job)} when you enqueue a job."
             raise TypeError(
                 f"Tasks do not support {', '.join(unknown)}. The supported options are "
-                f"{', '.join(allowed)}."
+                f"{', '.join(allowed)}.{hints}"
             )
         if "autoretry_for" in given:
             given = {**given, "autoretry_for": _as_tuple(given["autoretry_for"])}

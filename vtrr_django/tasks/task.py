@@ -166,7 +166,7 @@ class Task(Runnable, Generic[P, R]):
             self.name,
             self.call_signature,
             ("partition_key", "on_commit", *ENQUEUE_KEYWORDS),
-            bind=options.bind,
+            next(iter(inspect.signature(function).parameters)) if options.bind else None,
         )
         functools.update_wrapper(self, function)
 

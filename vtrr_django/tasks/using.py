@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Generic, Unpack
 
 from vtrr_django.domain.calls.job_options import UsingOptions
-from vtrr_django.domain.calls.parameters import celery_hint
+from vtrr_django.domain.calls.parameters import option_hints
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.tasks.items import achecked_items, atask_tenant, checked_items
 
@@ -34,7 +34,7 @@ class TaskWithOptions(Generic[P]):
         if unknown := sorted(options.keys() - _NAMES):
             raise TypeError(
                 f"using() does not support {', '.join(unknown)}. The supported options are "
-                f"{', '.join(_NAMES)}.{celery_hint(unknown)}"
+                f"{', '.join(_NAMES)}.{option_hints(unknown, _NAMES)}"
             )
         self.task = task
         self.options = options

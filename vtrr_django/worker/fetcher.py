@@ -53,13 +53,17 @@ class Fetcher:
         max_empty: int,
         burst: bool,
         max_jobs: int | None,
+        needs_listener_to_back_off: bool = False,
     ) -> None:
         self._poll_interval = poll_interval
         self._backoff_interval = backoff_interval
         self._max_empty = max_empty
         self.burst = burst
         self._budget = math.inf if max_jobs is None else max_jobs
-        self.queues = [PollState(tracker, tracker.outage) for tracker in trackers]
+        self.queues = [
+            PollState(tracker, tracker.outage, may_back_off=not needs_listener_to_back_off)
+            for tracker in trackers
+        ]
         self._changed = threading.Condition()
         self._timer_at = math.inf
         self._timer: object = None
@@ -223,7 +227,11 @@ class Fetcher:
         with self._changed:
             self._charge()
             for queue in self.queues:
-                if queue.tracker.name in names and not queue.outage.failures:
+                if queue.tracker.name not in names:
+                    continue
+                if queue.tracker.config.notify:  # A listener reports every queue when it connects.
+                    queue.may_back_off = True
+                if not queue.outage.failures:
                     queue.wake_after(queue.closed_until)
                     queue.expects_jobs = not queue.closed_until
             self._changed.notify(len(names))
@@ -393,7 +401,7 @@ class Fetcher:
 
     def _back_off(self, queue: PollState) -> None:
         queue.empty_polls += 1
-        quiet = queue.empty_polls >= self._max_empty
+        quiet = queue.may_back_off and queue.empty_polls >= self._max_empty
         self._mark_idle(queue, self._backoff_interval if quiet else self._poll_interval)
 
     def _mark_idle(self, queue: PollState, pause: float) -> None:

@@ -26,6 +26,7 @@ class PollState:
     Attributes:
         expects_jobs: The store has reported jobs, and no thread has polled for them yet.
         wants_slot: The last poll by ``Lookout`` found a job that could start.
+        may_back_off: Polls may become less frequent while it is empty.
         is_down: Its store was unavailable, so only ``Lookout`` polls it.
         fails_with: The queues that are down if this one is. It is empty if the worker has no other
             store, or if ``Lookout`` cannot poll this engine.
@@ -50,6 +51,7 @@ class PollState:
     closed_until: float = 0.0
     expects_jobs: bool = False
     wants_slot: bool = False
+    may_back_off: bool = True
     is_down: bool = False
     fails_with: Sequence[PollState] = ()
     polls_with: Sequence[PollState] = ()

@@ -98,6 +98,7 @@ class Worker:
         self.heartbeat: HeartbeatFile | None = None
         self.parent: WatchingParent | None = None
         self.skips_queues_without_tasks = False
+        self.needs_listener_to_back_off = False
         self.on_first_signal: Callable[[], None] = lambda: None
         self._supervisor: Supervisor | None = None
         self._stopped = False
@@ -191,6 +192,7 @@ class Worker:
             max_empty=self.max_empty,
             burst=burst,
             max_jobs=self.max_jobs,
+            needs_listener_to_back_off=self.needs_listener_to_back_off,
         )
         self._supervisor = supervisor = Supervisor(
             trackers,

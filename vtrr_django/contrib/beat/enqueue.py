@@ -14,6 +14,7 @@ from vtrr_django.core.targets import target_of
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.calls.job_options import Trait, options_without
 from vtrr_django.domain.chunks import enumerate_limited
+from vtrr_django.domain.hints import name_hint
 from vtrr_django.domain.values import MAX_MSG_ID_LENGTH
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue, get_queue
@@ -37,8 +38,7 @@ def enqueue(options: Mapping[str, Any], message_id: str | None) -> list[str]:
     for key in options:
         if key not in KEYS:
             raise ValidationError(
-                key[:100],
-                f"Unknown key. Valid keys are {', '.join(KEYS)}.{did_you_mean(key[:100], KEYS)}",
+                key[:100], f"Unknown key. Valid keys are {', '.join(KEYS)}.{name_hint(key, KEYS)}"
             )
     name = _required_string(options, "queue")
     get_config(name)

@@ -9,12 +9,19 @@ from typing import Any
 
 from vtrr_django.domain.calls.job_options import USING_ONLY
 from vtrr_django.domain.context.current_tenant import CURRENT
+from vtrr_django.domain.hints import name_hint, question, suggest
 from vtrr_django.domain.values import simplify
 from vtrr_django.exceptions import ValidationError
 
 _MAX_CACHED_SHAPES = 100
+_MAX_HINTS = 3
 _MAX_PROBLEM = 300
 _CELERY_OPTIONS = {"countdown": "delay", "eta": "scheduled_at"}
+_QUEUE_ADVICE = {
+    "concurrency": "To cap running jobs, give the task a queue with a LIMIT or PARTITION_LIMIT.",
+    "queue": 'To choose a queue, declare the task with @get_queue("name").task.',
+    "rate_limit": "To limit the rate, give the task a queue with a RATE or PARTITION_RATE.",
+}
 _SELF_NAMES = {"self", "task", "context", "ctx", ""}
 """What a task's first parameter is commonly called, without leading and trailing underscores."""
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
@@ -61,17 +68,35 @@ def celery_hint(names: Collection[str]) -> str:
     )
 
 
+def option_hints(unknown: Iterable[object], valid: Collection[str]) -> str:
+    """Return text to append to an error about unknown options of a task or a job, or ""."""
+    hints = []
+    for name in sorted(map(str, unknown)):
+        if _CELERY_OPTIONS.get(name) in valid:
+            hints.append(celery_hint([name]))
+        elif hint := name_hint(name, valid):
+            hints.append(hint)
+        elif name in _QUEUE_ADVICE:
+            hints.append(f" {_QUEUE_ADVICE[name]}")
+    return "".join(hints)
+
+
 class Parameters:
     """Checks a job's arguments against ``signature``, which omits the task's ``self``.
 
-    ``name`` is the task's name, and ``bind`` is whether its function takes ``self``. ``options``
-    are the names that ``enqueue()`` uses itself and doesn't pass to the task.
+    ``name`` is the task's name, and ``self_name`` is what its function calls ``self``, if it takes
+    that. ``options`` are the names that ``enqueue()`` uses itself and doesn't pass to the task.
     """
 
     def __init__(
-        self, name: str, signature: inspect.Signature, options: Collection[str], *, bind: bool
+        self,
+        name: str,
+        signature: inspect.Signature,
+        options: Collection[str] = (),
+        self_name: str | None = None,
     ) -> None:
-        self._bind = bind
+        self._self_name = self_name
+        self._options = options
         self._name = name
         self._signature = signature
         self._valid_shapes: set[object] = set()
@@ -91,23 +116,39 @@ class Parameters:
         try:
             self._signature.bind(*args, **{simplify(key): None for key in kwargs})
         except TypeError as error:
-            hint = self.celery_hint(kwargs) + "".join(
-                f" {_shadow_hint(param.name)}"
-                for param in self._without_value(args, kwargs)
-                if param.default is param.empty
-            )
-            for name in USING_ONLY:
-                if name in kwargs and name not in self._signature.parameters:
-                    hint += f" To set the job's option, use task.using({name}=...).enqueue(...)."
-            if self._bind and not hint:
-                hint = " The function's first parameter is self, which is passed automatically."
-            problem = str(error)[:_MAX_PROBLEM]  # It can quote the name of an argument.
+            problem = self._explain(error, args, kwargs)
             raise ValidationError(
                 path or "args",
-                f"The arguments do not match {self._name}{self._signature}: {problem}.{hint}",
+                f"The arguments do not match {self._name}{self._signature}: {problem}",
             ) from None
         if len(self._valid_shapes) < _MAX_CACHED_SHAPES:
             self._valid_shapes.add(shape)
+
+    def _explain(self, error: TypeError, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+        """Name an unknown keyword first. Python would report the parameter that it misspells."""
+        parameters = self._signature.parameters
+        takes_any = any(param.kind is param.VAR_KEYWORD for param in parameters.values())
+        unknown = [] if takes_any else [str(name) for name in kwargs if name not in parameters]
+        problem = f"got an unexpected keyword argument {unknown[0]!r}" if unknown else str(error)
+        hints = [self._keyword_hint(name) for name in unknown[:_MAX_HINTS]]
+        hints += [
+            f" {_shadow_hint(param.name)}"
+            for param in self._without_value(args, kwargs)
+            if param.default is param.empty
+        ]
+        is_one_too_many = len(args) == 1 + sum(p.kind in _POSITIONAL for p in parameters.values())
+        if self._self_name and (is_one_too_many or self._self_name in unknown):
+            hints.append(" The function's first parameter is self, which is passed automatically.")
+        return f"{problem[:_MAX_PROBLEM]}.{''.join(hints)}"
+
+    def _keyword_hint(self, name: str) -> str:
+        if name in USING_ONLY:
+            return f" To set the job's option, use task.using({name}=...).enqueue(...)."
+        return (
+            question(suggest(name, self._signature.parameters, {}))
+            or celery_hint([name])
+            or option_hints([name], self._options)
+        )
 
     def celery_hint(self, names: Iterable[str]) -> str:
         return celery_hint([name for name in names if name not in self._signature.parameters])

@@ -6,6 +6,7 @@ import dataclasses
 import enum
 import json
 import math
+import os
 import re
 import sys
 from collections.abc import Mapping
@@ -35,11 +36,16 @@ _encode = json.JSONEncoder(
 _HINTS: tuple[tuple[type | tuple[type, ...], str], ...] = (
     (enum.Enum, "Pass its .value instead."),
     ((set, frozenset), "Pass a list instead."),
+    (os.PathLike, "Pass it as a string, with str(path)."),
     (
         (bytes, bytearray, memoryview),
         "Encode it as base64, or store it elsewhere and pass its key.",
     ),
 )
+
+
+class ClientLimit(int):
+    """A size limit of the HTTP client, which doesn't know the server's settings."""
 
 
 def dump_payload(
@@ -372,6 +378,18 @@ def _raise_unsupported(value: object, path: str) -> NoReturn:
             hint = "Convert it with dataclasses.asdict(), or publish it to a handler."
         elif hasattr(value, "_meta") and hasattr(value, "pk"):
             hint = "Pass its primary key, as in obj.pk, and fetch the object in the task."
+        elif hasattr(type(value), "values_list"):
+            hint = (
+                'Pass its primary keys, as in list(queryset.values_list("pk", flat=True)), and '
+                "fetch the objects in the task."
+            )
+        elif hasattr(type(value), "model_dump"):
+            hint = 'Convert it with model_dump(mode="json"), and validate it again in the task.'
+        elif hasattr(type(value), "read"):
+            hint = (
+                "Save the file in a model or with default_storage.save(), and pass the object's "
+                "primary key or the saved file's name."
+            )
         else:
             hint = (
                 "Pass a str, int, float, bool, None, UUID, datetime, date, time, timedelta, "
@@ -382,14 +400,20 @@ def _raise_unsupported(value: object, path: str) -> NoReturn:
 
 def _raise_too_large(path: str, max_bytes: int, size: int | None = None) -> NoReturn:
     measured = "" if size is None else f" ({size:,} bytes of JSON)"
+    setting = "MAX_RESULT_BYTES" if path == _RESULT else "MAX_PAYLOAD_BYTES"
+    limit = f"{setting} ({max_bytes:,} bytes)"
+    if isinstance(max_bytes, ClientLimit):
+        limit = (
+            f"the HTTP client's own limit ({max_bytes:,} bytes), and the server's {setting} may "
+            "be lower"
+        )
     if path == _RESULT:
         raise ValidationError(
             path,
-            f"The return value{measured} exceeds MAX_RESULT_BYTES ({max_bytes:,} bytes). Store the "
-            "data elsewhere and return its key.",
+            f"The return value{measured} exceeds {limit}. Store the data elsewhere and return its "
+            "key.",
         )
     raise ValidationError(
         path or "payload",
-        f"The arguments{measured} exceed MAX_PAYLOAD_BYTES ({max_bytes:,} bytes). Store the data "
-        "elsewhere and pass its key.",
+        f"The arguments{measured} exceed {limit}. Store the data elsewhere and pass its key.",
     )

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import difflib
 import math
 import random as _random
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields
 from typing import TYPE_CHECKING, Any, Literal, Self, get_args
 
+from vtrr_django.domain.hints import name_hint
 from vtrr_django.domain.values import (
     MAX_INT32,
     Duration,
@@ -119,11 +119,8 @@ class RetryPolicy:
         names = [field.name for field in fields(cls)]
         for name in mapping:
             if name not in names:
-                near = difflib.get_close_matches(str(name).lower(), names, 1, 0.5)
-                hint = (
-                    f"Did you mean {near[0]!r}?" if near else f"Valid keys are {', '.join(names)}."
-                )
-                raise ConfigurationError(f"{path}: Unknown key {describe(name)}. {hint}")
+                hint = name_hint(name, names) or f" Valid keys are {', '.join(names)}."
+                raise ConfigurationError(f"{path}: Unknown key {describe(name)}.{hint}")
         try:
             return cls(**mapping)
         except ValidationError as exc:

@@ -42,6 +42,7 @@ class Script:
     digest: str
 
 
+@functools.cache
 def read_source(name: str) -> str:
     """Return the source of ``<name>.lua`` from ``lua/`` or ``lua/lib/``."""
     folder = resources.files("vtrr_django.engines.redis") / "lua"

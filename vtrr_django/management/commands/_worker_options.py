@@ -101,8 +101,8 @@ def add_worker_arguments(parser: CommandParser) -> None:
         default=0.5,
         metavar="SECONDS",
         help=(
-            "Seconds between polls. While the queue stays empty, shorter intervals increase "
-            "to 2 seconds. On PostgreSQL, Redis and SQLite, a new job also wakes the worker. "
+            "Seconds between polls. Where a new job also wakes the worker, as on PostgreSQL, Redis "
+            "and SQLite, shorter intervals increase to 2 seconds while the queue stays empty. "
             "Accepts a unit, as in 200ms or 5s. Default: 0.5."
         ),
     )

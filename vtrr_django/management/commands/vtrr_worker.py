@@ -22,6 +22,7 @@ from vtrr_django.conf import get_config
 from vtrr_django.connections import DjangoHooks, close_before_fork
 from vtrr_django.domain.context.environment import original_environment
 from vtrr_django.exceptions import UnknownQueueError
+from vtrr_django.execution.run import MOVED_TASK_ADVICE
 from vtrr_django.execution.summary import format_summary
 from vtrr_django.management.commands._base import QueueCommand, require_tables
 from vtrr_django.management.commands._logging import log_to_stderr
@@ -64,7 +65,7 @@ _STAYS = "and keep its threads (%s), jobs run in this process, so a crash ends t
 
 _NO_TASKS = (
     "Queue %s has no registered tasks or handlers, so this worker %s. If it should run them, "
-    "define or import the tasks in the tasks.py of an installed app."
+    f"define or import the tasks in the tasks.py of an installed app. {MOVED_TASK_ADVICE}"
 )
 _POSTPONES = "will postpone its jobs"
 _MAINTAINS = "maintains it, but leaves its jobs to other workers"
@@ -258,6 +259,7 @@ def _worker(queues: Sequence[Queue], options: dict[str, Any], number: int = 0) -
         heartbeat_file=numbered("heartbeat_file"),
     )
     worker.skips_queues_without_tasks = options["queue"] is None
+    worker.needs_listener_to_back_off = True
     return worker
 
 

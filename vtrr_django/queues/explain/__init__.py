@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.explanation import Explanation
 from vtrr_django.domain.job.states import State
@@ -51,6 +53,9 @@ def explain_job(snapshot: Snapshot, job: JobInfo) -> Explanation:
         reasons += job_reasons.turn(snapshot, job)
     if due_at is None:
         is_blocked = any(one.blocking for one in reasons)
-        reasons += queue_reasons.workers(snapshot, tenant, is_blocked=is_blocked)
+        for one in queue_reasons.workers(snapshot, tenant, is_blocked=is_blocked):
+            # Workers ignore a queue whose last task has moved.
+            moved = one.code == "no_worker" and job_reasons.moved_task_hint(snapshot, job)
+            reasons.append(replace(one, hint=moved) if moved else one)
     reasons.sort(key=lambda one: not one.blocking)
     return Explanation(status="waiting", reasons=tuple(reasons or [queue_reasons.busy(snapshot)]))

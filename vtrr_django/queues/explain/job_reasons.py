@@ -15,8 +15,10 @@ from vtrr_django.domain.job.locks import Stage, stored_lock
 from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.postponement import postponement_of
 from vtrr_django.domain.job.states import State
+from vtrr_django.domain.payloads.payload import read_metadata
 from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.explain.snapshot import MAX_AHEAD, Snapshot
+from vtrr_django.tasks.discovery import load_tasks
 
 MAX_HOLDERS: Final = 10
 
@@ -108,15 +110,34 @@ def unsent() -> Reason:
 
 
 def _unknown_task(snapshot: Snapshot, job: JobInfo) -> Reason:
+    if read_metadata(job.payload):
+        hint = gettext(
+            "Workers import a Django task by its path. If you have moved it, import it in its old "
+            "module too, and restart them. Their log shows the import error."
+        )
+    else:
+        load_tasks(strict=False)
+        hint = moved_task_hint(snapshot, job) or gettext(
+            "Define or import the task in the tasks.py of an installed app, and restart the "
+            "workers. Their log shows any import error."
+        )
     return Reason(
         code="unknown_task",
         message=gettext("The job's task is not registered in the last worker that got it."),
         blocking=not snapshot.is_due(job),  # The next worker may have newer code.
-        hint=gettext(
-            "Define or import the task in the tasks.py of an installed app, and restart the "
-            "workers. Their log shows any import error."
-        ),
+        hint=hint,
     )
+
+
+def moved_task_hint(snapshot: Snapshot, job: JobInfo) -> str:
+    """Return a hint if only another queue has the job's task, or else ""."""
+    if (other := snapshot.queue.other_queue_with(job.task_name)) is None:
+        return ""
+    return gettext(
+        "The task is registered on queue %(other)s, but not on %(queue)s. If you have moved it, "
+        "keep it on both until its old jobs have finished. See “Moving a task” in "
+        "docs/reference/tasks.md."
+    ) % {"other": other, "queue": job.queue}
 
 
 def _delay(snapshot: Snapshot, job: JobInfo) -> Reason:

@@ -30,9 +30,9 @@ from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.periodic.beat_tasks import django_tasks_trigger, shared_trigger
 from vtrr_django.exceptions import Discard, JobExpired, Retry, Snooze, ValidationError
 from vtrr_django.execution.logs import Outage
-from vtrr_django.execution.run import FATAL_EXCEPTIONS
+from vtrr_django.execution.run import FATAL_EXCEPTIONS, MOVED_TASK_ADVICE
 from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.registry import all_queues
+from vtrr_django.queues.registry import all_queues, known_queues
 from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.tasks.options import OWN_OPTIONS, TaskOptions
 from vtrr_django.tasks.task import Runnable, Task
@@ -94,7 +94,7 @@ class CeleryDispatcher(TriggerSender):
             raise CeleryError(
                 f"No task is registered on queue {self._queue.name!r}. Define one with "
                 "@queue.task in the tasks.py of an installed app, or import the module that "
-                "defines it."
+                f"defines it. {MOVED_TASK_ADVICE}"
             )
         if self._queue.has_django_tasks:
             _warn_of_rate_limit(self.app.tasks[self._trigger])
@@ -203,6 +203,8 @@ def register_aliases(app: Any, runnable: Runnable) -> None:
     """Let a registered task receive the messages that name its aliases."""
     task = app.tasks[runnable.name]
     for alias in runnable.aliases:
+        if any(alias in queue.runnables for queue in known_queues()):
+            continue  # The task has moved to that queue, which gets the messages with its name.
         if alias not in app.tasks:
             app.tasks[alias] = task
             app.tasks[task.name] = app.tasks.pop(task.name)  # Celery logs a task's last name.
