@@ -55,6 +55,11 @@ def test_an_invalid_length_is_refused_before_the_body_is_read(meta, status):
     assert echo(wsgi(Untouchable(), **meta)).status_code == status
 
 
+def test_an_unread_body_is_told_the_default_limit_first():
+    response = echo(wsgi(Untouchable(), CONTENT_LENGTH="100000000"))
+    assert numbers(json.loads(response.content)["error"]) == [10**8, 4 * MIB, 16 * MIB]
+
+
 @pytest.mark.extended
 @pytest.mark.parametrize(
     ("max_payload", "limit"), [(100, 4 * MIB), (2 * MIB, 7 * MIB), (10**7, 16 * MIB)]

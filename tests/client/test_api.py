@@ -121,6 +121,17 @@ def test_types_context_and_expiry_travel_in_both_directions(connect):
     assert expired.error_class == "vtrr_django.exceptions.JobExpired"
 
 
+def test_the_clients_size_limits_are_not_called_the_servers_settings(pair):
+    task = pair.remote.task(lambda self, text: "x" * 2**21, store_result=True)
+    with pytest.raises(ValidationError, match=r"client's own limit \(15,728,640 bytes\)"):
+        task.enqueue("x" * 2**24, partition_key="a")
+    with pytest.raises(ValidationError, match=r"MAX_PAYLOAD_BYTES \(2,000 bytes\)"):
+        task.enqueue("x" * 3000, partition_key="a")
+    job_id = task.enqueue("", partition_key="a")
+    pair.remote.worker(wait=0).run_burst()
+    assert "client's own limit (1,048,576 bytes)" in pair.local.find(job_id).reason
+
+
 def test_ids_of_a_repeated_request_are_those_of_the_first(pair):
     remote = pair.remote
     one = remote.publish(Note("a"), id="odd/id?%20", partition_key="acme")

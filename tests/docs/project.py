@@ -90,6 +90,25 @@ def add_files(project, page, without=None):
     return snippets
 
 
+def append(path, text):
+    path.write_text(f"{path.read_text()}\n{text}\n")
+
+
+def use_server(project, server):
+    settings = project / "mysite/settings.py"
+    settings.write_text(settings.read_text().replace(":6379/", f":{server.port}/"))
+
+
+def use_redis_and_celery(project, server):
+    add_files(project, "guides/redis-and-celery", without="django_celery_beat")
+    use_server(project, server)
+
+
+def celery_worker(project, *options):
+    command = "-m celery -A mysite worker --concurrency 2 --without-mingle"
+    return start(project, *command.split(), *options, preload="celery.bin.celery")
+
+
 def assert_documented_output(page, output):
     """Check that the lines of the page's text block are in the output, in that order."""
     [expected] = blocks(page, "text")

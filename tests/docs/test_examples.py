@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.docs.pages import PAGES, blocks
+from tests.docs.pages import PAGES, blocks, read
 from tests.docs.project import add_files, python, run_code, shell, start
 from tests.redis_setups import SentinelSetup
 
@@ -77,8 +77,17 @@ EXPECTED = {
         ["Emptying the trash", "digest.csv for globex", "weekly.csv for globex"],
     ),
     "monitoring": (
-        "print(client.get('/health/').json(), 'vtrr_store_up' in client.get('/metrics/').text)",
-        ["{'status': 'ok'} True"],
+        (
+            "print(client.get('/health/').json(), end=' ')\n"
+            "print('vtrr_store_up' in client.get('/metrics/').text)\n"
+            "from unittest import mock\n"
+            "queue.task(name='broken')(lambda self: 1 / 0).queue('acme', [{}, {}])\n"
+            "with mock.patch('uploads.tasks.mail_admins') as sent:\n"
+            "    for skip_delays in (False, True):\n"
+            "        run_jobs(skip_delays=skip_delays, max_jobs=20 if skip_delays else 2)\n"
+            "        print('Mails', [call.args[0] for call in sent.call_args_list])"
+        ),
+        ["{'status': 'ok'} True", "Mails []", "Mails ['broken failed']"],
     ),
     "admin": (
         "client.force_login(User.objects.create_superuser('root'))\n"
@@ -258,3 +267,13 @@ with queue.batch(then=send_summary, partition_key="acme"):
 """
     lines = run_code(project, code + WORK).splitlines()
     assert {"a.pdf It needs a password.", "b.pdf This file was not read."} <= set(lines)
+
+
+@pytest.mark.extended
+def test_mypy_accepts_the_examples_of_settings_with_the_documented_annotation(tmp_path):
+    [annotation] = re.findall(r"`(VTRR: .*) = {\.\.\.}`", read("reference/settings"))
+    pages = ("tutorial/first-project", "guides/limits", "reference/settings", "guides/monitoring")
+    code = "".join(one for page in pages for one in blocks(page, "python") if "VTRR" in one)
+    header = "from typing import Any\nINSTALLED_APPS: list[str] = []\nDATABASES: Any = {}\n"
+    (tmp_path / "settings.py").write_text(header + code.replace("VTRR = ", f"{annotation} = "))
+    shell(tmp_path, "python -m mypy settings.py")

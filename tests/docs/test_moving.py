@@ -8,7 +8,7 @@ import pytest
 from tests import services
 from tests.chaos.databases import PostgreSQL, find_program
 from tests.docs.pages import blocks
-from tests.docs.project import add_files, python, run_code, run_commands, start
+from tests.docs.project import add_files, append, python, run_code, run_commands, start
 from tests.races.waiting import until
 
 pytestmark = pytest.mark.extended
@@ -45,10 +45,6 @@ def fill(name):
         order.using(lock="account", ordered=True).enqueue(f"{name} 2")
     note.enqueue(f"paused {name}", partition_key="late")
 """
-
-
-def append(path, text):
-    path.write_text(f"{path.read_text()}\n{text}\n")
 
 
 @pytest.fixture

@@ -7,11 +7,14 @@ import pytest
 from tests.docs.pages import PAGES, blocks
 from tests.docs.project import (
     add_files,
+    append,
     assert_documented_output,
+    celery_worker,
     python,
     run_code,
     run_commands,
     start,
+    use_redis_and_celery,
 )
 from tests.races.waiting import until
 
@@ -176,6 +179,59 @@ def test_nightly(project, with_deleted_customers):
     with_deleted_customers()
     assert_documented_output("recipes/nightly", output)
     assert "100" in run_code(project, "print(len(fire_schedule('indexes', nightly)))").split()
+
+
+# Stops a job between reading its user and acting on that, until the test removes the file.
+SLOW_READ = """
+import pathlib, time
+from django.db.models.signals import post_init
+
+def hold(instance, **kwargs):
+    if current_job() and instance.username == "during" and not instance.is_active:
+        pathlib.Path("held").touch()
+        while pathlib.Path("held").exists():
+            time.sleep(0.02)
+
+from vtrr_django import current_job
+post_init.connect(hold, User)
+"""
+
+
+@pytest.mark.parametrize("runner", ["vtrr_worker", "celery"])
+def test_approval(project, own_redis, runner):
+    if runner == "celery":
+        use_redis_and_celery(project, own_redis())
+    add_files(project, "recipes/approval")
+    append(project / "uploads/tasks.py", SLOW_READ)
+    python(project, "manage.py", "check", "--fail-level", "WARNING")
+    users = """
+for pk, name in enumerate(["before", "during", "after"], 101):
+    User.objects.create(pk=pk, username=name, is_active=False)
+    start(pk)
+approve(101)
+"""
+    run_code(project, users)
+
+    with (
+        celery_worker(project, "-Q", "vtrr_default")
+        if runner == "celery"
+        else start(project, "manage.py", "vtrr_worker", "--concurrency", "2")
+    ) as worker:
+        worker.wait_for("Signed up 101")
+        until((project / "held").exists, "the job to read its user")
+        run_code(project, "approve(102)")
+        # The other slot is free, so it runs anything that the lock doesn't hold back.
+        run_code(project, "process_upload.enqueue('marker', partition_key=102)")
+        worker.wait_for("Processing marker")
+        (project / "held").unlink()
+        worker.wait_for("Signed up 102")
+        snoozed = "until(lambda: 'snoozed' in queue.explain('signup-103').codes, 'the snooze')"
+        run_code(project, f"from tests.races.waiting import until\n{snoozed}\napprove(103)")
+        worker.wait_for("Signed up 103")
+        output = worker.out + worker.err
+    for pk in (101, 102, 103):
+        steps = re.findall(rf"(contract.pdf for|Signed up) {pk}", output)
+        assert steps == ["contract.pdf for", "Signed up"]
 
 
 def test_every_recipe_is_followed():

@@ -11,7 +11,7 @@ import pytest
 from tests import services
 from tests.contrib.beat.nested import PYTEST
 from tests.docs.pages import blocks
-from tests.docs.project import add_files, python, run_code, run_commands, start
+from tests.docs.project import add_files, python, run_code, run_commands, start, use_server
 from tests.races.waiting import until
 
 GUIDE = "guides/redis-and-celery"
@@ -37,11 +37,6 @@ VTRR["TENANT_SCOPE"] = "uploads.signals.slowly"
 VTRR["QUEUES"]["default"]["RECLAIM_INTERVAL"] = 1
 """,
 }
-
-
-def use_server(project, server):
-    settings = project / "mysite/settings.py"
-    settings.write_text(settings.read_text().replace(":6379/", f":{server.port}/"))
 
 
 class Deployment:

@@ -8,7 +8,7 @@ from typing import Final
 
 from vtrr_django.domain.hints import question, suggest
 
-_CELERY_PREFIX: Final = re.compile(r"^(CELERY_)?((TASK|WORKER)_)?(?!QUEUE)")
+_CELERY_PREFIX: Final = re.compile(r"^(CELERY_)?((TASK|WORKER)_)?")
 
 _GUESSES: Final[Mapping[str, Sequence[str]]] = {
     "BATCH_TTL": ("BATCH_RETENTION",),
@@ -80,7 +80,8 @@ def describe_unknown(
     if name in _ADVICE:
         hint = f" {_ADVICE[name]}"
     else:
-        names = suggest(name, [*here, *top, *queue], _SYNONYMS)
+        known = [*here, *top, *queue]
+        names = suggest(key, known, _SYNONYMS) or suggest(name, known, _SYNONYMS)
         hint = question(names)
         if names and names[0] not in here:
             place = "VTRR" if names[0] in top else "VTRR['QUEUES'][name]"

@@ -282,12 +282,7 @@ class Store:
     def _raise_unless_contended(self, error: Exception) -> None:
         """Raise an exception unless a retry could succeed."""
         if is_missing_table(error):
-            raise StoreUnavailable(
-                f'Database {self.alias!r} is missing vtrr_django tables. Run "manage.py migrate '
-                f'--database {self.alias}". If this error has stopped that command, run "migrate '
-                'vtrr_django" first, as "Data migrations" in docs/reference/transactions.md '
-                f"describes. Error: {error}"
-            ) from error
+            raise StoreUnavailable(f"{_migrate_advice(self.alias)} Error: {error}") from error
         if is_read_only(error):
             discard(self.connection)
             raise StoreUnavailable(f"Database {self.alias!r} is read-only: {error}") from error
@@ -313,9 +308,11 @@ class Store:
                     error.add_note(sequences.advice(self.alias))
                     sequences.advance_separately(self.connection)
                 raise
-            except (InternalError, OperationalError) as error:
+            except (InternalError, OperationalError, ProgrammingError) as error:
                 if is_read_only(error):
                     expire(self.connection)
+                elif is_missing_table(error) and "vtrr_django_" in str(error):
+                    error.add_note(_migrate_advice(self.alias))
                 raise
         raise StoreUnavailable(
             f"{problem} The current transaction cannot see that change because of its isolation "
@@ -384,6 +381,14 @@ def is_missing_table(error: Exception) -> bool:
     """Return whether a statement named a table that does not exist."""
     code = error_code(error)
     return code in (_POSTGRESQL_NO_TABLE, _MYSQL_NO_TABLE) or str(code).startswith("no such table")
+
+
+def _migrate_advice(alias: str) -> str:
+    return (
+        f'Database {alias!r} is missing vtrr_django tables. Run "manage.py migrate --database '
+        f'{alias}". If this error has stopped that command, run "migrate vtrr_django" first. See '
+        '"Data migrations" in docs/reference/transactions.md.'
+    )
 
 
 def is_contention(error: Exception) -> bool:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from redis.crc import key_slot
 
+from tests import launcher
 from vtrr_django.engines.redis.keys import KEYS, key_names
 from vtrr_django.engines.redis.scripts import load, read_header
 
@@ -206,3 +207,22 @@ def test_names_of_queues_do_not_meet():
         for name in key_names(queue, hash_tag=tag).values()
     ]
     assert len(set(names)) == len(names)
+
+
+def test_a_new_process_reads_each_file_once():
+    program = """
+import sys
+from vtrr_django.engines.redis import scripts
+
+def report(event, arguments):
+    if event == "open" and str(arguments[0]).endswith(".lua"):
+        print(arguments[0])
+
+sys.addaudithook(report)
+for name in ("enqueue", "lease", "reclaim"):
+    scripts.load(name)
+"""
+    ended = launcher.run("-c", program)
+    files = ended.out.splitlines()
+    assert files, ended.err
+    assert len(files) == len(set(files))

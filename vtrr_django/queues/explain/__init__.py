@@ -53,9 +53,11 @@ def explain_job(snapshot: Snapshot, job: JobInfo) -> Explanation:
         reasons += job_reasons.turn(snapshot, job)
     if due_at is None:
         is_blocked = any(one.blocking for one in reasons)
-        for one in queue_reasons.workers(snapshot, tenant, is_blocked=is_blocked):
-            # Workers ignore a queue whose last task has moved.
-            moved = one.code == "no_worker" and job_reasons.moved_task_hint(snapshot, job)
-            reasons.append(replace(one, hint=moved) if moved else one)
+        reasons += queue_reasons.workers(snapshot, tenant, is_blocked=is_blocked)
     reasons.sort(key=lambda one: not one.blocking)
-    return Explanation(status="waiting", reasons=tuple(reasons or [queue_reasons.busy(snapshot)]))
+    reasons = reasons or [queue_reasons.busy(snapshot)]
+    if hint := job_reasons.moved_task_hint(snapshot, job):
+        # If that was the queue's last task, no worker leases the job and reports it as unknown.
+        codes = ("unknown_task", "no_worker", "next")
+        reasons = [replace(one, hint=hint) if one.code in codes else one for one in reasons]
+    return Explanation(status="waiting", reasons=tuple(reasons))

@@ -116,8 +116,8 @@ def _unknown_task(snapshot: Snapshot, job: JobInfo) -> Reason:
             "module too, and restart them. Their log shows the import error."
         )
     else:
-        load_tasks(strict=False)
-        hint = moved_task_hint(snapshot, job) or gettext(
+        load_tasks(strict=False)  # For moved_task_hint(), as a web process may lack the task.
+        hint = gettext(
             "Define or import the task in the tasks.py of an installed app, and restart the "
             "workers. Their log shows any import error."
         )
