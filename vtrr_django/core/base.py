@@ -108,7 +108,7 @@ class BaseQueue(TaskRegistry):
 
     def other_queue_with(self, task_name: str) -> str | None:
         """Return the name of a queue that has a task which this one lacks, if there is one."""
-        if self.resolve(task_name) is not None:
+        if not self.is_in_settings or self.resolve(task_name) is not None:
             return None
         names = conf.declared_settings().queues
         return next((name for name in names if self.sibling(name).resolve(task_name)), None)

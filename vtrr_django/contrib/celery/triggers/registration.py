@@ -203,7 +203,7 @@ def register_aliases(app: Any, runnable: Runnable) -> None:
     """Let a registered task receive the messages that name its aliases."""
     task = app.tasks[runnable.name]
     for alias in runnable.aliases:
-        if any(alias in queue.runnables for queue in known_queues()):
+        if any(alias in q.runnables and q.declared_config.celery_queue for q in known_queues()):
             continue  # The task has moved to that queue, which gets the messages with its name.
         if alias not in app.tasks:
             app.tasks[alias] = task
