@@ -30,6 +30,7 @@ def advice(settings):
         ("CELERY_WORKER_CONCURRENCY", "LIMIT PARTITION_LIMIT"),
         ("task_time_limit", "TIME_LIMIT"),
         ("HOST", "URL"),
+        ("CELERY_URL", "ENGINE URL"),
         ("PARTION_LIMIT", "PARTITION_LIMIT"),
         ("celery-queue", "CELERY_QUEUE"),
         ("CELERY_QUEU", "CELERY_QUEUE"),

@@ -53,11 +53,77 @@ def test_moving_a_task_to_another_queue(project, own_redis, runner, is_last_task
     explanation = python(project, "manage.py", "vtrr_job", "old")
     assert "registered on queue ocr, but not on default" in explanation
 
+    with start(project, "manage.py", "vtrr_health") as process:
+        assert "another queue" in process.end().out
+
     append(tasks, STAYS)
     run_code(project, "scan.enqueue('newer.pdf', partition_key='acme'); get_queue().run_now('old')")
     with worker() as process:
         process.wait_for("Scanned old.pdf")
         process.wait_for("Scanned newer.pdf")
+
+
+RETRIES_ONCE = """
+from vtrr_django import get_queue
+
+@get_queue("default").task
+def scan(self, filename):
+    print(f"Run {self.request.retries} in {self.request.vtrr_job.queue}")
+    if not self.request.retries:
+        raise self.retry(countdown=3)
+"""
+
+
+def test_a_retry_message_survives_the_move_of_its_task(project, own_redis):
+    settings, tasks = project / "mysite/settings.py", project / "uploads/tasks.py"
+    use_redis_and_celery(project, own_redis())
+    append(settings, "VTRR['COST'] = 'weight'")  # Otherwise, a retry waits in the queue.
+    append(settings, "VTRR['QUEUES']['ocr'] = VTRR['QUEUES']['default'] | {'CELERY_QUEUE': 'ocr'}")
+    (project / "mysite/urls.py").write_text("urlpatterns = []")
+    tasks.write_text(RETRIES_ONCE)
+    run_code(project, "scan.enqueue('old.pdf', partition_key='acme')")
+    with celery_worker(project, "-Q", "vtrr_default") as worker:
+        worker.wait_for("Run 0 in default")
+        worker.terminate()
+        worker.end()
+    tasks.write_text(RETRIES_ONCE.replace('"default"', '"ocr"') + STAYS)
+    with celery_worker(project, "-Q", "vtrr_default,ocr") as worker:
+        worker.wait_for("Run 1 in default")
+
+
+HANDLER = """
+from dataclasses import dataclass
+
+@dataclass
+class Mail:
+    to: str
+
+@get_queue("default").handler
+def send(mail: Mail):
+    print(f"Mailing {mail.to}")
+"""
+
+OLD_HANDLER = """
+class OldMail(Mail): ...
+
+@get_queue("default").handler(aliases=["Mail"])
+def send_old(mail: OldMail):
+    send(mail)
+"""
+
+
+def test_moving_a_handler_to_another_queue(project, own_redis):
+    settings, tasks = project / "mysite/settings.py", project / "uploads/tasks.py"
+    use_redis_and_celery(project, own_redis())
+    append(settings, "VTRR['QUEUES']['ocr'] = VTRR['QUEUES']['default'] | {'CELERY_QUEUE': 'ocr'}")
+    others = tasks.read_text()
+    tasks.write_text(others + HANDLER)
+    run_code(project, "queue.publish(Mail('ann'))")
+    tasks.write_text(others + HANDLER.replace('"default"', '"ocr"') + OLD_HANDLER)
+    run_code(project, "get_queue('ocr').publish(Mail('bob'))")
+    with celery_worker(project, "-Q", "vtrr_default,ocr") as worker:
+        worker.wait_for("Mailing ann")
+        worker.wait_for("Mailing bob")
 
 
 def test_moving_a_django_task_to_another_module_and_queue(project):

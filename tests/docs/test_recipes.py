@@ -234,6 +234,18 @@ approve(101)
         assert steps == ["contract.pdf for", "Signed up"]
 
 
+def test_a_failed_child_fails_the_job_that_waits(project):
+    add_files(project, "recipes/approval")
+    code = """
+start(User.objects.create(pk=101, username="approved").pk)
+run_jobs(max_jobs=1)
+queue.fail(queue.lease()[0], "Unreadable")
+run_jobs()
+print("Result:", queue.find("signup-101").reason)
+"""
+    assert "Result: A child failed" in run_code(project, code)
+
+
 def test_every_recipe_is_followed():
     recipes = [page.removeprefix("recipes/") for page in PAGES if page.startswith("recipes/")]
     assert [one for one in recipes if f"test_{one.replace('-', '_')}" not in globals()] == []

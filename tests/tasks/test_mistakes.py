@@ -44,6 +44,7 @@ def problem(path, call, /, *args, **kwargs):
         ("queue", '@get_queue("name").task.'),
         ("timeout", "Did you mean 'soft_time_limit' or 'time_limit'?"),
         ("max_retires", "Did you mean 'max_retries'?"),
+        ("ignore_result", "Results are ignored unless you set store_result=True."),
         ("priority", "Pass priority when you enqueue a job."),
         ("size_limit", "lock_limit, ordered."),  # The list of options, and no suggestion.
     ],
@@ -70,6 +71,7 @@ def test_unknown_options_elsewhere(task):
         (["a"], {"priorty": 1}, "Did you mean 'priority'?"),
         (["a"], {"countdown": 1}, "use delay= instead of Celery's countdown=."),
         ([], {}, "argument: 'filename'."),
+        (["a", "b"], {}, "too many positional arguments."),
     ],
 )
 def test_wrong_arguments(task, args, kwargs, ending):

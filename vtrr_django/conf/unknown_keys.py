@@ -12,30 +12,43 @@ _CELERY_PREFIX: Final = re.compile(r"^(CELERY_)?((TASK|WORKER)_)?")
 
 _GUESSES: Final[Mapping[str, Sequence[str]]] = {
     "BATCH_TTL": ("BATCH_RETENTION",),
-    "CELERY_QUEUE": ("CELERY",),
+    "CACHE": ("CACHE_ALIAS", "CACHE_NAME"),
+    "CELERY_QUEUE": ("CELERY", "CELERY_QUEUE_NAME"),
     "COMPLETED_RETENTION": ("RETENTION",),
     "DATABASE": ("DB", "DATABASE_ALIAS"),
     "ENGINE": ("BACKEND", "STORE"),
     "ENQUEUE_ON_COMMIT": ("ON_COMMIT",),
     "FAILED_RETENTION": ("RETENTION",),
+    "HEALTH_MAX_WAIT": ("MAX_WAIT",),
     "HISTORY_TTL": ("RETENTION", "HISTORY"),
-    "LEASE_SECONDS": ("LEASE", "LEASE_TIME", "LEASE_TIMEOUT", "VISIBILITY_TIMEOUT"),
+    "LEASE_SECONDS": ("LEASE", "LEASE_SECS", "LEASE_TIME", "LEASE_TIMEOUT", "VISIBILITY_TIMEOUT"),
     "LIMIT": ("QUEUE_LIMIT", "CONCURRENCY_LIMIT"),
     "MAX_PAYLOAD_BYTES": ("MAX_PAYLOAD", "MAX_PAYLOAD_SIZE"),
     "MAX_RESULT_BYTES": ("MAX_RESULT", "MAX_RESULT_SIZE"),
-    "PARTITION_BACKLOG": ("BACKLOG", "BACKLOG_LIMIT", "MAX_BACKLOG", "TENANT_BACKLOG"),
+    "PARTITION_BACKLOG": (
+        *("BACKLOG", "BACKLOG_LIMIT", "MAX_BACKLOG", "MAX_PARTITION_BACKLOG"),
+        *("PARTITION_BACKLOG_LIMIT", "TENANT_BACKLOG"),
+    ),
     "PARTITION_LIMIT": (
-        *("CONCURRENCY_LIMIT", "PARTITION_CONCURRENCY", "TENANT_CONCURRENCY", "TENANT_LIMIT"),
+        *("CONCURRENCY_LIMIT", "PARTITION_CONCURRENCY", "PARTITION_CONCURRENCY_LIMIT"),
+        *("TENANT_CONCURRENCY", "TENANT_LIMIT"),
     ),
     "PARTITION_RATE": ("PARTITION_RATE_LIMIT", "RATE_LIMIT", "TENANT_RATE", "TENANT_RATE_LIMIT"),
     "PARTITION_RETENTION": ("TENANT_RETENTION",),
     "PREFETCH": ("PREFETCH_COUNT", "PREFETCH_MULTIPLIER"),
     "RATE": ("QUEUE_RATE", "RATE_LIMIT"),
+    "RESERVE": ("RESERVED_SLOTS",),
     "RESULT_TTL": ("RESULT_EXPIRES",),
-    "SECRET": ("SECRET_KEY",),
+    "SECRET": ("API_SECRET", "SECRET_KEY"),
     "SHARES": ("TENANT_SHARES", "WEIGHTS"),
-    "SOFT_TIME_LIMIT": ("JOB_TIMEOUT", "MAX_TIMEOUT", "TIMEOUT"),
-    "TIME_LIMIT": ("HARD_TIME_LIMIT", "JOB_TIMEOUT", "MAX_TIMEOUT", "TIMEOUT"),
+    "SOFT_TIME_LIMIT": ("JOB_TIMEOUT", "MAX_TIMEOUT", "SOFT_LIMIT", "SOFT_TIMEOUT", "TIMEOUT"),
+    "TIME_LIMIT": (
+        "HARD_TIME_LIMIT",
+        "JOB_TIMEOUT",
+        "MAX_TIMEOUT",
+        "TIME_LIMIT_SECONDS",
+        "TIMEOUT",
+    ),
     "URL": ("HOST", "PORT", "REDIS_URL"),
 }
 """Each setting, and the names that people guess for it."""
@@ -61,8 +74,10 @@ _ADVICE: Final = {
         "Set the queue's 'RETRY': {'base_delay': ..., 'backoff': ...}.",
     ),
     "ALWAYS_EAGER": "To run jobs in a test, call vtrr_django.testing.run_jobs().",
-    "BROKER_URL": "Celery's broker stays in Celery's settings. For jobs in Redis, set the queue's "
-    "ENGINE and URL.",
+    **dict.fromkeys(
+        ("BROKER_URL", "CELERY_URL"),
+        "The broker stays in Celery's settings. For jobs in Redis, set the queue's ENGINE and URL.",
+    ),
     "POLL_INTERVAL": "Pass --poll-interval to vtrr_worker.",
 }
 """Guesses that no single setting stands for."""
@@ -76,12 +91,13 @@ def describe_unknown(
         return f"This is a global setting. Move it to VTRR[{key!r}]."
     if key in queue:
         return f"This is a queue setting. Move it to VTRR['QUEUES'][name][{key!r}]."
-    name = _CELERY_PREFIX.sub("", str(key).upper())
-    if name in _ADVICE:
-        hint = f" {_ADVICE[name]}"
+    given = str(key).upper()
+    name = _CELERY_PREFIX.sub("", given)
+    if advice := _ADVICE.get(given) or _ADVICE.get(name):
+        hint = f" {advice}"
     else:
         known = [*here, *top, *queue]
-        names = suggest(key, known, _SYNONYMS) or suggest(name, known, _SYNONYMS)
+        names = suggest(given, known, _SYNONYMS) or suggest(name, known, _SYNONYMS)
         hint = question(names)
         if names and names[0] not in here:
             place = "VTRR" if names[0] in top else "VTRR['QUEUES'][name]"

@@ -25,7 +25,6 @@ _OPTION_SYNONYMS: Final[Mapping[str, Sequence[str]]] = {
     "countdown": ("delay", "base_delay"),
     "default_retry_delay": ("base_delay",),
     "delay": ("base_delay",),
-    "ignore_result": ("store_result",),
     "queue": ("queue_name",),
     "queue_name": ("queue",),
     "retry_backoff": ("base_delay", "backoff"),

@@ -167,8 +167,8 @@ def queue_notes(probe: Probe) -> list[str]:
         notes.append(
             gettext(
                 "Workers are postponing jobs whose task is not registered. The worker log names "
-                "the task. Check that workers import its module and run the latest code. They "
-                "import the tasks.py of each installed app."
+                "the task and what to do. Unless it has moved to another queue, check that workers "
+                "run the latest code, and that the tasks.py of an installed app imports it."
             )
         )
     if not activity.workers:

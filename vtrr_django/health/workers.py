@@ -11,6 +11,7 @@ from django.utils.translation import gettext
 from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.statistics.durations import duration
+from vtrr_django.execution.run import MOVED_TASK_ADVICE
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.report import Finding, Status, finding
 from vtrr_django.queues.queue import Queue
@@ -86,8 +87,8 @@ def _unknown_task(probe: Probe, totals: Totals) -> tuple[Status, str]:
     runs = any(minute.completed or minute.failed for minute in minutes or ())
     return "warning" if runs else "critical", (
         f"Workers are receiving jobs for an unregistered task.{_last_lease(totals)} The worker "
-        "log names the task. Check that the workers import its module and run the latest code. "
-        "They import the tasks.py of each installed app."
+        "log names the task and what to do. Unless it has moved to another queue, check that the "
+        "workers run the latest code, and that the tasks.py of an installed app imports it."
     )
 
 
@@ -112,8 +113,10 @@ def _no_workers(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status
     elif celery is None and not _has_tasks(probe.queue):
         fix = (
             "No task is registered on this queue. Start its remote worker, or import its tasks in "
-            "the tasks.py of an installed app and restart vtrr_worker."
+            f"the tasks.py of an installed app and restart vtrr_worker. {MOVED_TASK_ADVICE}"
         )
+    elif celery is not None and not _has_tasks(probe.queue):
+        fix += f" No task is registered on this queue. {MOVED_TASK_ADVICE}"
     return (
         "critical" if late else "warning",
         f"{missing}, and jobs have been ready for {duration(max(waits))}. {fix}",

@@ -42,7 +42,7 @@ def _run_now(snapshot: Snapshot, job: JobInfo) -> bool:
     dispatcher = queue.dispatcher  # Fail before the first write if Celery is missing.
     if job.state is State.LEASED:
         token = tokens_of_retry_messages(queue, [job.id]).get(job.id)
-        make_ready = partial(_end_retry_message, queue, job.id, token) if token else None
+        make_ready = partial(end_retry_message, queue, job.id, token) if token else None
     else:
         is_delayed = has_delay(job_reasons.obstacles(snapshot, job))
         make_ready = partial(_end_delay, queue, job) if is_delayed else None
@@ -81,7 +81,7 @@ def tokens_of_retry_messages(queue: InspectableQueue, ids: Sequence[str]) -> dic
     return {job.id: tokens[job.id] for job in jobs if has_delay(job_reasons.lease(snapshot, job))}
 
 
-def _end_retry_message(queue: InspectableQueue, job_id: str, token: str) -> bool:
+def end_retry_message(queue: InspectableQueue, job_id: str, token: str) -> bool:
     """Count the retry, as its message would have. Workers then ignore that message."""
     retry = Outcome(kind=OutcomeKind.RETRY, job_id=job_id, token=token, runtime=0.0)
     return all(queue.engine.finish([retry]))

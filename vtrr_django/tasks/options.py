@@ -173,6 +173,8 @@ class TaskOptions:
             hints = option_hints(unknown, allowed)
             if per_job := [name for name in unknown if name in UsingOptions.__annotations__]:
                 hints += f" Pass {', '.join(per_job)} when you enqueue a job."
+            if "ignore_result" in unknown:
+                hints += " Results are ignored unless you set store_result=True."
             raise TypeError(
                 f"Tasks do not support {', '.join(unknown)}. The supported options are "
                 f"{', '.join(allowed)}.{hints}"

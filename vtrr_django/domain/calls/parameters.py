@@ -137,7 +137,8 @@ class Parameters:
             if param.default is param.empty
         ]
         is_one_too_many = len(args) == 1 + sum(p.kind in _POSITIONAL for p in parameters.values())
-        if self._self_name and (is_one_too_many or self._self_name in unknown):
+        may_lack_self = self._self_name not in (None, "self")
+        if may_lack_self and (is_one_too_many or self._self_name in unknown):
             hints.append(" The function's first parameter is self, which is passed automatically.")
         return f"{problem[:_MAX_PROBLEM]}.{''.join(hints)}"
 

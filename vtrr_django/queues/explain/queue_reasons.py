@@ -138,10 +138,13 @@ def how_to_start_worker(queue: BaseQueue) -> str:
         fix = gettext("Start a Celery worker with “-Q %(queue)s”. Its app must call make_fair().")
     elif queue.config.celery_queue is None:
         fix = gettext("Start one with “manage.py vtrr_worker --queue %(queue)s”.")
-        if not queue.has_tasks:
-            fix += " " + gettext("If one is running, check that it imports the queue's tasks.")
     else:
         fix = gettext("Start a Celery worker that consumes the “%(queue)s” queue.")
+    if not (queue.holds_for or queue.has_tasks):
+        fix += " " + gettext(
+            "If one is running, check that it imports the queue's tasks, and that they have not "
+            "moved to another queue."
+        )
     return fix % {"queue": queue.holds_for or queue.config.celery_queue or queue.name}
 
 

@@ -21,6 +21,7 @@ from typing import Any, Final, cast
 from celery.exceptions import Ignore, Reject
 from celery.exceptions import Retry as CeleryRetry
 
+from vtrr_django.conf import get_settings
 from vtrr_django.contrib.celery.broker import RETRIED, visibility_timeout
 from vtrr_django.contrib.celery.failures import short_exception
 from vtrr_django.contrib.celery.pool import get_time_limits, is_prefork
@@ -39,6 +40,8 @@ from vtrr_django.execution.database_wait import may_be_outage
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.execution.run import log_retry
+from vtrr_django.queues.queue import get_queue
+from vtrr_django.queues.run_now import end_retry_message
 
 GRACE_LEASES: Final = 5
 """A retry message may wait this many times ``LEASE_SECONDS`` for a free process.
@@ -281,6 +284,8 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
     renewal = Renewal(job_id=job.id, token=job.token, delivery_count=retries, new_token=token)
     try:
         tracker.hooks.before_store()
+        if job.queue != queue.name and _retry_in_old_queue(job):
+            return None
         [renewed] = queue.source.renew_many([renewal])
     except Exception as error:  # noqa: BLE001 - the message is sent again
         # If the token did change, the new message is ignored and the lease expires.
@@ -304,6 +309,17 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
     job = replace(job, token=token, delivery_count=retries, lease_expires_at=expires_at)
     queue.recorder.adopt_lease(job, tracker.worker_id, tracker.config.lease_seconds)
     return tracker.adopt(job)
+
+
+def _retry_in_old_queue(job: LeasedJob) -> bool:
+    """Make a job ready whose task has moved to another queue since it sent its retry message."""
+    if job.queue not in get_settings().queues:
+        return False
+    queue = get_queue(job.queue)
+    is_ready = end_retry_message(queue, job.id, job.token)
+    if is_ready and queue.dispatcher is not None and queue.runnables:
+        queue.dispatcher.dispatch(1)
+    return is_ready
 
 
 def postpone_message(
