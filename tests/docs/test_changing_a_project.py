@@ -53,8 +53,9 @@ def test_moving_a_task_to_another_queue(project, own_redis, runner, is_last_task
     explanation = python(project, "manage.py", "vtrr_job", "old")
     assert "registered on queue ocr, but not on default" in explanation
 
-    with start(project, "manage.py", "vtrr_health") as process:
-        assert "another queue" in process.end().out
+    if not is_last_task:
+        with start(project, "manage.py", "vtrr_health") as process:
+            assert "moved to another queue" in process.end().out
 
     append(tasks, STAYS)
     run_code(project, "scan.enqueue('newer.pdf', partition_key='acme'); get_queue().run_now('old')")

@@ -5,6 +5,7 @@ import threading
 import pytest
 
 from tests.backend import tasks as django_tasks
+from tests.contract.jobs import put as put_jobs
 from tests.health.conftest import findings
 from tests.management.manage import call
 from tests.races.waiting import until
@@ -50,6 +51,16 @@ def test_health_notices_a_forgotten_import(queues):
     found = findings(queues[1])["workers"]
     assert found.status == "warning"
     assert "import its tasks" in found.sentence
+
+
+@pytest.mark.parametrize("options", [{}, {"CELERY_QUEUE": "old"}], ids=["vtrr_worker", "celery"])
+def test_a_move_is_only_suspected_if_the_queue_has_no_tasks(make_queues, options):
+    empty, used = make_queues(options, options and {"CELERY_QUEUE": "used"})
+    used.task(name=f"{used.name}.task")(lambda self: None)
+    for queue in (empty, used):
+        [job_id] = put_jobs(queue.engine, "a")
+        assert ("another queue" in findings(queue)["workers"].sentence) == (queue is empty)
+        assert ("another queue" in queue.explain(job_id).reasons[0].hint) == (queue is empty)
 
 
 def test_a_named_queue_is_leased(queues):
