@@ -1,11 +1,24 @@
 """Warnings and errors for common mistakes when enqueuing. Unexpected warnings fail a test."""
 
+import io
 import linecache
+from functools import partial
+from pathlib import Path
 
 import pytest
 from asgiref.sync import async_to_sync
+from django.contrib.auth.models import User
+from django.core.exceptions import SynchronousOnlyOperation
+from django.core.files.uploadedfile import SimpleUploadedFile
+from django.test import RequestFactory
 
+from tests import services
+from tests.backend import tasks as django_tasks
+from tests.errors import invalid
+from tests.races.roles import Note
 from vtrr_django import ValidationError
+from vtrr_django.backend import fair_task
+from vtrr_django.middleware import tenant_middleware
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -82,3 +95,117 @@ def test_a_task_can_have_a_parameter_named_countdown(queue):
     with pytest.raises(ValidationError, match="rocket") as caught:
         launch.enqueue(countdown=10, partition_key="a")
     assert "Celery" not in str(caught.value)
+
+
+@pytest.fixture
+def task(queue):
+    return queue.task(name="upload")(lambda self, filename: None)
+
+
+def problem(path, call, /, *args, **kwargs):
+    with invalid(path) as caught:
+        call(*args, **kwargs)
+    return caught.value.problem
+
+
+@pytest.mark.parametrize(
+    ("option", "advice"),
+    [
+        ("rate_limit", "a queue with a RATE or PARTITION_RATE."),
+        ("queue", '@get_queue("name").task.'),
+        ("timeout", "Did you mean 'soft_time_limit' or 'time_limit'?"),
+        ("max_retires", "Did you mean 'max_retries'?"),
+        ("ignore_result", "Results are ignored unless you set store_result=True."),
+        ("priority", "Pass priority when you enqueue a job."),
+        ("size_limit", "lock_limit, ordered."),  # The list of options, and no suggestion.
+    ],
+)
+def test_unknown_task_options(queue, option, advice):
+    with pytest.raises(TypeError) as caught:
+        queue.task(**{option: 4})
+    assert str(caught.value).endswith(advice)
+
+
+def test_unknown_options_elsewhere(task):
+    with pytest.raises(TypeError, match=r"Did you mean 'queue_name'\?$"):
+        fair_task(queue="ocr")
+    with pytest.raises(TypeError, match=r"Did you mean 'partition_key'\?$"):
+        task.using(tenant="acme")
+    assert problem("tasks[0].task_id", task.queue, "a", [{"task_id": 1}]).endswith("mean 'id'?")
+
+
+def test_only_the_first_unknown_keys_get_a_suggestion(task):
+    item = {f"kwargs{letter}": {} for letter in "abcdefgh"}
+    assert problem("tasks[0].kwargsa", task.queue, "a", [item]).count("Did you mean") == 3
+
+
+@pytest.mark.parametrize(
+    ("args", "kwargs", "ending"),
+    [
+        ([], {"file_name": "a"}, "keyword argument 'file_name'. Did you mean 'filename'?"),
+        ([], {"path": "a"}, "keyword argument 'path'."),
+        (["a"], {"priorty": 1}, "Did you mean 'priority'?"),
+        ([], {}, "argument: 'filename'."),
+        (["a", "b"], {}, "too many positional arguments."),
+    ],
+)
+def test_wrong_arguments(task, args, kwargs, ending):
+    assert problem("args", task.enqueue, *args, partition_key="a", **kwargs).endswith(ending)
+
+
+def test_a_forgotten_self_is_still_mentioned(queue):
+    with pytest.warns(UserWarning, match="receives the task's self"):
+        enqueue = partial(queue.task(lambda filename: None).enqueue, partition_key="a")
+    assert "first parameter is self" in problem("args", enqueue, "a.pdf")
+    assert "first parameter is self" in problem("args", enqueue, filename="a.pdf")
+
+
+def test_queue_used_for_one_job(task):
+    assert "None" not in problem("tasks", task.queue, "a.pdf")
+    for path, call in [
+        ("tasks", partial(task.queue, "a.pdf")),
+        ("tasks", partial(async_to_sync(task.aqueue), 7)),
+        ("tasks", partial(task.using(partition_key="a").queue, "a.pdf")),
+        ("tasks[0]", partial(task.queue, "acme", ["a.pdf"])),
+    ]:
+        assert "call enqueue()" in problem(path, call)
+
+
+def test_enqueuing_in_async_code(queue, task, settings):
+    settings.TASKS = {"default": {"BACKEND": "vtrr_django.backend.FairBackend", "QUEUES": []}}
+    settings.VTRR = settings.VTRR | {"REQUEST_TENANT": lambda request: User.objects.count()}
+    for call in (
+        partial(task.enqueue, "a.pdf", partition_key="a"),
+        partial(task.enqueue, "a.pdf"),
+        partial(queue.publish, Note(), partition_key="a"),
+        partial(django_tasks.echo.using(queue_name=queue.name, partition_key="a").enqueue, 1, 2),
+    ):
+
+        async def view(request, call=call):
+            call()
+
+        with pytest.raises(SynchronousOnlyOperation, match=r"async context.* await aenqueue\(\)"):
+            async_to_sync(tenant_middleware(view))(RequestFactory().get("/"))
+
+
+@pytest.mark.parametrize(
+    ("make", "advice"),
+    [
+        (lambda: Path("a.pdf"), "str(path)"),
+        (lambda: SimpleUploadedFile("a.pdf", b"%PDF"), "default_storage.save()"),
+        (io.BytesIO, "default_storage.save()"),
+        (User.objects.all, 'values_list("pk", flat=True)'),
+        (object, "Pass a str, int"),
+    ],
+)
+def test_values_that_cannot_be_stored(task, make, advice, django_assert_num_queries):
+    with django_assert_num_queries(0):
+        assert advice in problem("args[0]", task.enqueue, make(), partition_key="a")
+
+
+@pytest.mark.documents
+@pytest.mark.extended
+def test_a_pydantic_model(task):
+    model = services.need_package("pydantic").create_model("Upload", path=(Path, ...))(path="a")
+    assert 'model_dump(mode="json")' in problem("args[0]", task.enqueue, model, partition_key="a")
+    task.enqueue(model.model_dump(mode="json"), partition_key="a")

@@ -71,7 +71,7 @@ def celery_hint(names: Collection[str]) -> str:
 def option_hints(unknown: Iterable[object], valid: Collection[str]) -> str:
     """Return text to append to an error about unknown options of a task or a job, or ""."""
     hints = []
-    for name in sorted(map(str, unknown)):
+    for name in sorted(map(str, unknown))[:_MAX_HINTS]:
         if _CELERY_OPTIONS.get(name) in valid:
             hints.append(celery_hint([name]))
         elif hint := name_hint(name, valid):

@@ -312,12 +312,12 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
 
 
 def _retry_in_old_queue(job: LeasedJob) -> bool:
-    """Make a job ready whose task has moved to another queue since it sent its retry message."""
+    """End a retry's delay in the job's own queue, because its task has moved to another."""
     if job.queue not in get_settings().queues:
         return False
     queue = get_queue(job.queue)
     is_ready = end_retry_message(queue, job.id, job.token)
-    if is_ready and queue.dispatcher is not None and queue.runnables:
+    if is_ready and queue.dispatcher is not None:
         queue.dispatcher.dispatch(1)
     return is_ready
 
