@@ -64,10 +64,10 @@ class VTRRConfig(AppConfig):
         from vtrr_django import checks
         from vtrr_django.conf.task_backends import fair_backends
         from vtrr_django.connections import schemas
-        from vtrr_django.core.base import attach_all
         from vtrr_django.db import sqlite_greenlets
         from vtrr_django.db.transactions import keep_tenants_for_callbacks
         from vtrr_django.domain.context.current_tenant import follow
+        from vtrr_django.enqueuing.base import attach_all
         from vtrr_django.reports import job_log
 
         checks.register()

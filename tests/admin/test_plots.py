@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.admin.html import Page, numbers
-from tests.domain.statistics.test_histogram import histogram_of
+from tests.stats.test_histogram import histogram_of
 from vtrr_django.admin.plots import Bar, Plot, Series
 from vtrr_django.admin.queues import charts
 from vtrr_django.admin.queues.tenant_rows import TenantRow

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.domain.statistics.test_histogram import histogram_of
+from tests.stats.test_histogram import histogram_of
 from vtrr_django.admin import markup
 from vtrr_django.admin.queues.tenant_rows import TenantRow, tenant_rows
 from vtrr_django.admin.queues.tenant_table import sort_rows

@@ -54,7 +54,7 @@ class Instrumentation(AppConfig):
         self.record(f"connections-{os.getpid()}", connection.alias)
 
     def record_leases(self):
-        from vtrr_django.queues.source import LocalSource
+        from vtrr_django.queues.leasing.source import LocalSource
 
         original = LocalSource.lease
 

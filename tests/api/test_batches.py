@@ -40,7 +40,9 @@ def test_a_worker_reports_progress_and_learns_that_it_should_stop(api, queue):
     job = api.get(f"jobs/{running}").body
     assert (job["stop_requested"], job["stopped"], job["batch_id"]) == (True, False, batch)
     assert [job["progress"][name] for name in ("done", "total", "text")] == [1, None, "private"]
-    with mock.patch("vtrr_django.core.running_jobs.read_progress", side_effect=StoreUnavailable):
+    with mock.patch(
+        "vtrr_django.engines.shared.running_jobs.read_progress", side_effect=StoreUnavailable
+    ):
         assert api.get(f"jobs/{running}").body == job | {"progress": None}
 
 

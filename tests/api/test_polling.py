@@ -15,7 +15,7 @@ from tests.races.waiting import until
 from vtrr_django.api import polling
 from vtrr_django.api.wakeups import PollWakeups
 from vtrr_django.domain.leasing.request import LeaseReply, Wait
-from vtrr_django.queues.source import LocalSource
+from vtrr_django.queues.leasing.source import LocalSource
 
 CLAIM = {"worker_id": "w", "wait": 3}
 RETRY = {"jobs": [], "retry_after": 2}

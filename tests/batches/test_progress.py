@@ -61,7 +61,7 @@ def report(job, done):
 
 def stop_elsewhere(queue, job_id):
     """Stop a job as another process would, which cannot reach this one's workers."""
-    with mock.patch("vtrr_django.core.running_jobs.LISTENERS", {}):
+    with mock.patch("vtrr_django.engines.shared.running_jobs.LISTENERS", {}):
         assert queue.stop(job_id) == "requested"
 
 

@@ -14,7 +14,6 @@ from tests.browser.demonstration_settings import SETTINGS
 from vtrr_django import get_queue
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.models import (
     CompletedJob,
     FailedJob,
@@ -25,6 +24,7 @@ from vtrr_django.models import (
     WorkerSighting,
 )
 from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.histogram import Histogram
 from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 
 WAITING = {

@@ -7,8 +7,8 @@ import pytest
 from tests.admin.helpers import COMPLETED, FAILED, QUEUES, all_urls, fill, queue_url
 from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import complete, fail, payload, put
-from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.models import PartitionSample, WorkerSighting
+from vtrr_django.stats.histogram import Histogram
 
 pytestmark = pytest.mark.admin_versions
 

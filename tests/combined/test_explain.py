@@ -218,7 +218,7 @@ def test_a_lock_and_its_holder(clock, served):
 
 
 def test_an_identical_unique_job(queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.core.unique.starting.MIN_WAIT", 600)
+    monkeypatch.setattr("vtrr_django.unique.starting.MIN_WAIT", 600)
     task = queue.task(name="sync", unique="until_started")(lambda self: None)
     task.enqueue(partition_key="a")
     [running] = queue.lease()

@@ -11,7 +11,6 @@ from django.db import transaction
 
 from tests.contract.stores import every_store, one_sql_store
 from vtrr_django import JobExpired
-from vtrr_django.core.unique import starting
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.job_options import check_expiry
 from vtrr_django.execution.leases import LeaseTracker
@@ -19,6 +18,7 @@ from vtrr_django.execution.run import Runner
 from vtrr_django.models import MergedJob
 from vtrr_django.schedules import definition
 from vtrr_django.testing import fire_schedule, run_jobs
+from vtrr_django.unique import starting
 
 pytestmark = one_sql_store
 both_kinds = pytest.mark.parametrize("kind", ["until_started", "until_finished"])

@@ -98,13 +98,15 @@ def test_tenants_that_hold_their_share_of_the_slots_keep_them(store, make_queue)
 
 @costs
 def test_only_one_job_may_yield_for_a_waiting_one(store, make_queue, cost, monkeypatch):
-    monkeypatch.setattr("vtrr_django.core.steps.CLAIM_MICROSECONDS", 3600 * 10**6)
+    monkeypatch.setattr("vtrr_django.queues.leasing.step_rows.CLAIM_MICROSECONDS", 3600 * 10**6)
     queue = make_queue(COST=cost)
     put(queue.engine, *"abc")
     jobs, rows = take(queue.engine, 3), queue.source.steps()
     put(queue.engine, "new")
     assert [rows.take_turn(job, SLICE) for job in jobs] == [True, None, None]
-    monkeypatch.setattr("vtrr_django.core.steps.CLAIM_MICROSECONDS", 0)  # It never did yield.
+    monkeypatch.setattr(
+        "vtrr_django.queues.leasing.step_rows.CLAIM_MICROSECONDS", 0
+    )  # It never did yield.
     assert rows.take_turn(jobs[1], SLICE)
 
 

@@ -7,7 +7,7 @@ import pytest
 from tests.contract.jobs import take
 from tests.deployments.site import runners
 from tests.races.waiting import until
-from vtrr_django.domain.leasing.suspects import (
+from vtrr_django.execution.suspects import (
     DRAIN_SECONDS,
 )
 

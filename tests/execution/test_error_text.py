@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import pytest
 
+from vtrr_django.domain.values import storable
 from vtrr_django.execution import error_text
 
 
@@ -15,7 +16,7 @@ def caught(error: BaseException) -> BaseException:
 @pytest.mark.parametrize("length", [0, 100, 101, 10_000])
 def test_text_is_cut_in_the_middle(length):
     text = "a" * (length // 2) + "z" * (length - length // 2)
-    got = error_text.storable(text, 100)
+    got = storable(text, 100)
     assert len(got) <= 100
     if length <= 100:
         assert got == text
@@ -27,11 +28,11 @@ def test_text_is_cut_in_the_middle(length):
 
 @pytest.mark.parametrize("limit", [0, 1, 10, 40])
 def test_a_tiny_limit_holds(limit):
-    assert len(error_text.storable("x" * 1000, limit)) <= limit
+    assert len(storable("x" * 1000, limit)) <= limit
 
 
 def test_what_no_database_keeps_is_replaced():
-    got = error_text.storable("a\0b\ud800c\udfffd", 100)
+    got = storable("a\0b\ud800c\udfffd", 100)
     assert got == "a�b�c�d"
     assert got.encode()
 

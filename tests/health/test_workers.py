@@ -10,8 +10,8 @@ from tests.health.conftest import age, findings, idle, resumed, status
 from tests.races.roles import Note
 from tests.races.waiting import until
 from vtrr_django import Queue, Snooze, StoreUnavailable, get_queue
-from vtrr_django.domain.periodic.beat_tasks import MAINTENANCE_TASK
 from vtrr_django.health import check_health
+from vtrr_django.schedules.beat_tasks import MAINTENANCE_TASK
 
 pytestmark = pytest.mark.stores("sqlite")
 

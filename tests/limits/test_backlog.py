@@ -143,7 +143,7 @@ def test_jobs_from_captured_callbacks_count_once(make_queue):
 
 
 def test_put_each_stores_the_other_tenants_jobs_before_it_raises(make_queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.core.enqueue.CHUNK", 1)
+    monkeypatch.setattr("vtrr_django.enqueuing.enqueue.CHUNK", 1)
     queue = make_queue(PARTITION_BACKLOG=1)
     with pytest.raises(QuotaExceeded) as caught:
         queue.put_each("t", [(key, {}) for key in "abac"])

@@ -13,12 +13,12 @@ from django.contrib.auth.models import User
 from tests.admin.helpers import log_in, run
 from tests.contract.jobs import ack_all, end, job, put, take_prefetches
 from tests.races.roles import Note
-from vtrr_django.core.insertion import Insertion
-from vtrr_django.core.unsent.saving import SavedCall
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.leasing.steps_turns import Standing
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
+from vtrr_django.enqueuing.insertion import Insertion
+from vtrr_django.enqueuing.unsent.saving import SavedCall
 from vtrr_django.models import RuntimeAverage
 from vtrr_django.schedules.run import ScheduleRun
 from vtrr_django.steps.records import Saved

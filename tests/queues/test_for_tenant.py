@@ -16,8 +16,8 @@ from tests.contract.jobs import drain, ids_of, kill, put
 from tests.errors import invalid
 from vtrr_django import TenantQueue, current_job
 from vtrr_django.domain.job.cursor import write_cursor
-from vtrr_django.domain.statistics.estimates import Forecast
 from vtrr_django.models import CompletedJob, JobResult
+from vtrr_django.stats.forecast import Forecast
 from vtrr_django.testing import run_jobs
 
 STATUSES = ("waiting", "running", "completed", "failed")

@@ -17,8 +17,8 @@ from tests.errors import invalid
 from tests.runners import entry_points, support
 from tests.runners.project.jobs import request_id, using_value
 from vtrr_django import QuotaExceeded, ValidationError, get_queue, signals, tenant
-from vtrr_django.domain.calls.job_options import JOB_OPTIONS
 from vtrr_django.domain.job.locks import stored_lock
+from vtrr_django.tasks.job_options import JOB_OPTIONS
 from vtrr_django.testing import run_jobs
 
 pytestmark = [

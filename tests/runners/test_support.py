@@ -5,7 +5,7 @@ import inspect
 import pytest
 
 from tests.runners import entry_points, support, test_entry_points, test_runners
-from vtrr_django.domain.calls.job_options import JOB_OPTIONS
+from vtrr_django.tasks.job_options import JOB_OPTIONS
 
 
 def marks_in(module):

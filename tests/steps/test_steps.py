@@ -11,13 +11,13 @@ import pytest
 from django.db import transaction
 
 from tests.contract.stores import every_store
-from tests.core.roles import query
+from tests.enqueuing.roles import query
 from tests.races.roles import Note
 from tests.races.waiting import until
 from tests.steps.helpers import enqueue, fails, run, working
 from vtrr_django import Discard, StoreUnavailable, ValidationError, current_job
-from vtrr_django.core.steps import StepRows
 from vtrr_django.models import QueueTotals
+from vtrr_django.queues.leasing.step_rows import StepRows
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -287,7 +287,7 @@ def test_a_tenants_role_needs_no_access_to_the_steps(store, queue, settings, run
     role = f"tenant_{uuid4().hex[:8]}"
     query(f"CREATE ROLE {role}")
     request.addfinalizer(lambda: query(f"DROP ROLE {role}"))
-    settings.VTRR = settings.VTRR | {"TENANT_SCOPE": "tests.core.roles.set_role"}
+    settings.VTRR = settings.VTRR | {"TENANT_SCOPE": "tests.enqueuing.roles.set_role"}
     fail = fails()
 
     def task(self):

@@ -47,7 +47,7 @@ def killed_after_the_push():
     """Commit a transaction, and stop as soon as Redis has its first jobs."""
     with (
         suppress(Killed),
-        mock.patch("vtrr_django.core.unsent.saving.complete", side_effect=Killed),
+        mock.patch("vtrr_django.enqueuing.unsent.saving.complete", side_effect=Killed),
         transaction.atomic(),
     ):
         yield

@@ -17,8 +17,8 @@ from tests.unsent.helpers import (
     unsent,
 )
 from vtrr_django import QuotaExceeded, StoreUnavailable, signals
-from vtrr_django.core.unsent.sending import CHUNK_JOBS, FEW_JOBS, Sender
 from vtrr_django.engines.shared.unsent import UnsentRows
+from vtrr_django.enqueuing.unsent.sending import CHUNK_JOBS, FEW_JOBS, Sender
 from vtrr_django.execution.maintenance import create_steps
 from vtrr_django.limits.availability import NO_ROOM
 from vtrr_django.testing import run_jobs
@@ -53,7 +53,7 @@ def test_large_jobs_get_small_chunks(queue, server, listen):
 
 
 def test_racing_senders_keep_the_order_and_send_each_job_once(queue, server, monkeypatch):
-    monkeypatch.setattr("vtrr_django.core.unsent.sending.CHUNK_JOBS", 40)
+    monkeypatch.setattr("vtrr_django.enqueuing.unsent.sending.CHUNK_JOBS", 40)
     with down(server):
         for key in "ab":
             put(queue, range(400), partition_key=key)
@@ -76,7 +76,7 @@ def test_a_dead_senders_claim_only_delays_its_own_tenant(queue, server, clock):
 
 
 def test_a_process_leaves_the_jobs_that_a_sender_has_taken(queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.core.unsent.sending.CHUNK_BYTES", 1)
+    monkeypatch.setattr("vtrr_django.enqueuing.unsent.sending.CHUNK_BYTES", 1)
     sender = Sender(queue)
 
     def send_one():

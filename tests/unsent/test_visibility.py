@@ -26,8 +26,8 @@ from tests.unsent.helpers import (
 )
 from vtrr_django import ConfigurationError, StoreUnavailable, conf, get_queue
 from vtrr_django.contrib.prometheus import VTRRCollector
-from vtrr_django.core.unsent import removing
 from vtrr_django.engines.shared.unsent import UnsentRows
+from vtrr_django.enqueuing.unsent import removing
 from vtrr_django.health import check_health
 from vtrr_django.models import LockRequest
 from vtrr_django.reports import orphans

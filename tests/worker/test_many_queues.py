@@ -23,7 +23,7 @@ from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.maintenance import STEPS, MaintenanceThread
 from vtrr_django.models import QueueSample, QueueTotals, StoreSighting, WorkerSighting
-from vtrr_django.queues.group import LocalGroup
+from vtrr_django.queues.leasing.group import LocalGroup
 from vtrr_django.stats import idle
 
 

@@ -3,8 +3,8 @@
 import threading
 
 from tests.worker.fakes import BlockedJob, MemorySource, burst, running, wait_until
-from vtrr_django.domain.leasing import suspects
-from vtrr_django.domain.leasing.suspects import Suspects
+from vtrr_django.execution import suspects
+from vtrr_django.execution.suspects import Suspects
 
 
 def test_a_suspect_runs_while_no_other_lease_is_held():

@@ -16,9 +16,9 @@ from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
-from vtrr_django.domain.statistics import durations
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.reports.activity import MAX_HISTORY_COUNT
+from vtrr_django.stats import durations
 
 MAX_NAME_LENGTH: Final = 48
 REASON_LENGTH: Final = 200

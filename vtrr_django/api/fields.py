@@ -12,11 +12,11 @@ from typing import Any
 
 from vtrr_django.api.schema import Schema, doc, nullable
 from vtrr_django.domain import values
-from vtrr_django.domain.calls.codecs import kind_of
 from vtrr_django.domain.hints import name_hint
 from vtrr_django.domain.http.protocol import time_from_text
 from vtrr_django.domain.values import child_path, describe
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.tasks.codecs import kind_of
 
 _SURROGATE = re.compile("[\ud800-\udfff]")
 

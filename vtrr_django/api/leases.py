@@ -23,14 +23,13 @@ from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.domain.payloads.typed_values import unpack
-from vtrr_django.domain.values import MAX_DELAY
+from vtrr_django.domain.values import MAX_DELAY, storable
 from vtrr_django.exceptions import DataRejected, StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import (
     MAX_ERROR_CLASS,
     MAX_REASON,
     MAX_TRACEBACK,
     describe_exception,
-    storable,
 )
 from vtrr_django.execution.rejection import fallback_outcome
 from vtrr_django.limits.reserve import Exchange

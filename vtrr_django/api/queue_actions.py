@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from vtrr_django.api.endpoint import ApiCall
-from vtrr_django.core.enqueue import enqueue
-from vtrr_django.core.insertion import Exempt
-from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.payloads.payload import restore_arguments
 from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import child_path, describe
+from vtrr_django.enqueuing.enqueue import enqueue
+from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.discovery import load_tasks
 

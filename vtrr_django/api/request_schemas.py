@@ -9,16 +9,16 @@ from vtrr_django.api import fields, schema
 from vtrr_django.api.fields import Cleaner, Field, Object, array, choice, integer, seconds, text
 from vtrr_django.api.schema import Schema, ref
 from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
-from vtrr_django.core.enqueue import CHUNK
 from vtrr_django.domain import values
-from vtrr_django.domain.calls.job_options import ITEM_KEYS
-from vtrr_django.domain.calls.locks import MAX_LOCK_LIMIT
 from vtrr_django.domain.http import protocol as http_protocol
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.job.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
 from vtrr_django.domain.job.unique_keys import PREFIXES
+from vtrr_django.enqueuing.enqueue import CHUNK
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
+from vtrr_django.tasks.job_options import ITEM_KEYS
+from vtrr_django.tasks.lock_options import MAX_LOCK_LIMIT
 
 MAX_REQUEUED: Final = 1000
 

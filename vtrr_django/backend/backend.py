@@ -22,11 +22,11 @@ from vtrr_django.backend.results import new_result, normalized_contents, stored_
 from vtrr_django.backend.target import DjangoTarget
 from vtrr_django.backend.task import FairTask, fair_class, own_limits, with_options
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
-from vtrr_django.core.enqueue import enqueue
-from vtrr_django.core.insertion import Exempt
 from vtrr_django.domain.context.current_tenant import new_job_tenant
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import check_arguments, read_metadata
+from vtrr_django.enqueuing.enqueue import enqueue
+from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
 from vtrr_django.queues.queue import get_queue
 

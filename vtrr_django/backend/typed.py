@@ -19,9 +19,9 @@ from typing import (
 
 from vtrr_django.backend.compat import DEFAULT, task_package
 from vtrr_django.backend.task import FairTask, Options, with_options
-from vtrr_django.domain.calls.parameters import option_hints
 from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.values import describe
+from vtrr_django.tasks.parameters import option_hints
 
 
 @dataclass(frozen=True, kw_only=True)

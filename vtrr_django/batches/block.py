@@ -19,9 +19,6 @@ from vtrr_django.batches.other_backends import (
     runs_immediately,
     watch_other_backends,
 )
-from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.enqueue import must_wait
-from vtrr_django.core.insertion import Exempt, Insertion
 from vtrr_django.db.transactions import pending_callbacks
 from vtrr_django.domain import chunks
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
@@ -31,6 +28,9 @@ from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.payloads.payload import load_payload
+from vtrr_django.enqueuing.base import BaseQueue
+from vtrr_django.enqueuing.enqueue import must_wait
+from vtrr_django.enqueuing.insertion import Exempt, Insertion
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.backlog import check_backlog
 from vtrr_django.limits.pending import JobIndex

@@ -10,14 +10,14 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from vtrr_django.core.base import BaseQueue, logger
-from vtrr_django.core.targets import target_of
-from vtrr_django.domain.calls.job_options import Trait, options_with
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import BATCH_OPTION, BatchStatus
 from vtrr_django.domain.payloads.payload import change_options, load_payload, with_arguments
 from vtrr_django.domain.values import MAX_PRIORITY, describe
+from vtrr_django.enqueuing.base import BaseQueue, logger
+from vtrr_django.enqueuing.targets import target_of
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.tasks.job_options import Trait, options_with
 from vtrr_django.tasks.using import TaskWithOptions
 
 _IGNORED = ("id", "msg_id", "parent_id", "priority", *options_with(Trait.UNIQUE))

@@ -7,10 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
 
-from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.running_jobs import RunningJobs
-from vtrr_django.core.unique.merging import PAGE_SIZE, apply
-from vtrr_django.core.unsent.removing import remove_ids
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job.batch_status import owner_options, owners
@@ -20,10 +16,14 @@ from vtrr_django.domain.job.progress import STOP_OPTION
 from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.engines.base import Engine
+from vtrr_django.engines.shared.running_jobs import RunningJobs
 from vtrr_django.engines.shared.unsent import UnsentRows
-from vtrr_django.limits.unique_drafts import needs_drafts
+from vtrr_django.enqueuing.base import BaseQueue
+from vtrr_django.enqueuing.unsent.removing import remove_ids
 from vtrr_django.locks import rows
 from vtrr_django.models.batches import CANCELLED, PENDING, BatchMember
+from vtrr_django.unique.drafts import needs_drafts
+from vtrr_django.unique.merging import PAGE_SIZE, apply
 
 CANCEL_PAGE_SIZE = PAGE_SIZE
 

@@ -20,8 +20,6 @@ from django.db.models.functions import Coalesce
 from vtrr_django.batches.callback import load_callback, without_payload
 from vtrr_django.batches.cancelling import CANCEL_PAGE_SIZE, cancel_members
 from vtrr_django.batches.reading import PAGE_SIZE, BatchReader
-from vtrr_django.core.base import BaseQueue, logger
-from vtrr_django.core.insertion import Exempt, Insertion
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.deleting import delete_rows
 from vtrr_django.db.fields import InstantField, from_microseconds
@@ -31,6 +29,8 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.lookups import Lookup, first_values
+from vtrr_django.enqueuing.base import BaseQueue, logger
+from vtrr_django.enqueuing.insertion import Exempt, Insertion
 from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,

@@ -10,12 +10,12 @@ from typing import Any
 from django.db.models import Count, QuerySet
 
 from vtrr_django.batches.callback import callback_queue
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.engines.shared import other_stores
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import UnknownQueueError
 from vtrr_django.models import batches as states
 from vtrr_django.models.batches import Batch, BatchMember

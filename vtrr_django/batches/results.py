@@ -10,13 +10,13 @@ from itertools import chain
 from typing import Any, Final
 
 from vtrr_django.batches.reading import BatchReader
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.batch_status import owners
 from vtrr_django.domain.job.status import BatchResult, JobStatus
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.engines.shared.find import find_finished, is_expired
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.models import tables
 from vtrr_django.models.batches import COMPLETED, Batch, BatchMember
 

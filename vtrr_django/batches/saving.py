@@ -10,11 +10,6 @@ from typing import Any, NamedTuple
 from django.db import transaction
 
 from vtrr_django.batches.finishing import Batches
-from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.enqueue import submit
-from vtrr_django.core.insertion import Insertion
-from vtrr_django.core.unique.merging import join
-from vtrr_django.core.unsent.saving import SavedCall
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.fields import from_microseconds
@@ -29,6 +24,10 @@ from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.queue_row import current_period
+from vtrr_django.enqueuing.base import BaseQueue
+from vtrr_django.enqueuing.enqueue import submit
+from vtrr_django.enqueuing.insertion import Insertion
+from vtrr_django.enqueuing.unsent.saving import SavedCall
 from vtrr_django.limits.unsent import is_reliable, unsent_duplicates
 from vtrr_django.models.batches import (
     CANCELLED,
@@ -39,6 +38,7 @@ from vtrr_django.models.batches import (
     Batch,
     BatchMember,
 )
+from vtrr_django.unique.merging import join
 
 _MEMBERS = Table(
     MEMBER,

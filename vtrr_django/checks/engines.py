@@ -11,7 +11,7 @@ from django.core.checks import CheckMessage, Error
 
 from vtrr_django import conf
 from vtrr_django.checks.utils import configured_queues, queue_path
-from vtrr_django.core.base import engine_class
+from vtrr_django.enqueuing.base import engine_class
 from vtrr_django.exceptions import ConfigurationError
 
 

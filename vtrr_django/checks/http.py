@@ -10,7 +10,7 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 
 from vtrr_django import conf
-from vtrr_django.domain.http.secret import MIN_SECRET_LENGTH, weakness
+from vtrr_django.checks.secret import MIN_SECRET_LENGTH, weakness
 from vtrr_django.exceptions import ConfigurationError
 
 _SECRET_PATH = "settings.VTRR['SECRET']"

@@ -18,9 +18,15 @@ from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.job.progress import MAX_TEXT_LENGTH, Report
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
-from vtrr_django.domain.values import Duration, Key, check_integer, check_seconds, check_worker_id
+from vtrr_django.domain.values import (
+    Duration,
+    Key,
+    check_integer,
+    check_seconds,
+    check_worker_id,
+    storable,
+)
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
-from vtrr_django.execution.error_text import storable
 from vtrr_django.execution.logs import logger
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.worker_id import process_worker_id

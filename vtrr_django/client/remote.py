@@ -17,7 +17,6 @@ from vtrr_django.conf import parsers
 from vtrr_django.domain.context.current_batch import warn_if_in_batch
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.propagation import Propagator, check_propagators
-from vtrr_django.domain.context.successors import is_successor
 from vtrr_django.domain.http.protocol import MAX_LEASE_SECONDS, MAX_WAIT, MIN_LEASE_SECONDS
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payloads.payload import ClientLimit
@@ -32,6 +31,7 @@ from vtrr_django.domain.values import (
     describe,
 )
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, ValidationError
+from vtrr_django.limits.successors import is_successor
 from vtrr_django.limits.throttles import check_throttle
 from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.messages import message_item, message_items

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import Any, Final, TypeVar
 
-from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS
 from vtrr_django.domain.chunks import chunked_by_size
 from vtrr_django.domain.http.protocol import job_from_json, time_from_text, time_to_text
 from vtrr_django.domain.job import NewJob
@@ -15,6 +14,7 @@ from vtrr_django.domain.job.locks import LOCK_OPTIONS, stored_lock
 from vtrr_django.domain.leasing.request import LeaseReply, Wait
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.tasks.job_options import ENQUEUE_KEYWORDS
 
 T = TypeVar("T")
 

@@ -30,13 +30,13 @@ from prometheus_client.utils import floatToGoString
 from vtrr_django.conf import MAX_METRICS_TENANTS, get_settings
 from vtrr_django.connections import outside_transactions
 from vtrr_django.domain.job import QueueStats
-from vtrr_django.domain.statistics.histogram import BOUNDS, Histogram
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.startable import startable_jobs
 from vtrr_django.health.status import QUEUE_STATES, queue_state
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
 from vtrr_django.stats.counts import OTHER_TASKS, TaskCounts
+from vtrr_django.stats.histogram import BOUNDS, Histogram
 from vtrr_django.stats.reader import Totals
 
 GAUGES: Final = {

@@ -46,6 +46,8 @@ MAX_INT32 = 2_147_483_647
 
 _MAX_KEY_BITS = 1024  # too long for any key, but short enough that str() never raises
 _UNPRINTABLE = re.compile("[\x00-\x1f\x7f-\x9f\ud800-\udfff]")  # category Cc, and surrogates
+# PostgreSQL refuses NUL in text; no database encodes lone surrogates.
+_UNSTORABLE = re.compile("[\x00\ud800-\udfff]")
 _JOB_ID = re.compile(rf"[!-~]{{1,{MAX_ID_LENGTH}}}")
 _QUEUE_NAME = re.compile(rf"[A-Za-z0-9_-]{{1,{MAX_QUEUE_NAME_LENGTH}}}")
 
@@ -112,6 +114,16 @@ def child_path(path: str, key: str | int) -> str:
     if key.isidentifier():
         return f"{path}.{key}" if path else key
     return f"{path}[{json.dumps(key)}]"
+
+
+def storable(text: str, limit: int) -> str:
+    """Replace characters that cannot be stored, and cut out the middle of text that is too long."""
+    if len(text) > limit:
+        marker = f" ... [{len(text) - limit:,} characters omitted] ... "
+        keep = max(0, limit - len(marker))
+        text = text[: keep - keep // 2] + marker + text[len(text) - keep // 2 :]
+        text = text[:limit]
+    return _UNSTORABLE.sub("\N{REPLACEMENT CHARACTER}", text)
 
 
 def as_text(value: object) -> Any:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import traceback
 from collections.abc import Iterable, Iterator
 from itertools import islice
@@ -10,7 +9,7 @@ from types import TracebackType
 from typing import Any
 
 from vtrr_django.domain.payloads.sizes import Meter, json_contents
-from vtrr_django.domain.values import describe
+from vtrr_django.domain.values import describe, storable
 
 MAX_REASON = 1_000
 MAX_ERROR_CLASS = 255
@@ -25,8 +24,6 @@ _MAX_COPIED_TEXT = 40_000  # This leaves room for the frames in MAX_TRACEBACK.
 _GROUP_WIDTH = 15  # Python prints this many members of a group.
 _STR_OF_ARGS = (BaseException.__str__, KeyError.__str__)
 
-# PostgreSQL refuses NUL in text; no database encodes lone surrogates.
-_UNSTORABLE = re.compile("[\x00\ud800-\udfff]")
 # Stored failures and alerts refer to this exception by the module it was released in.
 _RELEASED_NAMES = {
     "vtrr_django.execution.context.MaxRetriesExceeded": (
@@ -45,16 +42,6 @@ _WRONG_LOOP_ADVICE = (
     " (An object such as an async client was used in more than one event loop. Create it inside "
     'the task, or use it only in "async def" tasks whose queues have "EVENT_LOOP": "shared".)'
 )
-
-
-def storable(text: str, limit: int) -> str:
-    """Replace characters that cannot be stored, and cut out the middle of text that is too long."""
-    if len(text) > limit:
-        marker = f" ... [{len(text) - limit:,} characters omitted] ... "
-        keep = max(0, limit - len(marker))
-        text = text[: keep - keep // 2] + marker + text[len(text) - keep // 2 :]
-        text = text[:limit]
-    return _UNSTORABLE.sub("\N{REPLACEMENT CHARACTER}", text)
 
 
 def describe_exception(exc: BaseException) -> dict[str, Any]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from vtrr_django.domain.job import Outcome, OutcomeKind
+from vtrr_django.domain.values import storable
 from vtrr_django.exceptions import DataRejected
 from vtrr_django.execution import error_text
 
@@ -29,4 +30,4 @@ def fallback_outcome(outcome: Outcome, error: BaseException) -> Outcome:
 
 def _ascii(text: str, limit: int) -> str:
     """Escape non-ASCII characters, in case the store rejected one of them."""
-    return error_text.storable(text.encode("ascii", "backslashreplace").decode(), limit)
+    return storable(text.encode("ascii", "backslashreplace").decode(), limit)

@@ -7,10 +7,10 @@ import time
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 
-from vtrr_django.domain.leasing.suspects import is_last_attempt
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import Outage, logger
+from vtrr_django.execution.suspects import is_last_attempt
 
 CHECK_SECONDS = 0.25
 

@@ -7,7 +7,6 @@ from typing import Final
 
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import QueueStats
-from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.beat import beat_finding
 from vtrr_django.health.locks import locks_finding
@@ -27,6 +26,7 @@ from vtrr_django.health.workers import workers_finding
 from vtrr_django.limits.unsent import is_reliable
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.durations import duration
 from vtrr_django.stats.reader import Totals
 
 MAX_OUTBOX_JOBS: Final = 10_000

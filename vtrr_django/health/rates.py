@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.domain.settings.rates import SECOND
-from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Finding, finding
+from vtrr_django.stats.durations import duration
 
 
 def rate_finding(probe: Probe, depth: QueueStats) -> Finding | None:

@@ -11,7 +11,6 @@ from django.utils.translation import gettext, ngettext
 from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.job import Due, PartitionStats, QueueStats
 from vtrr_django.domain.settings.rates import Rate
-from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.domain.values import pluralize
 from vtrr_django.health.probe import Probe, has_waiting_jobs
 from vtrr_django.health.schedules import unserved_schedules
@@ -24,6 +23,7 @@ from vtrr_django.health.workers import (
 )
 from vtrr_django.queues.explain.queue_reasons import how_to_start_worker
 from vtrr_django.reports.activity import QueueActivity
+from vtrr_django.stats.durations import duration
 from vtrr_django.stats.reader import StatisticsReader
 
 QUEUE_STATES: Final = ("unavailable", "paused", "no_workers", "rate_limited", "blocked", "active")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from django.utils.translation import gettext
 
 from vtrr_django.domain.formats import format_count
-from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Finding, finding
+from vtrr_django.stats.durations import duration
 
 
 def unsent_finding(probe: Probe) -> Finding | None:

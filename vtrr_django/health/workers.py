@@ -10,11 +10,11 @@ from django.utils.translation import gettext
 
 from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.job import PartitionStats, QueueStats
-from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.execution.run import MOVED_TASK_ADVICE
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.report import Finding, Status, finding
 from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.durations import duration
 from vtrr_django.stats.reader import ALIVE, SeenWorker, Totals
 from vtrr_django.stats.unblocking import startable_seconds
 from vtrr_django.tasks.discovery import load_tasks

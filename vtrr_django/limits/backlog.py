@@ -10,7 +10,6 @@ from typing import Final
 from django.db import DEFAULT_DB_ALIAS
 
 from vtrr_django.domain.context.current_job import current_job
-from vtrr_django.domain.context.successors import is_successor
 from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_INT32, check_integer
@@ -19,8 +18,9 @@ from vtrr_django.exceptions import QuotaExceeded, StoreUnavailable
 from vtrr_django.limits import availability
 from vtrr_django.limits.pending import JobIndex, pending_jobs
 from vtrr_django.limits.settings import read_setting
-from vtrr_django.limits.unique_drafts import open_drafts
+from vtrr_django.limits.successors import is_successor
 from vtrr_django.limits.unsent import count_stored, count_unsent, is_reliable, known_ids
+from vtrr_django.unique.drafts import open_drafts
 
 COUNT_MARGIN: Final = 10_000
 """How many jobs to count beyond the limit. A backlog that predates its limit can be any size."""

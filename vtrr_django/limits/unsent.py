@@ -10,7 +10,7 @@ from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.availability import call_briefly, guard
-from vtrr_django.limits.unique_drafts import duplicates
+from vtrr_django.unique.drafts import duplicates
 
 if TYPE_CHECKING:
     from vtrr_django.engines.shared.unsent import UnsentRows

@@ -12,10 +12,10 @@ from django.db.models import Count, Min, Q, QuerySet
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.job.locks import Request, Stage
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.statistics.estimates import HeldJobs
 from vtrr_django.locks import rows
 from vtrr_django.locks.granting import Granter
 from vtrr_django.models import LockRequest
+from vtrr_django.stats.forecast import HeldJobs
 from vtrr_django.stats.reader import StatisticsReader
 
 _CHECKED_LOCKS: Final = 5

@@ -21,10 +21,9 @@ from vtrr_django.domain.job.batch_status import MAX_NAME_LENGTH, BatchStatus
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.job.status import BatchResult, JobStatus
 from vtrr_django.domain.statistics.estimates import Estimate
-from vtrr_django.domain.values import Key
+from vtrr_django.domain.values import Key, storable
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.execution.error_text import storable
 from vtrr_django.execution.maintenance import FINISH_BATCHES_SECONDS
 from vtrr_django.limits.availability import unless_down
 from vtrr_django.queues.estimates import estimate_batches

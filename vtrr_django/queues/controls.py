@@ -11,12 +11,8 @@ from typing import Literal
 from asgiref.sync import sync_to_async
 from django.db import Error
 
-from vtrr_django.core import events
-from vtrr_django.core.enqueue import store
-from vtrr_django.core.insertion import Exempt
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.calls.all_tenants import ALL_TENANTS, changed_tenant
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.domain.job.locks import stored_lock
@@ -26,17 +22,21 @@ from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import UNSET, Unset
+from vtrr_django.enqueuing import events
+from vtrr_django.enqueuing.enqueue import store
+from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import JobStopped, StoreUnavailable, ValidationError, count_progress
 from vtrr_django.execution import error_text
 from vtrr_django.limits.throttles import check_throttle
 from vtrr_django.queues import task_purging, unsent
+from vtrr_django.queues.all_tenants import ALL_TENANTS, changed_tenant
 from vtrr_django.queues.batches import BatchingQueue
 from vtrr_django.queues.by_task.names import find_task
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.inspect import checked_ids
+from vtrr_django.queues.leasing.source import LocalSource
 from vtrr_django.queues.requeue import copy_failed_job, failed_ids, requeue_failed
 from vtrr_django.queues.run_now import run_all_now
-from vtrr_django.queues.source import LocalSource
 
 MAX_PER_REQUEUE = 1_000_000
 

@@ -16,9 +16,6 @@ from django.db.transaction import TransactionManagementError
 from django.http import QueryDict
 
 from vtrr_django.batches.finishing import Batches
-from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.running_jobs import RunningJobs
-from vtrr_django.core.unsent.removing import remove_all
 from vtrr_django.db.deleting import CHUNK_SIZE
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
@@ -27,6 +24,9 @@ from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import Engine
+from vtrr_django.engines.shared.running_jobs import RunningJobs
+from vtrr_django.enqueuing.base import BaseQueue
+from vtrr_django.enqueuing.unsent.removing import remove_all
 from vtrr_django.exceptions import ValidationError, count_progress
 from vtrr_django.models import BulkAction, ScheduleState
 from vtrr_django.queues import left_behind

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.batch_status import BatchStatus
-from vtrr_django.domain.statistics.estimates import MAX_COMPARED, Estimate, Forecast
+from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.queues.inspect import InspectableQueue
 from vtrr_django.stats.counts import MAX_PARTITIONS
+from vtrr_django.stats.forecast import MAX_COMPARED, Forecast
 
 if TYPE_CHECKING:
     from vtrr_django.stats.reader import TenantActivity

@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 from django.db.models import CharField, F, Model, Value
 
 from vtrr_django.batches.finishing import Batches
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.deleting import CHUNK_SIZE
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
@@ -24,6 +23,7 @@ from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.find import find_finished
 from vtrr_django.engines.shared.retention import Pruner
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import count_progress
 from vtrr_django.models import FailedAttempt, JobProgress, JobStep
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT

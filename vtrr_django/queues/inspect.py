@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from asgiref.sync import sync_to_async
 
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.chunks import enumerate_limited
@@ -19,6 +18,7 @@ from vtrr_django.domain.job.progress import Progress
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.values import Key
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues import unsent
 
@@ -42,7 +42,7 @@ class _LazyProgress:
 
     @cached_property
     def progress(self) -> Progress | None:
-        from vtrr_django.core.running_jobs import read_progress  # noqa: PLC0415 - models
+        from vtrr_django.engines.shared.running_jobs import read_progress  # noqa: PLC0415 - models
 
         job = self.job
         return read_progress(Store(self.alias), job.queue, {job.id: job.enqueued_at}).get(job.id)
@@ -100,7 +100,7 @@ class InspectableQueue(BaseQueue):
         return job and with_progress(self, job)
 
     def _merged_into(self, ids: Sequence[str]) -> dict[str, str]:
-        from vtrr_django.core.running_jobs import RunningJobs  # noqa: PLC0415 - it imports models
+        from vtrr_django.engines.shared.running_jobs import RunningJobs  # noqa: PLC0415 - it imports models
 
         return RunningJobs(self.engine, self._database()).merged_into(ids)
 

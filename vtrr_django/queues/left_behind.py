@@ -9,7 +9,6 @@ from functools import partial
 from typing import Final
 
 from vtrr_django.batches.finishing import Batches
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.deleting import CHUNK_SIZE
 from vtrr_django.db.fields import from_microseconds
@@ -20,6 +19,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.orphans import inventories
 from vtrr_django.engines.sql.engine import SQLEngine
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.maintenance import INVENTORY_INTERVAL
 from vtrr_django.models import (

@@ -11,7 +11,6 @@ from asgiref.sync import sync_to_async
 
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.core.enqueue import enqueue, store_each
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome
@@ -20,11 +19,12 @@ from vtrr_django.domain.job.explanation import Explanation
 from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration, Key, check_queue_name
+from vtrr_django.enqueuing.enqueue import enqueue, store_each
 from vtrr_django.exceptions import count_progress
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.queues.controls import ControlledQueue
 from vtrr_django.queues.explain import explain
-from vtrr_django.queues.source import LocalSource
+from vtrr_django.queues.leasing.source import LocalSource
 from vtrr_django.queues.tenant import TenantQueue
 from vtrr_django.schedules.schedule import Schedule
 from vtrr_django.schedules.scheduler import Scheduler

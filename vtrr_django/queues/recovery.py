@@ -10,12 +10,12 @@ from dataclasses import replace
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Expiry, LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
-from vtrr_django.domain.leasing.suspects import is_last_attempt
 from vtrr_django.execution.logs import Outage, job_label, logger
 from vtrr_django.execution.source import JobSource
+from vtrr_django.execution.suspects import is_last_attempt
 from vtrr_django.execution.threads import RETRY_SECONDS
+from vtrr_django.queues.leasing.source import LocalSource
 from vtrr_django.queues.queue import Queue
-from vtrr_django.queues.source import LocalSource
 from vtrr_django.worker.channel import Death
 
 STARTUP_SECONDS = 60.0

@@ -11,11 +11,11 @@ from django.conf import settings
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.job import Due, JobInfo, QueueStats
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.domain.settings.stores import StoreKey, server_of
 from vtrr_django.domain.values import Key, check_lookup_id
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.queues.queue import QUEUES, Queue, get_queue
+from vtrr_django.queues.stores import StoreKey, server_of
 
 T = TypeVar("T")
 

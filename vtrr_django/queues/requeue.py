@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.chunks import chunked
@@ -17,6 +16,7 @@ from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import is_unique, request_key
 from vtrr_django.domain.payloads.payload import change_options, load_options, load_payload
 from vtrr_django.engines.base import Engine
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ValidationError, count_progress
 
 _CHUNK: Final = 1000

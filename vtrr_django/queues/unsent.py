@@ -8,8 +8,8 @@ from itertools import chain
 
 from django.db.models import F
 
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.domain.job.status import JobStatus, unsent_status
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.availability import guard
 from vtrr_django.limits.unsent import unsent_rows
@@ -58,7 +58,7 @@ def cancel(queue: BaseQueue, ids: Sequence[str]) -> set[str]:
     """Delete those jobs that are unsent, and return their ids."""
     if not queue.config.reliable_enqueue:
         return set()
-    from vtrr_django.core.unsent.removing import remove_ids  # noqa: PLC0415 - it imports models
+    from vtrr_django.enqueuing.unsent.removing import remove_ids  # noqa: PLC0415 - it imports models
 
     return set(chain.from_iterable(remove_ids(queue, ids)))
 
@@ -67,6 +67,6 @@ def purge(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = 
     """Delete the jobs that :func:`count` counts, and return their number."""
     if not queue.config.reliable_enqueue:
         return 0
-    from vtrr_django.core.unsent.removing import remove_all  # noqa: PLC0415 - it imports models
+    from vtrr_django.enqueuing.unsent.removing import remove_all  # noqa: PLC0415 - it imports models
 
     return sum(map(len, remove_all(queue, partition_key, tasks)))

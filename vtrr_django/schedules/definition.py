@@ -9,17 +9,16 @@ from typing import Any, Final
 
 from django.conf import settings
 
-from vtrr_django.core.atomic import require_database
-from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.targets import Target
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.calls.job_options import Trait, options_without
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.ids import derived_job_id
-from vtrr_django.domain.periodic.timetable import Timetable, check_zone
+from vtrr_django.enqueuing.base import BaseQueue, require_database
+from vtrr_django.enqueuing.targets import Target
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.schedules.skipping import skip_unfinished
 from vtrr_django.schedules.tenants import ScheduleTenant, tenants_function
+from vtrr_django.schedules.timetable import Timetable, check_zone
+from vtrr_django.tasks.job_options import Trait, options_without
 from vtrr_django.tasks.task import Runnable
 from vtrr_django.tasks.validation import new_jobs
 

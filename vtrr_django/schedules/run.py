@@ -17,10 +17,10 @@ from functools import cache, partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
-from vtrr_django.core.insertion import Exempt, Insertion
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.values import pluralize
+from vtrr_django.enqueuing.insertion import Exempt, Insertion
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution import error_text
 from vtrr_django.limits.backlog import compare_backlogs, read_limits

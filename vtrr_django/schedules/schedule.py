@@ -12,8 +12,8 @@ from django.db.models import QuerySet
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
-from vtrr_django.domain.periodic.timetable import is_zone
 from vtrr_django.schedules.definition import Definition
+from vtrr_django.schedules.timetable import is_zone
 
 if TYPE_CHECKING:
     from vtrr_django.models import ScheduleState

@@ -7,14 +7,14 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.targets import target_of
-from vtrr_django.domain.periodic.timetable import Timetable
 from vtrr_django.domain.values import check_task_name
+from vtrr_django.enqueuing.base import BaseQueue
+from vtrr_django.enqueuing.targets import target_of
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.threads import StoreThread
 from vtrr_django.schedules.run import ScheduleRun, logger
 from vtrr_django.schedules.schedule import Schedule, schedule_rows
+from vtrr_django.schedules.timetable import Timetable
 
 if TYPE_CHECKING:
     from vtrr_django.models import ScheduleState

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Final
 
-from vtrr_django.core.unique.merging import join
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.merging import StoredJob
 from vtrr_django.domain.job.unique_keys import LIVE, RUNNING, WAITING, digest_of
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.base import Engine
+from vtrr_django.unique.merging import join
 
 SCHEDULE_OPTION: Final = "vtrr_schedule"
 """The payload option with the ``until_finished`` key of a job's schedule and tenant."""

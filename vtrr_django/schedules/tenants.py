@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 from django.utils.module_loading import import_string
 
 from vtrr_django.domain.chunks import enumerate_limited
-from vtrr_django.domain.periodic.timetable import check_zone
 from vtrr_django.domain.values import check_partition_key, describe
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.schedules.timetable import check_zone
 
 
 class ScheduleTenant(NamedTuple):

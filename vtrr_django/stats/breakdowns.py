@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.domain.statistics.estimates import SLOT, add_finishes
-from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.stats.counts import (
     MAX_PARTITIONS,
     MAX_TASKS,
@@ -18,6 +16,8 @@ from vtrr_django.stats.counts import (
     TaskCounts,
     TenantCounts,
 )
+from vtrr_django.stats.forecast import SLOT, add_finishes
+from vtrr_django.stats.histogram import Histogram
 from vtrr_django.stats.statements import (
     ADD_TASK_TOTALS,
     ADD_TASKS,

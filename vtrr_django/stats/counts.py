@@ -6,8 +6,8 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.domain.values import MAX_TASK_NAME_LENGTH
+from vtrr_django.stats.histogram import Histogram
 
 OTHER_TENANTS: Final = "\x1f"
 """The key that combines all tenants beyond ``MAX_PARTITIONS``. It is not a valid tenant key."""

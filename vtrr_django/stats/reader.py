@@ -16,8 +16,6 @@ from vtrr_django.db.cursor import MAX_KEYS
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.statistics.estimates import Finishes
-from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.execution.worker_id import place_of
 from vtrr_django.models import (
     FailedAttempt,
@@ -29,6 +27,8 @@ from vtrr_django.models import (
     WorkerSighting,
 )
 from vtrr_django.stats.counts import COUNTERS, MAX_WORKERS, TaskCounts, TenantCounts
+from vtrr_django.stats.forecast import Finishes
+from vtrr_django.stats.histogram import Histogram
 from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 
 HOUR: Final = timedelta(hours=1)

@@ -22,8 +22,8 @@ from vtrr_django.domain.job import (
     Renewal,
 )
 from vtrr_django.domain.job.steps import STEPS_OPTION
-from vtrr_django.domain.statistics.histogram import bucket_of
 from vtrr_django.stats.counts import Counts, RetriedAttempt, TenantCounts
+from vtrr_django.stats.histogram import bucket_of
 
 EndedLeases = dict[str, tuple[str | None, str, int | None, float | None]]
 """Maps a lease token to its job's task name, partition key, weight and run time, where known."""

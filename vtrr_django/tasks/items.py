@@ -7,13 +7,13 @@ from typing import Any
 
 from asgiref.sync import sync_to_async
 
-from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS, ITEM_KEYS
-from vtrr_django.domain.calls.parameters import option_hints
 from vtrr_django.domain.chunks import check_total_size, enumerate_limited
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.payloads.payload import payload_size
 from vtrr_django.domain.values import Key, child_path, describe
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.tasks.job_options import ENQUEUE_KEYWORDS, ITEM_KEYS
+from vtrr_django.tasks.parameters import option_hints
 
 Items = Sequence[Mapping[str, Any]]
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from vtrr_django.domain.calls.locks import check_combination, fill_template
 from vtrr_django.domain.job.locks import Lock
+from vtrr_django.tasks.lock_options import check_combination, fill_template
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import Runnable
 

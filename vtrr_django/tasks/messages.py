@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import is_dataclass
 from typing import Any
 
-from vtrr_django.domain.calls.job_options import JOB_OPTIONS
-from vtrr_django.domain.calls.messages import encode, message_name
 from vtrr_django.domain.chunks import check_total_size, enumerate_limited
 from vtrr_django.domain.context.current_tenant import CURRENT, message_tenant
 from vtrr_django.domain.payloads.payload import payload_size
 from vtrr_django.domain.values import child_path, describe
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.tasks.job_options import JOB_OPTIONS
+from vtrr_django.tasks.message_types import encode, message_name
 
 OPTIONS = ("partition_key", *JOB_OPTIONS)
 

@@ -11,10 +11,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any
 
-from vtrr_django.domain.calls.job_options import UsingOptions
-from vtrr_django.domain.calls.locks import check_combination, check_lock_limit
-from vtrr_django.domain.calls.parameters import option_hints
-from vtrr_django.domain.calls.unique import check_unique, check_unique_on
 from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import (
@@ -28,6 +24,10 @@ from vtrr_django.domain.values import (
     describe,
 )
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.tasks.job_options import UsingOptions
+from vtrr_django.tasks.lock_options import check_combination, check_lock_limit
+from vtrr_django.tasks.parameters import option_hints
+from vtrr_django.tasks.unique_options import check_unique, check_unique_on
 
 DEFAULT_MAX_RETRIES = 3
 DEFAULT_RETRY_DELAY = 180.0

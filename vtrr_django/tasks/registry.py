@@ -9,8 +9,6 @@ from typing import Any, Concatenate, Literal, Unpack, overload
 
 from asgiref.sync import sync_to_async
 
-from vtrr_django.domain.calls.job_options import JobOptions
-from vtrr_django.domain.calls.parameters import warn_unless_self
 from vtrr_django.domain.context.current_tenant import CURRENT
 from vtrr_django.domain.context.propagation import Propagator, capturing
 from vtrr_django.domain.job import NewJob
@@ -19,8 +17,10 @@ from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import Key, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.items import Items
+from vtrr_django.tasks.job_options import JobOptions
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.options import TaskOptions
+from vtrr_django.tasks.parameters import warn_unless_self
 from vtrr_django.tasks.task import Handler, Runnable, Task, same_function
 from vtrr_django.tasks.using import P, R
 from vtrr_django.tasks.validation import new_jobs

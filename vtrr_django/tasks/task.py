@@ -9,11 +9,6 @@ from dataclasses import is_dataclass, replace
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Unpack, cast, get_type_hints
 
 from vtrr_django.connections.async_jobs import run_on_own_loop, run_on_shared_loop
-from vtrr_django.domain.calls.job_options import ENQUEUE_KEYWORDS, UsingOptions
-from vtrr_django.domain.calls.locks import check_template
-from vtrr_django.domain.calls.messages import check_message, decode
-from vtrr_django.domain.calls.parameters import Parameters, task_signature
-from vtrr_django.domain.calls.unique import check_unique_on
 from vtrr_django.domain.context.current_job import placeholder_job
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.job import LeasedJob, Outcome
@@ -33,7 +28,12 @@ from vtrr_django.tasks.items import (
     merge_kwargs,
     tenant_and_tasks,
 )
+from vtrr_django.tasks.job_options import ENQUEUE_KEYWORDS, UsingOptions
+from vtrr_django.tasks.lock_options import check_template
+from vtrr_django.tasks.message_types import check_message, decode
 from vtrr_django.tasks.options import TaskOptions
+from vtrr_django.tasks.parameters import Parameters, task_signature
+from vtrr_django.tasks.unique_options import check_unique_on
 from vtrr_django.tasks.using import P, R, TaskWithOptions
 
 

@@ -8,11 +8,11 @@ from collections.abc import Mapping
 from inspect import Signature
 from typing import Any
 
-from vtrr_django.domain.calls.unique import check_unique_on
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.unique_keys import PREFIXES, is_unique
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.unique_options import check_unique_on
 
 
 def is_unique_call(item: Mapping[str, Any], runnable: Runnable | None) -> bool:

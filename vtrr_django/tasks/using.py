@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Generic, Unpack
 
-from vtrr_django.domain.calls.job_options import UsingOptions
-from vtrr_django.domain.calls.parameters import option_hints
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.tasks.items import achecked_items, atask_tenant, checked_items
+from vtrr_django.tasks.job_options import UsingOptions
+from vtrr_django.tasks.parameters import option_hints
 
 if TYPE_CHECKING:  # The defaults keep a plain "Task" valid as an annotation. They need Python 3.13.
     from typing_extensions import ParamSpec, TypeVar

@@ -10,7 +10,6 @@ from django.conf import settings
 from django.utils import timezone
 
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.calls.job_options import CHECKS, Trait, options_with
 from vtrr_django.domain.chunks import check_total_size
 from vtrr_django.domain.job import NewJob, expiry_time
 from vtrr_django.domain.job.ids import new_job_ids
@@ -18,6 +17,7 @@ from vtrr_django.domain.payloads.payload import change_options, dump_payload, pa
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.items import Items
+from vtrr_django.tasks.job_options import CHECKS, Trait, options_with
 from vtrr_django.tasks.locks import lock_options
 from vtrr_django.tasks.task import Runnable, Task
 from vtrr_django.tasks.unique import with_unique_key

@@ -8,8 +8,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from vtrr_django.domain.calls.job_options import CHECKS, JOB_OPTIONS, USING_ONLY
-from vtrr_django.domain.calls.messages import encode
 from vtrr_django.domain.job import JobInfo, NewJob
 from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.payloads.payload import (
@@ -24,6 +22,8 @@ from vtrr_django.domain.values import check_integer, check_partition_key, descri
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.inspect import MAX_PER_PAGE
 from vtrr_django.queues.queue import Queue, get_queue
+from vtrr_django.tasks.job_options import CHECKS, JOB_OPTIONS, USING_ONLY
+from vtrr_django.tasks.message_types import encode
 from vtrr_django.tasks.task import Handler, Task
 from vtrr_django.tasks.using import TaskWithOptions
 from vtrr_django.tasks.validation import new_jobs

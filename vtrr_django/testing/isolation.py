@@ -14,10 +14,10 @@ from django.db import connections
 from django.db.backends.base.creation import TEST_DATABASE_PREFIX
 from django.test import TransactionTestCase
 
-from vtrr_django.core.base import BaseQueue
-from vtrr_django.core.dispatch import Dispatcher
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
+from vtrr_django.enqueuing.base import BaseQueue
+from vtrr_django.enqueuing.dispatch import Dispatcher
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import Queue
 from vtrr_django.routers import queue_databases

@@ -19,7 +19,6 @@ from typing import Any, Protocol
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob, OutcomeKind, Renewal
 from vtrr_django.domain.leasing.request import new_prefix
-from vtrr_django.domain.leasing.suspects import ALONE, group_of, is_last_attempt, is_suspect
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.hooks import call_hook
@@ -28,6 +27,7 @@ from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner, make_outcome
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import summarize
+from vtrr_django.execution.suspects import ALONE, group_of, is_last_attempt, is_suspect
 from vtrr_django.execution.threads import StoreThread
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.execution.wakeups import has_interrupted_call

@@ -14,13 +14,13 @@ from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.job.locks import lock_of
-from vtrr_django.domain.leasing.suspects import is_suspect
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
 from vtrr_django.execution.leases import Lease, LeaseTracker, count_released, drain
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner
 from vtrr_django.execution.shutdown_marks import uncounted_wait
+from vtrr_django.execution.suspects import is_suspect
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.poll_state import ExecutorState, Turn

@@ -4,7 +4,7 @@ A queue is active while leasing finds jobs, and any executor may then lease from
 result it is idle, and only one executor polls it. An executor that saves outcomes always leases in
 the same call. When all queues are idle, one executor waits on a timer for the next poll and the
 others sleep, so adding executors doesn't add polls. If several queues are active or due for a poll,
-``domain/leasing/queue_shares.py`` decides between them. A poll that only the timer has made due
+``worker/queue_shares.py`` decides between them. A poll that only the timer has made due
 first checks all idle queues of its store in one query, so adding queues doesn't add polls either.
 
 If the store reports new jobs, or a rate limit lets the next job start, a *wake-up* makes the next
@@ -24,12 +24,12 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 
-from vtrr_django.domain.leasing.queue_shares import level
 from vtrr_django.domain.leasing.request import Wait
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.database_wait import DatabaseDown
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.worker.poll_state import ExecutorState, PollState, Turn
+from vtrr_django.worker.queue_shares import level
 
 TURN_SECONDS = 0.05
 """How long an executor stays on one queue while other queues also have work.

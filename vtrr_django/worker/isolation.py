@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Collection
 from typing import Final
 
-from vtrr_django.domain.leasing.suspects import DRAIN_SECONDS, LONG_JOB_SECONDS, MAX_JOBS
+from vtrr_django.execution.suspects import DRAIN_SECONDS, LONG_JOB_SECONDS, MAX_JOBS
 from vtrr_django.worker.watched import WatchedProcess
 
 PAUSE_SECONDS: Final = 0.5

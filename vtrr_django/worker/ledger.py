@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from vtrr_django.domain.forks import anonymous_file
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.leasing.suspects import group_of
 from vtrr_django.execution.leases import Lease
+from vtrr_django.execution.suspects import group_of
 
 _RUNNING = struct.Struct("64s256sIQ")
 _ENDED = struct.Struct("64sd")

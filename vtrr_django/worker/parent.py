@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from vtrr_django.domain.leasing.request import new_prefix
-from vtrr_django.domain.leasing.suspects import Suspects
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.logs import logger
 from vtrr_django.execution.summary import WorkerSummary
+from vtrr_django.execution.suspects import Suspects
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.channel import Assignment, Death
 from vtrr_django.worker.exits import Exit, Verdict

@@ -6,9 +6,9 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from vtrr_django.domain.leasing.queue_shares import QueueShare
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.logs import Outage
+from vtrr_django.worker.queue_shares import QueueShare
 
 MIN_WAKE_GAP, MAX_WAKE_GAP = 0.005, 0.2
 """The time between wake-ups starts at 0, and doubles within this range while they find no jobs."""

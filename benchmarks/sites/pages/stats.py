@@ -13,7 +13,6 @@ from django.contrib.contenttypes.models import ContentType
 from django.utils import timezone
 
 from benchmarks.sites.pages.data import ALIVE, COMPLETED, QUEUES, Sampler, worker
-from vtrr_django.domain.statistics.histogram import Histogram
 from vtrr_django.models import (
     FailedJob,
     PartitionSample,
@@ -24,6 +23,7 @@ from vtrr_django.models import (
     WorkerSighting,
 )
 from vtrr_django.stats.counts import COUNTERS, MAX_PARTITIONS, MAX_TASKS, OTHER_TENANTS
+from vtrr_django.stats.histogram import Histogram
 from vtrr_django.stats.pruning import RETENTION, TENANT_RETENTION
 from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
 

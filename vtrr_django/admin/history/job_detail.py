@@ -24,7 +24,6 @@ from vtrr_django.admin.links import Links
 from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.core.steps import read_steps
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import CELERY_MESSAGE, LEASE_TIMEOUT, JobInfo, expiry_time
 from vtrr_django.domain.job.celery_ids import celery_task_id
@@ -33,6 +32,7 @@ from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
 from vtrr_django.queues.declared import declared_queues
+from vtrr_django.queues.leasing.step_rows import read_steps
 from vtrr_django.redact import (
     arguments_for_people,
     context_for_people,

@@ -23,7 +23,6 @@ from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.conf.rates import rate_spellings
 from vtrr_django.db.store import Store
-from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.exceptions import (
@@ -33,6 +32,7 @@ from vtrr_django.exceptions import (
     count_progress,
 )
 from vtrr_django.models import QueueState
+from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.by_task.names import find_task, is_paused
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.activity import count_history

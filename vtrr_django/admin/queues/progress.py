@@ -12,9 +12,9 @@ from django.utils.translation import gettext
 from vtrr_django.admin import markup
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
-from vtrr_django.core.running_jobs import read_progress
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job.progress import has_stop_option
+from vtrr_django.engines.shared.running_jobs import read_progress
 from vtrr_django.exceptions import OUTAGE_ERRORS
 
 

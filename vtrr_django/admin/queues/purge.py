@@ -13,9 +13,9 @@ from vtrr_django.admin.permissions import PURGE, has_perm
 from vtrr_django.admin.queues.actions import BaseActionView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.queues import unsent
+from vtrr_django.queues.all_tenants import or_all
 
 
 class PurgeView(BaseActionView):

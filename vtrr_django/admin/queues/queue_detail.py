@@ -25,7 +25,6 @@ from vtrr_django.admin.queues.tenant_table import TenantTable
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import Due, PartitionStats
-from vtrr_django.domain.statistics.estimates import Forecast
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession
 from vtrr_django.health.schedules import schedule_statuses
@@ -36,6 +35,7 @@ from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.reports.activity import count_history
 from vtrr_django.reports.losses import loss_warnings
 from vtrr_django.stats.counts import TenantCounts
+from vtrr_django.stats.forecast import Forecast
 from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader, active_workers
 
 MAX_WORKERS: Final = 50

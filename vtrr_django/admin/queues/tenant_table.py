@@ -14,9 +14,9 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.markup import EMPTY, duration, number, percent
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.tenant_rows import TenantRow
-from vtrr_django.domain.statistics.estimates import Forecast
 from vtrr_django.health.status import tenant_state
 from vtrr_django.reports.tenant_lookup import closest_key
+from vtrr_django.stats.forecast import Forecast
 
 PER_PAGE: Final = 50
 DEFAULT_ORDER: Final = "-ready"

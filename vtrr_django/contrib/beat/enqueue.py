@@ -10,16 +10,16 @@ from django.apps import apps
 
 from vtrr_django.conf import get_config
 from vtrr_django.conf.errors import did_you_mean
-from vtrr_django.core.targets import target_of
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.calls.job_options import Trait, options_without
 from vtrr_django.domain.chunks import enumerate_limited
 from vtrr_django.domain.hints import name_hint
 from vtrr_django.domain.values import MAX_MSG_ID_LENGTH
+from vtrr_django.enqueuing.targets import target_of
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.schedules.tenants import tenants_function
 from vtrr_django.tasks.discovery import load_tasks
+from vtrr_django.tasks.job_options import Trait, options_without
 from vtrr_django.tasks.task import Handler, Runnable
 from vtrr_django.tasks.unique import is_unique_call
 

@@ -19,11 +19,11 @@ from vtrr_django.contrib.celery.triggers.registration import (
     register_in_spawned_process,
     register_polled_tasks,
 )
-from vtrr_django.domain.periodic.beat_tasks import MAINTENANCE_TASK
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, StoreUnavailable, VTRRError
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.queues.registry import all_queues
+from vtrr_django.schedules.beat_tasks import MAINTENANCE_TASK
 
 logger = logging.getLogger("vtrr_django.beat")
 

@@ -25,13 +25,13 @@ from django.utils import timezone
 from vtrr_django.contrib.liteworks.report import REQUEUED_LABEL, ImportReport, Status
 from vtrr_django.contrib.liteworks.rows import FinishedJob, ImportOptions, RowParser
 from vtrr_django.contrib.liteworks.source import COMPLETED, FAILED, JOBS, LiteworksFile, SourceRow
-from vtrr_django.core.enqueue import store
-from vtrr_django.core.insertion import Exempt
 from vtrr_django.db.cursor import Cursor, insert_chunks, placeholders
 from vtrr_django.db.limits import text_length
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.job import NewJob
+from vtrr_django.enqueuing.enqueue import store
+from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import DuplicateJobError, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, ImportedJob
 from vtrr_django.queues.queue import Queue

@@ -22,9 +22,9 @@ from vtrr_django.contrib.liteworks.timestamps import parse_timestamp
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payloads.payload import dump_payload
-from vtrr_django.domain.values import MAX_WORKER_ID_LENGTH
+from vtrr_django.domain.values import MAX_WORKER_ID_LENGTH, storable
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.execution.error_text import MAX_REASON, MAX_TRACEBACK, storable
+from vtrr_django.execution.error_text import MAX_REASON, MAX_TRACEBACK
 from vtrr_django.queues.queue import Queue
 
 _MAX_EXAMPLES: Final = 3

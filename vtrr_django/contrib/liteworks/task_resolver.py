@@ -10,10 +10,10 @@ from dataclasses import fields
 from typing import Any, NamedTuple
 
 from vtrr_django.conf import get_settings
-from vtrr_django.domain.calls.messages import decode
 from vtrr_django.domain.values import check_task_name, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue
+from vtrr_django.tasks.message_types import decode
 from vtrr_django.tasks.task import Handler, Runnable, Task
 
 

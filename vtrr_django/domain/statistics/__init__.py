@@ -1,1 +1,0 @@
-"""Histograms, estimates and their display."""

@@ -6,11 +6,11 @@ from typing import Any
 
 from django.core.management.base import CommandParser
 
-from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.management.commands._base import PauseCommand
 from vtrr_django.management.commands._messages import describe_backlog, describe_scope
 from vtrr_django.management.commands._tasks import add_task_argument, for_each_task, refuse_tenant
+from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.queue import Queue
 

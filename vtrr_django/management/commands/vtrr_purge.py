@@ -6,13 +6,13 @@ from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
-from vtrr_django.domain.calls.all_tenants import or_all
 from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import count_waiting, describe_scope
 from vtrr_django.management.commands._options import add_noinput_argument, only_value
 from vtrr_django.management.commands._tasks import add_task_argument, select_task
 from vtrr_django.queues import left_behind, task_purging, unsent
+from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports import orphans
 

@@ -16,7 +16,6 @@ from django.db import Error as DatabaseFailure
 
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.settings.config import QueueRate
-from vtrr_django.domain.statistics.durations import duration
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import queue_state, tenant_state
@@ -35,6 +34,7 @@ from vtrr_django.management.commands._options import (
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports import orphans
+from vtrr_django.stats.durations import duration
 
 DEFAULT_WATCH, MAX_WATCH = 2.0, 86_400
 CLEAR = "\x1b[H\x1b[2J"

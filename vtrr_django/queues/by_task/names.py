@@ -9,12 +9,12 @@ from functools import cache
 from typing import Final
 
 from vtrr_django.conf import get_settings
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.db.store import Store
 from vtrr_django.domain import integrations
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.task_pauses import TaskPauses
 from vtrr_django.domain.values import check_task_name
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues import unsent
 from vtrr_django.queues.by_task.pages import pages

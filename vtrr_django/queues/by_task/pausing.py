@@ -8,10 +8,10 @@ import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.domain import integrations
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.task_pauses import NO_PAUSES, TaskPauses
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, count_progress
 from vtrr_django.queues.by_task.names import is_paused, names_of
 from vtrr_django.queues.by_task.pages import PAGE_SIZE, pages

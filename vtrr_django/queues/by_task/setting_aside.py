@@ -13,11 +13,11 @@ from typing import Final
 
 from django.db import Error
 
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.domain.job import Cause, JobInfo, LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import lock_of, stored_lock
 from vtrr_django.domain.job.states import State
 from vtrr_django.engines.base import Engine
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.by_task.pages import PAGE_SIZE

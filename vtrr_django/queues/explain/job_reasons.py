@@ -7,7 +7,6 @@ from typing import Final
 
 from django.utils.translation import gettext, ngettext
 
-from vtrr_django.core.unique.starting import jobs_to_wait_for
 from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.explanation import Reason, RelatedJob
@@ -19,6 +18,7 @@ from vtrr_django.domain.payloads.payload import read_metadata
 from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.explain.snapshot import MAX_AHEAD, Snapshot
 from vtrr_django.tasks.discovery import load_tasks
+from vtrr_django.unique.starting import jobs_to_wait_for
 
 MAX_HOLDERS: Final = 10
 

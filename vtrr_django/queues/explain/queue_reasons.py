@@ -8,10 +8,10 @@ from functools import partial
 
 from django.utils.translation import gettext, ngettext
 
-from vtrr_django.core.base import BaseQueue
 from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.explanation import Reason
+from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.limits.plans import read_plans
 from vtrr_django.limits.settings import read_each
 from vtrr_django.queues.explain.snapshot import Snapshot

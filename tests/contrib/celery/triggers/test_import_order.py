@@ -6,7 +6,7 @@ import pytest
 
 from tests import launcher
 from tests.management.shop import Project
-from vtrr_django.domain.periodic.beat_tasks import django_tasks_trigger
+from vtrr_django.schedules.beat_tasks import django_tasks_trigger
 
 pytestmark = pytest.mark.extended
 

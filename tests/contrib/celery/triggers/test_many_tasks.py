@@ -16,8 +16,8 @@ from tests.contrib.celery.triggers.test_workers import (
 )
 from tests.races.waiting import until
 from vtrr_django.contrib.celery.triggers.retry_message import dump_job
-from vtrr_django.domain.periodic.beat_tasks import django_tasks_trigger
 from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.schedules.beat_tasks import django_tasks_trigger
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 

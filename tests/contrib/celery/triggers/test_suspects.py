@@ -10,8 +10,8 @@ from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.worker.fakes import MemorySource
 from vtrr_django.contrib.celery.gate import LONG_JOB_SECONDS, Gate, Slot
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.leasing.suspects import ALONE
 from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.suspects import ALONE
 from vtrr_django.worker import NoHooks
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")

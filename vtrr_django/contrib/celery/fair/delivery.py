@@ -23,6 +23,7 @@ from vtrr_django.contrib.celery.pool import has_processes, is_cancellation, is_s
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
+from vtrr_django.domain.values import storable
 from vtrr_django.execution import error_text
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.run import fail, make_outcome
@@ -227,7 +228,7 @@ class Delivery:
             error_class = error_text.error_class(exc)
             self._finish(OutcomeKind.SNOOZE, log_attempt=True, error_class=error_class)
         else:
-            self._fail(exc, error_text.storable(str(info.traceback), error_text.MAX_TRACEBACK))
+            self._fail(exc, storable(str(info.traceback), error_text.MAX_TRACEBACK))
 
     def _fail(self, exc: BaseException, traceback: str = "") -> None:
         """Fail the job, unless the broker would now deliver its message again."""

@@ -29,14 +29,14 @@ from vtrr_django.contrib.celery.fair.way_back import forward
 from vtrr_django.contrib.celery.gate import gate
 from vtrr_django.contrib.celery.pool import has_processes
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome, OutcomeKind
-from vtrr_django.domain.leasing.queue_shares import level
-from vtrr_django.domain.leasing.suspects import DRAIN_SECONDS
 from vtrr_django.execution.leases import Lease, drain
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import fail, postpone
 from vtrr_django.execution.store_threads import StoreThreads
+from vtrr_django.execution.suspects import DRAIN_SECONDS
 from vtrr_django.execution.threads import BackgroundThread
 from vtrr_django.execution.worker_id import new_worker_id
+from vtrr_django.worker.queue_shares import level
 
 PREFETCH_SECONDS: Final = 0.1
 """About this much work is leased ahead, so that short tasks don't wait for the store."""

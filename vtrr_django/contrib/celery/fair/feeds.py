@@ -14,13 +14,13 @@ from vtrr_django.contrib.celery.fair.threads import start_guarded
 from vtrr_django.contrib.celery.gate import Slot
 from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.domain.job import Renewal
-from vtrr_django.domain.leasing.queue_shares import QueueShare
 from vtrr_django.domain.leasing.request import Wait, assign_slots
 from vtrr_django.execution.groups import in_group
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
 from vtrr_django.queues.queue import MAX_PER_LEASE, Queue
+from vtrr_django.worker.queue_shares import QueueShare
 
 POLL_SECONDS: Final = 0.25
 

@@ -20,7 +20,6 @@ from vtrr_django.connections import schemas
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.contrib.celery.pool import is_prefork
-from vtrr_django.core.scope import call_as_tenant
 from vtrr_django.db.deadlines import watch_health_checks
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.context.current_tenant import tenant
@@ -32,6 +31,7 @@ from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.database_wait import may_be_outage
 from vtrr_django.execution.logs import job_extra, label, logger, omit_discard_traceback
 from vtrr_django.limits.throttles import apply_deferred_throttles
+from vtrr_django.queues.leasing.scope import call_as_tenant
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.steps.calls import RESUMABLE
 

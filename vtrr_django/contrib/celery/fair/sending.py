@@ -24,8 +24,6 @@ from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.tenants import take_tenant
 from vtrr_django.contrib.celery.fair.threads import call_apart
-from vtrr_django.core import events
-from vtrr_django.core.insertion import Insertion
 from vtrr_django.db.store import in_test_case, in_transaction
 from vtrr_django.db.transactions import has_partition_locks
 from vtrr_django.domain import values as checks
@@ -33,6 +31,8 @@ from vtrr_django.domain.context.current_batch import warn_if_in_batch
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.ids import new_job_ids
+from vtrr_django.enqueuing import events
+from vtrr_django.enqueuing.insertion import Insertion
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
 from vtrr_django.limits.backlog import compare_backlogs, read_limits
 from vtrr_django.limits.plans import Declared, read_declared

@@ -13,10 +13,10 @@ from celery.utils.time import maybe_iso8601, maybe_make_aware
 from vtrr_django.connections import DjangoHooks, schemas
 from vtrr_django.contrib.celery.broker import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED, logger
 from vtrr_django.contrib.celery.triggers.runner import RUNNING
-from vtrr_django.core.enqueue import enqueue
-from vtrr_django.core.insertion import Exempt
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.job.celery_ids import converted_job_id, converted_msg_id
+from vtrr_django.enqueuing.enqueue import enqueue
+from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution import error_text
 from vtrr_django.tasks.task import Task, unqueued_job

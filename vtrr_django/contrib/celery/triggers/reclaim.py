@@ -6,9 +6,9 @@ from typing import Any, cast
 
 from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY, delete_expired, logger
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.domain.periodic.beat_tasks import reclaim_task
 from vtrr_django.execution.maintenance import OPTIONAL_STEPS, MaintenanceStep, create_steps
 from vtrr_django.queues.queue import Queue
+from vtrr_django.schedules.beat_tasks import reclaim_task
 
 _steps: dict[Queue, dict[str, MaintenanceStep]] = {}
 at_fork(after_in_child=_steps.clear)  # Each has a lock, which another thread may have held.

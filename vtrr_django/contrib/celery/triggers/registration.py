@@ -27,12 +27,12 @@ from vtrr_django.contrib.celery.triggers.task import (
     make_run_method,
 )
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.domain.periodic.beat_tasks import django_tasks_trigger, shared_trigger
 from vtrr_django.exceptions import Discard, JobExpired, Retry, Snooze, ValidationError
 from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.run import FATAL_EXCEPTIONS, MOVED_TASK_ADVICE
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, known_queues
+from vtrr_django.schedules.beat_tasks import django_tasks_trigger, shared_trigger
 from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.tasks.options import OWN_OPTIONS, TaskOptions
 from vtrr_django.tasks.task import Runnable, Task

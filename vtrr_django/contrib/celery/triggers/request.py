@@ -12,7 +12,7 @@ from vtrr_django.contrib.celery.broker import CRASHED, KIND, RETRIED, TRIGGER, W
 from vtrr_django.contrib.celery.internals import exception_of, skip_timers
 from vtrr_django.contrib.celery.triggers.calls import is_call
 from vtrr_django.contrib.celery.triggers.crashes import KILL_SECONDS, token_prefix
-from vtrr_django.domain.periodic.beat_tasks import shared_trigger
+from vtrr_django.schedules.beat_tasks import shared_trigger
 
 NO_LIMIT: Final = 10**9
 """A time limit that is never reached. None would select the worker's default."""

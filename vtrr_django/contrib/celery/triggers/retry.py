@@ -31,7 +31,6 @@ from vtrr_django.contrib.celery.triggers.runner import RUNNING, CeleryAttempt
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.unique_keys import RUNNING as RUNNING_KEY
-from vtrr_django.domain.leasing.suspects import is_suspect
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import ConfigurationError, Retry, StoreUnavailable
 from vtrr_django.execution import error_text
@@ -40,6 +39,7 @@ from vtrr_django.execution.database_wait import may_be_outage
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.execution.run import log_retry
+from vtrr_django.execution.suspects import is_suspect
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.queues.run_now import end_retry_message
 

@@ -1,1 +1,0 @@
-"""Validation of a task's arguments, messages and job options."""

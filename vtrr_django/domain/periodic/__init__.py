@@ -1,1 +1,0 @@
-"""When periodic work is due, and the names of beat's tasks."""

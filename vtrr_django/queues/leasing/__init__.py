@@ -1,0 +1,1 @@
+"""What workers call on a local queue: leasing, starting and completing its jobs."""

@@ -1,0 +1,194 @@
+"""Checks of a job's arguments against the parameters of its task."""
+
+from __future__ import annotations
+
+import inspect
+import warnings
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any
+
+from vtrr_django.domain.context.current_tenant import CURRENT
+from vtrr_django.domain.hints import name_hint, question, suggest
+from vtrr_django.domain.values import simplify
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.tasks.job_options import USING_ONLY
+
+_MAX_CACHED_SHAPES = 100
+_MAX_HINTS = 3
+_MAX_PROBLEM = 300
+_CELERY_OPTIONS = {"countdown": "delay", "eta": "scheduled_at"}
+_QUEUE_ADVICE = {
+    "concurrency": "To cap running jobs, give the task a queue with a LIMIT or PARTITION_LIMIT.",
+    "queue": 'To choose a queue, declare the task with @get_queue("name").task.',
+    "rate_limit": "To limit the rate, give the task a queue with a RATE or PARTITION_RATE.",
+}
+_SELF_NAMES = {"self", "task", "context", "ctx", ""}
+"""What a task's first parameter is commonly called, without leading and trailing underscores."""
+_POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+
+
+def task_signature(function: Callable[..., Any], name: str, *, bind: bool) -> inspect.Signature:
+    """Return the signature of a task's function without ``self``, or raise TypeError."""
+    signature = inspect.signature(function)
+    parameters = list(signature.parameters.values())
+    kind = parameters[0].kind if parameters else None
+    if not bind or kind is inspect.Parameter.VAR_POSITIONAL:
+        return signature
+    if kind not in _POSITIONAL:
+        raise TypeError(
+            f"Task {name}{signature} must take self as its first argument, as in def task(self, "
+            "...). Otherwise, use @queue.task(bind=False)."
+        )
+    return signature.replace(parameters=parameters[1:])
+
+
+def warn_unless_self(function: Callable[..., Any], name: str) -> None:
+    """Warn if a task's first parameter seems to be meant for one of the job's arguments."""
+    first = next(iter(inspect.signature(function).parameters.values()))
+    annotated = str(first.annotation).strip("'>").endswith(("Task", "TaskContext"))
+    if first.kind in _POSITIONAL and not (annotated or first.name.strip("_") in _SELF_NAMES):
+        code = getattr(inspect.unwrap(function), "__code__", None)
+        warnings.warn_explicit(
+            f"The first parameter of task {name}, {first.name!r}, receives the task's self rather "
+            "than a job's argument. Use @queue.task(bind=False) if the function doesn't take "
+            "self, or bind=True if it does.",
+            UserWarning,
+            code.co_filename if code else name,
+            code.co_firstlineno if code else 0,
+            module=function.__module__,
+        )
+
+
+def celery_hint(names: Collection[str]) -> str:
+    """Return text to append to an error, naming our option for ``countdown`` or ``eta``, or ""."""
+    return "".join(
+        f" To run a job later, use {ours}= instead of Celery's {theirs}=."
+        for theirs, ours in _CELERY_OPTIONS.items()
+        if theirs in names
+    )
+
+
+def option_hints(unknown: Iterable[object], valid: Collection[str]) -> str:
+    """Return text to append to an error about unknown options of a task or a job, or ""."""
+    hints = []
+    for name in sorted(map(str, unknown))[:_MAX_HINTS]:
+        if _CELERY_OPTIONS.get(name) in valid:
+            hints.append(celery_hint([name]))
+        elif hint := name_hint(name, valid):
+            hints.append(hint)
+        elif name in _QUEUE_ADVICE:
+            hints.append(f" {_QUEUE_ADVICE[name]}")
+    return "".join(hints)
+
+
+class Parameters:
+    """Checks a job's arguments against ``signature``, which omits the task's ``self``.
+
+    ``name`` is the task's name, and ``self_name`` is what its function calls ``self``, if it takes
+    that. ``options`` are the names that ``enqueue()`` uses itself and doesn't pass to the task.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        signature: inspect.Signature,
+        options: Collection[str] = (),
+        self_name: str | None = None,
+    ) -> None:
+        self._self_name = self_name
+        self._options = options
+        self._name = name
+        self._signature = signature
+        self._valid_shapes: set[object] = set()
+        self.shadowed = [
+            (index, param)
+            for index, param in enumerate(signature.parameters.values())
+            if param.name in options
+            and param.kind in (param.POSITIONAL_OR_KEYWORD, param.KEYWORD_ONLY)
+        ]
+
+    def check(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
+        """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
+        # Only the number and names of the arguments matter, and those rarely vary.
+        shape = (len(args), *map(str, kwargs)) if kwargs else len(args)
+        if shape in self._valid_shapes:
+            return
+        try:
+            self._signature.bind(*args, **{simplify(key): None for key in kwargs})
+        except TypeError as error:
+            problem = self._explain(error, args, kwargs)
+            raise ValidationError(
+                path or "args",
+                f"The arguments do not match {self._name}{self._signature}: {problem}",
+            ) from None
+        if len(self._valid_shapes) < _MAX_CACHED_SHAPES:
+            self._valid_shapes.add(shape)
+
+    def _explain(self, error: TypeError, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+        """Name an unknown keyword first. Python would report the parameter that it misspells."""
+        parameters = self._signature.parameters
+        takes_any = any(param.kind is param.VAR_KEYWORD for param in parameters.values())
+        unknown = [] if takes_any else [str(name) for name in kwargs if name not in parameters]
+        problem = f"got an unexpected keyword argument {unknown[0]!r}" if unknown else str(error)
+        hints = [self._keyword_hint(name) for name in unknown[:_MAX_HINTS]]
+        hints += [
+            f" {_shadow_hint(param.name)}"
+            for param in self._without_value(args, kwargs)
+            if param.default is param.empty
+        ]
+        is_one_too_many = len(args) == 1 + sum(p.kind in _POSITIONAL for p in parameters.values())
+        may_lack_self = self._self_name not in (None, "self")
+        if may_lack_self and (is_one_too_many or self._self_name in unknown):
+            hints.append(" The function's first parameter is self, which is passed automatically.")
+        return f"{problem[:_MAX_PROBLEM]}.{''.join(hints)}"
+
+    def _keyword_hint(self, name: str) -> str:
+        if name in USING_ONLY:
+            return f" To set the job's option, use task.using({name}=...).enqueue(...)."
+        return (
+            question(suggest(name, self._signature.parameters, {}))
+            or celery_hint([name])
+            or option_hints([name], self._options)
+        )
+
+    def celery_hint(self, names: Iterable[str]) -> str:
+        return celery_hint([name for name in names if name not in self._signature.parameters])
+
+    def warn_shadowed(self, items: Iterable[Mapping[str, Any]], **shared: object) -> None:
+        """Warn about options that may have been meant for a parameter of the same name.
+
+        ``items`` are the jobs, and ``shared`` the options of all of them (None if not passed). Call
+        this directly from the public method, so that the warning points at its caller.
+        """
+        if not self.shadowed:
+            return
+        names = {
+            param.name
+            for item in items
+            for param in self._without_value(item.get("args", ()), item.get("kwargs") or {})
+            # check() reports a required parameter as an error.
+            if param.default is not param.empty
+            and item.get(param.name, shared.get(param.name)) not in (None, CURRENT)
+        }
+        for name in sorted(names):
+            warnings.warn(
+                f"{self._name} will run with the default value of its parameter {name!r}. "
+                f"{_shadow_hint(name)}",
+                stacklevel=3,
+            )
+
+    def _without_value(self, args: object, kwargs: object) -> list[inspect.Parameter]:
+        if not isinstance(args, Sequence) or not isinstance(kwargs, Mapping):
+            return []  # rejected when the payload is validated
+        return [
+            param
+            for index, param in self.shadowed
+            if param.name not in kwargs and (param.kind is param.KEYWORD_ONLY or index >= len(args))
+        ]
+
+
+def _shadow_hint(name: str) -> str:
+    return (
+        f"{name}= is a job option and is not passed to the task. To set the task's parameter, use "
+        f'kwargs={{"{name}": ...}}, or task.using(...).enqueue({name}=...).'
+    )
