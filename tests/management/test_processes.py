@@ -14,7 +14,8 @@ from tests.management.output import numbers
 from tests.management.project import counts, install, occupy
 from tests.races.waiting import until
 from vtrr_django.models import CompletedJob, Job
-from vtrr_django.worker import WorkerError, parent, places
+from vtrr_django.worker import WorkerError, parent
+from vtrr_django.worker import seats as places
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("transactional_db")]
 
@@ -90,7 +91,7 @@ def test_the_heartbeat_stops_with_that_of_any_process(tmp_path):
     own.touch()
     options = parent.ParentOptions(processes=2, heartbeat_file=str(tmp_path / "beat"))
     made = parent.Parent(options, Mock())
-    made._places[0].process, made._places[0].started_at = Mock(pid=123), -math.inf
+    made._seats[0].process, made._seats[0].started_at = Mock(pid=123), -math.inf
     assert made._heartbeat_problem() == ""
     os.utime(own, (0, 0))
     assert "123" in made._heartbeat_problem()

@@ -1,3 +1,3 @@
-"""A released import path for custom engines."""
+"""A published import path for custom engines."""
 
 from vtrr_django.domain.leasing.released import *  # noqa: F403

@@ -163,6 +163,10 @@ class BaseQueue(TaskRegistry):
         """
         return None if self.config.celery_queue is None else self._get_dispatcher()
 
+    def require_celery(self) -> None:
+        """Raise ConfigurationError if the queue needs Celery but lacks it. Do so before a write."""
+        _ = self.dispatcher
+
     def _get_dispatcher(self) -> Dispatcher:
         if self._dispatcher is None:
             with self._lock:

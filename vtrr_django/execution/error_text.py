@@ -24,8 +24,8 @@ _MAX_COPIED_TEXT = 40_000  # This leaves room for the frames in MAX_TRACEBACK.
 _GROUP_WIDTH = 15  # Python prints this many members of a group.
 _STR_OF_ARGS = (BaseException.__str__, KeyError.__str__)
 
-# Stored failures and alerts refer to this exception by the module it was released in.
-_RELEASED_NAMES = {
+# Stored failures and alerts refer to this exception by the module it was published in.
+_PUBLISHED_NAMES = {
     "vtrr_django.execution.context.MaxRetriesExceeded": (
         "vtrr_django.worker.context.MaxRetriesExceeded"
     ),
@@ -58,7 +58,7 @@ def error_class(exc: BaseException | None) -> str:
     if exc is None:
         return ""
     name = f"{type(exc).__module__}.{type(exc).__qualname__}"
-    return storable(_RELEASED_NAMES.get(name, name), MAX_ERROR_CLASS)
+    return storable(_PUBLISHED_NAMES.get(name, name), MAX_ERROR_CLASS)
 
 
 def reason(exc: BaseException | None) -> str:

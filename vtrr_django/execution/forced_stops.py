@@ -11,7 +11,7 @@ import time
 from typing import Final
 
 from vtrr_django.exceptions import JobStopped
-from vtrr_django.execution import delivery
+from vtrr_django.execution import interrupt_thread
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.interruptions import Interruption
 from vtrr_django.execution.leases import Lease, LeaseTracker
@@ -70,11 +70,11 @@ class ForcedStops:
 
 def _raise_stop(lease: Lease, thread: int) -> None:
     """Raise ``JobStopped`` in the job's code, which would otherwise run until its process ends."""
-    stop = delivery.Delivery(Interruption(thread, JobStopped), NoHooks())
+    stop = interrupt_thread.Delivery(Interruption(thread, JobStopped), NoHooks())
 
     def deliver() -> None:
         while lease.thread:
             stop.attempt()
-            time.sleep(delivery.RECHECK_SECONDS)
+            time.sleep(interrupt_thread.RECHECK_SECONDS)
 
     threading.Thread(target=deliver, name="vtrr-forced-stop", daemon=True).start()

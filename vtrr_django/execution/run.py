@@ -180,7 +180,7 @@ class Runner:
             if lease.tracker.monitor.has_noticed(lease.job):
                 raise JobStopped
             if lease.steps is not None:
-                lease.steps.keeper.check()
+                lease.steps.hooks.check()
             if context.pending_retry is not None:
                 raise context.pending_retry
             if lease.overdue:
@@ -220,9 +220,9 @@ class Runner:
             return None  # Ignore completes the job, so its writes must be committed.
         finally:
             hide_idle_loop()
-            if lease.steps is not None and lease.steps.keeper.refusal is not None:
+            if lease.steps is not None and lease.steps.hooks.refusal is not None:
                 context.pending_retry = None
-                raise lease.steps.keeper.refusal
+                raise lease.steps.hooks.refusal
 
     def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         if self._watchdog is not None and (runnable.soft_time_limit or runnable.time_limit):

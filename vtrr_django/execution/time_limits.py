@@ -19,8 +19,8 @@ from vtrr_django.exceptions import SoftTimeLimitExceeded
 from vtrr_django.execution import coroutines, shared_loop
 from vtrr_django.execution.celery_exceptions import catchable
 from vtrr_django.execution.context import Runnable, TaskContext
-from vtrr_django.execution.delivery import RECHECK_SECONDS, Delivery
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
+from vtrr_django.execution.interrupt_thread import RECHECK_SECONDS, Delivery
 from vtrr_django.execution.interruptions import Interruption
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.threads import MAX_SLEEP

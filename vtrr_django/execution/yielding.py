@@ -18,7 +18,7 @@ from vtrr_django.exceptions import JobStopped, JobYielded, StoreUnavailable, Val
 from vtrr_django.execution.context import Runnable
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.steps.keeper import Keeper
+from vtrr_django.steps.hooks import StepHooks
 from vtrr_django.steps.records import Saved
 from vtrr_django.steps.run import Steps
 from vtrr_django.steps.saving import ResumableRun, Slices
@@ -60,7 +60,7 @@ def _open_blocks() -> list[Callable[[Callable[[], None]], None]]:
     return blocks
 
 
-class Slice(Keeper):
+class Slice(StepHooks):
     """Decides when one run of a resumable job saves and yields.
 
     It takes no lock, because a time limit can interrupt it.

@@ -27,17 +27,17 @@ from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.maintenance import FINISH_BATCHES_SECONDS
 from vtrr_django.limits.availability import unless_down
 from vtrr_django.queues.estimates import estimate_batches
-from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectableQueue, checked_key, with_progress
+from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectMixin, checked_key, with_progress
 
 if TYPE_CHECKING:
     from vtrr_django.batches.finishing import Batches
 
 
-class BatchingQueue(InspectableQueue):
+class BatchMixin(InspectMixin):
     """The part of ``Queue`` that is about batches."""
 
     @abstractmethod
-    def sibling(self, name: str) -> InspectableQueue: ...
+    def sibling(self, name: str) -> InspectMixin: ...
 
     def batch(
         self,
@@ -168,7 +168,7 @@ class BatchingQueue(InspectableQueue):
         return Batches(self, seconds)
 
 
-def failed_members(queue: BatchingQueue, batch_id: str) -> Iterator[JobStatus]:
+def failed_members(queue: BatchMixin, batch_id: str) -> Iterator[JobStatus]:
     """Yield the failed jobs of a batch, which may be in other queues."""
     for member in queue._batches().failed_members(batch_id):
         job = queue.sibling(member.queue).find(member.job_id)

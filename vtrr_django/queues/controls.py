@@ -30,7 +30,7 @@ from vtrr_django.execution import error_text
 from vtrr_django.limits.throttles import check_throttle
 from vtrr_django.queues import task_purging, unsent
 from vtrr_django.queues.all_tenants import ALL_TENANTS, changed_tenant
-from vtrr_django.queues.batches import BatchingQueue
+from vtrr_django.queues.batches import BatchMixin
 from vtrr_django.queues.by_task.names import find_task
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.inspect import checked_ids
@@ -41,7 +41,7 @@ from vtrr_django.queues.run_now import run_all_now
 MAX_PER_REQUEUE = 1_000_000
 
 
-class ControlledQueue(BatchingQueue):
+class ControlMixin(BatchMixin):
     """The part of ``Queue`` that operators and tenants use to control jobs."""
 
     source: LocalSource
@@ -59,7 +59,8 @@ class ControlledQueue(BatchingQueue):
 
     def resume(self, partition_key: Key | None = ALL_TENANTS) -> None:
         """Resume the queue, or one tenant, after :meth:`pause` or :meth:`throttle`."""
-        key, _ = changed_tenant(partition_key, self.name, "resume"), self.dispatcher
+        key = changed_tenant(partition_key, self.name, "resume")
+        self.require_celery()
         self.limits.resume(key)
         self._dispatch_waiting()
 
@@ -130,7 +131,7 @@ class ControlledQueue(BatchingQueue):
             limit = checks.check_limit(limit, "limit")
         new_rate = rate if isinstance(rate, Unset) else check_rate(rate, "rate")
         key = checks.check_partition_key(partition_key, "partition_key", required=False)
-        _ = self.dispatcher  # Fail before the first write if Celery is missing.
+        self.require_celery()
         self.limits.set_partition(key, share, limit, new_rate)
         self._dispatch_waiting()
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.statistics.estimates import Estimate
-from vtrr_django.queues.inspect import InspectableQueue
+from vtrr_django.queues.inspect import InspectMixin
 from vtrr_django.stats.counts import MAX_PARTITIONS
 from vtrr_django.stats.forecast import MAX_COMPARED, Forecast
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def forecast(
-    queue: InspectableQueue,
+    queue: InspectMixin,
     depth: QueueStats,
     keys: Collection[str],
     known: Sequence[PartitionStats] = (),
@@ -33,7 +33,7 @@ def forecast(
 
 
 def estimate_batches(
-    queue: InspectableQueue, batches: Sequence[BatchStatus]
+    queue: InspectMixin, batches: Sequence[BatchStatus]
 ) -> dict[str, Estimate | None]:
     """Return the estimates of unfinished batches by id, with a fixed number of queries."""
     if not (unfinished := [batch for batch in batches if batch.pending]):

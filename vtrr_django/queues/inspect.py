@@ -48,7 +48,7 @@ class _LazyProgress:
         return read_progress(Store(self.alias), job.queue, {job.id: job.enqueued_at}).get(job.id)
 
 
-class InspectableQueue(BaseQueue):
+class InspectMixin(BaseQueue):
     """The read-only part of ``Queue``."""
 
     def jobs(

@@ -10,13 +10,13 @@ from vtrr_django.domain import values as checks
 from vtrr_django.domain.job.cursor import bad_cursor
 from vtrr_django.domain.job.status import JobStatus, Status, StatusPage, unfinished_status
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectableQueue, with_progress
+from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectMixin, with_progress
 
 _LIVE_STATES: Final = {"waiting": ("ready", "scheduled"), "running": ("leased",)}
 
 
 def list_jobs(
-    queue: InspectableQueue, key: str, status: Status, after: str | None, limit: int
+    queue: InspectMixin, key: str, status: Status, after: str | None, limit: int
 ) -> StatusPage:
     """See :meth:`TenantQueue.jobs`."""
     if status not in get_args(Status):
@@ -31,7 +31,7 @@ def list_jobs(
 
 
 def _finished_page(
-    queue: InspectableQueue, key: str, status: str, after: str | None, limit: int
+    queue: InspectMixin, key: str, status: str, after: str | None, limit: int
 ) -> StatusPage:
     from vtrr_django.engines.shared.history_pages import HistoryPages  # noqa: PLC0415 - models
 
@@ -43,7 +43,7 @@ def _finished_page(
 
 
 def _live_page(
-    queue: InspectableQueue, key: str, states: tuple[str, ...], after: str | None, limit: int
+    queue: InspectMixin, key: str, states: tuple[str, ...], after: str | None, limit: int
 ) -> StatusPage:
     """Join the listings of several states. The cursor is a state, a dot and that state's cursor."""
     first, _, cursor = str(after or states[0]).partition(".")
@@ -61,7 +61,7 @@ def _live_page(
 
 
 def _fill(
-    queue: InspectableQueue, key: str, state: str, cursor: str, limit: int
+    queue: InspectMixin, key: str, state: str, cursor: str, limit: int
 ) -> tuple[list[JobStatus], str]:
     """Return a full page unless it is the last one, and the next page's cursor or "".
 

@@ -22,7 +22,7 @@ from vtrr_django.domain.values import Duration, Key, check_queue_name
 from vtrr_django.enqueuing.enqueue import enqueue, store_each
 from vtrr_django.exceptions import count_progress
 from vtrr_django.execution.worker_id import process_worker_id
-from vtrr_django.queues.controls import ControlledQueue
+from vtrr_django.queues.controls import ControlMixin
 from vtrr_django.queues.explain import explain
 from vtrr_django.queues.leasing.source import LocalSource
 from vtrr_django.queues.tenant import TenantQueue
@@ -40,7 +40,7 @@ _MOVED = (
     *("call_in_scope", "dispatch_after", "finish_and_lease", "job_started"),
     *("renew_many", "resolve_job", "save_progress", "start_unique", "startable", "stop_requests"),
 )
-"""The methods of ``Queue.source`` that were released as methods of ``Queue``."""
+"""The methods of ``Queue.source`` that were published as methods of ``Queue``."""
 
 QUEUES: dict[str, Queue] = {}
 """Every queue that this process has requested, even if it is not configured."""
@@ -62,7 +62,7 @@ def get_queue(name: str = DEFAULT_QUEUE) -> Queue:
         return QUEUES.setdefault(name, Queue(check_queue_name(name, "queue")))
 
 
-class Queue(ControlledQueue, FinishMixin):
+class Queue(ControlMixin, FinishMixin):
     """A job queue that shares workers fairly between tenants. Get one with ``get_queue(name)``.
 
     The API calls a tenant a partition and identifies it by its ``partition_key``.

@@ -27,7 +27,7 @@ def requeue_failed(
 ) -> list[str]:
     """Implement ``Queue.requeue()``. ``SHARES`` is read for each chunk before it is requeued."""
     engine, shares = queue.engine, queue.config.shares
-    _ = queue.dispatcher  # Fail before the first write if Celery is missing.
+    queue.require_celery()
     Store(queue.config.database).lock_for_writing()
     if partition_key is not None:
         return _requeue_tenant(queue, partition_key, limit)
@@ -49,7 +49,8 @@ def failed_ids(
     queue: BaseQueue, ids: Sequence[str] | None, limit: int, partition_key: str | None
 ) -> list[str]:
     """Return the ids of the jobs that :func:`requeue_failed` would select."""
-    engine, _ = queue.engine, queue.dispatcher  # Fail before the first write if Celery is missing.
+    engine = queue.engine
+    queue.require_celery()
     Store(queue.config.database).lock_for_writing()
     if partition_key is not None:
         return engine.failed_job_ids(partition_key)[:limit]

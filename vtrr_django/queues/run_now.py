@@ -13,11 +13,11 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.exceptions import ConfigurationError, count_progress
 from vtrr_django.queues.explain import job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
-from vtrr_django.queues.inspect import InspectableQueue, checked_ids
+from vtrr_django.queues.inspect import InspectMixin, checked_ids
 
 
 def run_all_now(
-    queue: InspectableQueue,
+    queue: InspectMixin,
     ids: Iterable[str],
     condition: Callable[[JobInfo], bool] = lambda job: True,
 ) -> list[str]:
@@ -65,13 +65,13 @@ def has_delay(reasons: Iterable[Reason]) -> bool:
     return any(reason.code in ("delayed", "snoozed", "retry") for reason in reasons)
 
 
-def _end_delay(queue: InspectableQueue, job: JobInfo) -> bool:
+def _end_delay(queue: InspectMixin, job: JobInfo) -> bool:
     if stored_lock(job.payload):
         queue.locks.make_due(job.id)
     return bool(queue.engine.reschedule([job.id], 0.0))
 
 
-def tokens_of_retry_messages(queue: InspectableQueue, ids: Sequence[str]) -> dict[str, str]:
+def tokens_of_retry_messages(queue: InspectMixin, ids: Sequence[str]) -> dict[str, str]:
     """Return the tokens of those jobs that only keep their leases for delayed Celery messages.
 
     A token is read before its job, because the message replaces it when it starts the job.
@@ -81,7 +81,7 @@ def tokens_of_retry_messages(queue: InspectableQueue, ids: Sequence[str]) -> dic
     return {job.id: tokens[job.id] for job in jobs if has_delay(job_reasons.lease(snapshot, job))}
 
 
-def end_retry_message(queue: InspectableQueue, job_id: str, token: str) -> bool:
+def end_retry_message(queue: InspectMixin, job_id: str, token: str) -> bool:
     """Count the retry, as its message would have. Workers then ignore that message."""
     retry = Outcome(kind=OutcomeKind.RETRY, job_id=job_id, token=token, runtime=0.0)
     return all(queue.engine.finish([retry]))

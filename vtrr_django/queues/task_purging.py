@@ -10,7 +10,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.queues import unsent
 from vtrr_django.queues.by_task.names import names_of
 from vtrr_django.queues.by_task.pages import pages
-from vtrr_django.queues.inspect import InspectableQueue
+from vtrr_django.queues.inspect import InspectMixin
 from vtrr_django.queues.run_now import tokens_of_retry_messages
 
 _MAX_PASSES: Final = 3
@@ -20,19 +20,19 @@ _RETRY_DELAY: Final = 60.0
 """This keeps a job from starting between the end of its lease and its deletion."""
 
 
-def count(queue: InspectableQueue, name: str, key: str | None) -> Iterator[int]:
+def count(queue: InspectMixin, name: str, key: str | None) -> Iterator[int]:
     """Yield the number of a task's waiting jobs in each chunk. A ``key`` selects one tenant."""
     yield unsent.count(queue, key, names_of(queue, name))
     yield from map(len, _ids(queue, name, key, State.SCHEDULED, State.READY))
     yield from map(len, _retry_messages(queue, name, key))
 
 
-def count_running(queue: InspectableQueue, name: str, key: str | None) -> int:
+def count_running(queue: InspectMixin, name: str, key: str | None) -> int:
     """Count a task's leased jobs, which can return to the queue after a purge."""
     return sum(map(len, _ids(queue, name, key, State.LEASED)))
 
 
-def purge(queue: InspectableQueue, name: str, key: str | None) -> Iterator[int]:
+def purge(queue: InspectMixin, name: str, key: str | None) -> Iterator[int]:
     """Delete a task's waiting jobs, and yield their number for each chunk."""
     engine = queue.engine
     yield unsent.purge(queue, key, names_of(queue, name))
@@ -49,9 +49,7 @@ def purge(queue: InspectableQueue, name: str, key: str | None) -> Iterator[int]:
         yield len(engine.cancel(list(tokens)))
 
 
-def _ids(
-    queue: InspectableQueue, name: str, key: str | None, *states: State
-) -> Iterator[list[str]]:
+def _ids(queue: InspectMixin, name: str, key: str | None, *states: State) -> Iterator[list[str]]:
     """Yield the ids of the task's jobs in each page."""
     names = names_of(queue, name)
     for state in states:
@@ -59,9 +57,7 @@ def _ids(
             yield [job.id for job in page.jobs if job.task_name in names]
 
 
-def _retry_messages(
-    queue: InspectableQueue, name: str, key: str | None
-) -> Iterator[dict[str, str]]:
+def _retry_messages(queue: InspectMixin, name: str, key: str | None) -> Iterator[dict[str, str]]:
     """Yield the tokens of the jobs that are only leased while they wait for a Celery retry."""
     if queue.config.celery_queue:
         for ids in filter(None, _ids(queue, name, key, State.LEASED)):

@@ -17,7 +17,7 @@ from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues import unsent
 from vtrr_django.queues.batches import failed_members
-from vtrr_django.queues.controls import ControlledQueue
+from vtrr_django.queues.controls import ControlMixin
 from vtrr_django.queues.explain import explain
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.listing import list_jobs
@@ -35,7 +35,7 @@ class TenantQueue:
         partition_key: The tenant's key, as text.
     """
 
-    def __init__(self, queue: ControlledQueue, partition_key: Key) -> None:
+    def __init__(self, queue: ControlMixin, partition_key: Key) -> None:
         self._queue = queue
         self.partition_key = checks.check_partition_key(
             partition_key, "partition_key", required=True

@@ -19,8 +19,8 @@ from vtrr_django.domain.context.idle_loop import is_async_code
 from vtrr_django.domain.values import check_integer, check_task_name
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.steps.exits import caller_of
+from vtrr_django.steps.hooks import StepHooks
 from vtrr_django.steps.iterators import AsyncItems, Items, LazyLoop
-from vtrr_django.steps.keeper import Keeper
 from vtrr_django.steps.loops import Loop
 from vtrr_django.steps.run import Steps
 from vtrr_django.steps.scopes import JobScope
@@ -33,7 +33,7 @@ RESUMABLE: Final[dict[str, Callable[[], Steps]]] = {}
 
 def _steps_of(token: str) -> Steps:
     if (opener := RESUMABLE.get(token)) is None:
-        return Steps(Keeper(), JobScope({}, sys.maxsize))
+        return Steps(StepHooks(), JobScope({}, sys.maxsize))
     if is_async_code():
         raise ValidationError("step", "Async code must use astep(), aiterate() and astate().")
     return opener()

@@ -43,14 +43,14 @@ class Loop:
     """Runs one ``iterate()`` call: provides its items, and records its position for resuming."""
 
     def __init__(self, steps: Steps, name: str, items: object, chunk: int | None) -> None:
-        self._steps, self._keeper, self.name, self._chunk = steps, steps.keeper, name, chunk
+        self._steps, self._hooks, self.name, self._chunk = steps, steps.hooks, name, chunk
         with steps.refusing():
             self._scope, self._is_adopted, self._loaded = steps.claim(name, is_loop=True)
             was_empty = self._loaded and self._loaded.finished and self._loaded.total == 0
             if was_empty and self._scope.pages and type(items) is list and items:
                 self._loaded = None  # The page was a poll, and has been fetched again since.
             self._saved = self._published = self._loaded or Saved(done=0)
-            call = LoopCall(name, chunk, self._saved, steps.state, steps.keeper, self._scope)
+            call = LoopCall(name, chunk, self._saved, steps.state, steps.hooks, self._scope)
             self.reader = reader_of(call, items)
         self._parent = self._scope  # The items' outer scope, which a step may be.
         self._consumer: LoopConsumer | None = None
@@ -69,18 +69,18 @@ class Loop:
             yield from self._begin()
         if self._has_ended:
             return []
-        self._keeper.check()
+        self._hooks.check()
         if self._item is not None:
             self._check_path(is_first=False)
             self._finish_item(self._item)
         self._steps.settle()
         if (yield from self.reader.has_more()):
             self._report()
-            self._keeper.before_work(self._parent)
+            self._hooks.before_work(self._parent)
             self._item = item = Scope(self._parent, self._saved.inner, self._on_inner_change)
             self._steps.enter(item, self, is_adopted=self._is_adopted)
             if values := (yield from self.reader.read()):
-                if self._keeper.saves:
+                if self._hooks.saves:
                     self.reader.watch(item)
                 self._check_path(is_first=True)
                 return [values] if self._chunk else values
@@ -91,7 +91,7 @@ class Loop:
         details = _final_details(self._saved, "saved")
         self._record(Saved(finished=True, done=done, total=done, details=details, states=states))
         self._report()
-        self._keeper.after_work(self._parent)
+        self._hooks.after_work(self._parent)
         return []
 
     def _check_path(self, *, is_first: bool) -> None:
@@ -121,7 +121,7 @@ class Loop:
     def _begin(self) -> Awaiting[None]:
         saved, started_at = self._saved, time.monotonic()
         self._parent, self._is_adopted = self._steps.current_scope(self.name)
-        self._keeper.reach(self._scope, self.name)
+        self._hooks.reach(self._scope, self.name)
         if saved.finished or saved.error:
             self._has_ended = True
             self.reader.pass_over()
@@ -137,7 +137,7 @@ class Loop:
         yield from self.reader.start()
         self._parent.restore_states(saved.states)  # or come from a generator that changes one.
         if saved.done:
-            self._keeper.extend_turn(time.monotonic() - started_at)
+            self._hooks.extend_turn(time.monotonic() - started_at)
         position = self.reader.position
         self._states = self._parent.begin_states(is_new_work=not position.inner)
         states = {**saved.states, **self._parent.passed_states(self._states)}
@@ -205,7 +205,7 @@ class Loop:
         if not was_running or isinstance(error, (JobStopped, JobYielded)):
             return
         if isinstance(error, ValidationError):
-            self._keeper.refuse(error)
+            self._hooks.refuse(error)
             return
         with self._steps.refusing():
             self._record_error(error, self._last_states(is_finished=False))
@@ -273,4 +273,4 @@ class Loop:
 
     def _report(self) -> None:
         if self._scope.item is self._steps.state:
-            self._keeper.report(self._saved.done or 0, self._saved.total, self.name)
+            self._hooks.report(self._saved.done or 0, self._saved.total, self.name)

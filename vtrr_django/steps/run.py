@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 from vtrr_django.exceptions import Snooze, ValidationError
 from vtrr_django.steps.errors import ERROR_HINT, Raised
-from vtrr_django.steps.keeper import Keeper
+from vtrr_django.steps.hooks import StepHooks
 from vtrr_django.steps.records import Saved, refuse
 from vtrr_django.steps.scopes import ENTERED, THREAD_HINT, JobScope, Scope, entered_scope
 
@@ -35,8 +35,8 @@ class Steps:
     ``left_loops`` (loops left early) and ``raised`` (exceptions) wait for :meth:`settle`.
     """
 
-    def __init__(self, keeper: Keeper, state: JobScope) -> None:
-        self.keeper, self.state = keeper, state
+    def __init__(self, hooks: StepHooks, state: JobScope) -> None:
+        self.hooks, self.state = hooks, state
         self.open_scopes: dict[Scope, BegunLoop | None] = {}
         self.left_loops: list[BegunLoop] = []
         self.raised: list[tuple[Scope, Raised]] = []
@@ -47,7 +47,7 @@ class Steps:
         try:
             yield
         except ValidationError as error:
-            self.keeper.refuse(error)
+            self.hooks.refuse(error)
             raise
 
     def current_scope(self, name: str) -> tuple[Scope, bool]:
@@ -58,7 +58,7 @@ class Steps:
         scope = entered_scope()
         if scope is not None and scope.outer[-1] is self.state:
             return scope, False
-        if self.keeper.has_job_context():
+        if self.hooks.has_job_context():
             return self.state, False
         scope, thread = self.state, threading.current_thread()
         while inside := [
@@ -92,7 +92,7 @@ class Steps:
         for other in self.scopes_in(scope.outer[0]) if self.open_scopes else ():
             scope.is_concurrent = other.is_concurrent = True
         self.open_scopes[scope], scope.entered_from = loop, entered_scope()
-        if self.keeper.saves:
+        if self.hooks.saves:
             ENTERED.set(scope)
 
     def exit(self, scope: Scope) -> None:
@@ -114,11 +114,11 @@ class Steps:
             publish()
 
         scope.uncommitted += 1
-        self.keeper.after_commit(on_commit)
+        self.hooks.after_commit(on_commit)
 
     def settle(self) -> None:
         """Record the loops that the job has left and the exceptions that it has caught."""
-        self.keeper.check()
+        self.hooks.check()
         if not (self.left_loops or self.raised):
             return
         errors = [sys.exception(), *(one.error for _, one in self.raised)]
@@ -131,7 +131,7 @@ class Steps:
                 kind = type(one.error).__name__
                 scope.obstacle = f"The {kind} of {one.name!r} cannot be saved. {ERROR_HINT}"
         if any(not scope.is_finished for scope, _ in raised):
-            self.keeper.after_commit(self.keeper.save)  # A crash must not change the path either.
+            self.hooks.after_commit(self.hooks.save)  # A crash must not change the path either.
 
     def is_idle(self, scope: Scope) -> bool:
         """Return whether the job could yield now: no step is running, and its loops can resume."""
@@ -154,7 +154,7 @@ class Steps:
     def check_reached(self, scope: Scope) -> None:
         """Warn if an ended item or job has skipped a step or loop that an earlier run saved."""
         if names := scope.unreached():
-            self.keeper.warn(UNREACHED.format(repr(names[0])))
+            self.hooks.warn(UNREACHED.format(repr(names[0])))
 
     def close(self, *, has_returned: bool, has_failed: bool) -> None:
         """End the run, before its outcome is saved. After a failure, failed steps run again."""
@@ -166,4 +166,4 @@ class Steps:
             self.check_reached(self.state)
         if has_failed:
             self.state.forget_errors(is_waiting=isinstance(sys.exception(), Snooze))
-        self.keeper.close(has_returned=has_returned)
+        self.hooks.close(has_returned=has_returned)

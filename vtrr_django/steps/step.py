@@ -70,8 +70,8 @@ class Step:
         with steps.refusing():
             if self._saved is None or steps.left_loops:
                 steps.settle()
-            steps.keeper.reach(scope, self._name)
-            if steps.keeper.saves:
+            steps.hooks.reach(scope, self._name)
+            if steps.hooks.saves:
                 self._arguments = ModelArguments(self._inputs)
             if record.error is None and self._saved is None:
                 self._enter(record)
@@ -84,7 +84,7 @@ class Step:
     def _enter(self, record: Saved) -> None:
         steps, scope = self._steps, self._scope
         self._versions = scope.state_versions(record.details.get("versions", {}))
-        steps.keeper.before_work(scope)
+        steps.hooks.before_work(scope)
         self._states = scope.begin_states(is_new_work=not record.inner)
         self._inner = inner = Scope(scope, record.inner, self._on_inner_change)
         inner.step_name, inner.older_threads = self._name, threading.enumerate()
@@ -99,7 +99,7 @@ class Step:
         if self._owner and details.get("owner", self._owner) != self._owner:
             refuse(self._name, f"Another item or step has used this name. {THREAD_HINT}")
         if keys and set(keys).isdisjoint(earlier := details.get("rows", keys)):
-            self._steps.keeper.warn(
+            self._steps.hooks.warn(
                 f"has passed {keys[0]} to step {self._name!r}, but gets the result that an earlier "
                 f"run saved for {earlier[0]}. Loop with iterate(), or choose the row in a step."
             )
@@ -151,7 +151,7 @@ class Step:
             return
         steps.exit(inner)
         self._count_failure()
-        if not steps.keeper.saves or is_yield(error) or isinstance(error, JobStopped):
+        if not steps.hooks.saves or is_yield(error) or isinstance(error, JobStopped):
             return
         with steps.refusing():
             states = inner.end_states(self._states, is_finished=False, is_last=True)
@@ -177,13 +177,13 @@ class Step:
             self._scope.put(self._name, saved)
             self._close_records()
             steps.state.has_progressed = True
-            steps.keeper.save()
+            steps.hooks.save()
 
         try:
             steps.after_commit(self._scope, publish)
         finally:
             steps.exit(inner)
-        steps.keeper.after_work(self._scope)
+        steps.hooks.after_work(self._scope)
 
     def _dump(self, value: object) -> tuple[str, dict[str, Any]]:
         if inspect.iscoroutine(value):

@@ -44,7 +44,7 @@ class Assignment:
         may_taint: The parent accepts "tainted", which reports that a job's call was interrupted.
         max_jobs: What is left of ``--max-jobs``, if the process replaces a tainted one.
         exclusive: ``job`` waits until the worker's other jobs have ended.
-        place: A text that only the processes which replace each other share, for their ids.
+        place: The id of its ``ProcessSeat``, with which the worker's id ends.
     """
 
     prefix: str

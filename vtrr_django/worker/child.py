@@ -22,6 +22,7 @@ from vtrr_django.domain.leasing.request import new_prefix
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.hooks import call_hook
+from vtrr_django.execution.interrupt_call import has_interrupted_call
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner, make_outcome
@@ -30,7 +31,6 @@ from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.suspects import ALONE, group_of, is_last_attempt, is_suspect
 from vtrr_django.execution.threads import StoreThread
 from vtrr_django.execution.time_limits import Watchdog
-from vtrr_django.execution.wakeups import has_interrupted_call
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.worker.celery_bases import log_skipped_bases
 from vtrr_django.worker.channel import Assignment, Channel, Death

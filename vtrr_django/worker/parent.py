@@ -28,7 +28,7 @@ from vtrr_django.worker.frozen import FrozenProcesses
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
 from vtrr_django.worker.isolation import Isolation
 from vtrr_django.worker.ledger import Running
-from vtrr_django.worker.places import CRASHING, MAX_CRASHES, Place
+from vtrr_django.worker.seats import CRASHING, MAX_CRASHES, ProcessSeat
 from vtrr_django.worker.signals import Signals
 from vtrr_django.worker.watched import Launch, WatchedProcess, describe_exit
 
@@ -70,8 +70,8 @@ class Parent:
     ) -> None:
         self._options, self._launch, self._reaps_orphans = options, launch, reaps_orphans
         numbers = range(1, options.processes + 1) if options.processes > 1 else [0]
-        self._places = [Place(number) for number in numbers]
-        self._places[0].start_at = 0.0  # The others wait, so that errors are reported once.
+        self._seats = [ProcessSeat(number) for number in numbers]
+        self._seats[0].start_at = 0.0  # The others wait, so that errors are reported once.
         self._processes: dict[int, WatchedProcess] = {}
         self._suspects = Suspects()
         self._isolation = Isolation()
@@ -89,10 +89,10 @@ class Parent:
         """Run until a signal arrives or a burst ends. Return the sum of the workers' summaries."""
         heartbeat, path, received = None, self._options.heartbeat_file, self._signals.received
         with contextlib.ExitStack() as stack:
-            if path is not None and len(self._places) > 1:
+            if path is not None and len(self._seats) > 1:
                 heartbeat = HeartbeatFile(path, self._options.worker_id or new_worker_id())
                 heartbeat.create()
-            for suffix in {"", *(f".{p.number}" for p in self._places if p.number)} if path else ():
+            for suffix in {"", *(f".{p.number}" for p in self._seats if p.number)} if path else ():
                 stack.callback(HeartbeatFile(f"{path}{suffix}", "").remove)
             stack.enter_context(self._signals.handled())
             stack.callback(self._kill_all)
@@ -104,7 +104,7 @@ class Parent:
             raise SystemExit(self._status or 128 + received[-1])
         if self._must_fork and not received:
             raise LoadsOnlyOnceError
-        if self._options.burst and any(place.crashes >= MAX_CRASHES for place in self._places):
+        if self._options.burst and any(seat.crashes >= MAX_CRASHES for seat in self._seats):
             raise WorkerError(CRASHING)
         return WorkerSummary(aborted=False, **self._counts)
 
@@ -128,10 +128,10 @@ class Parent:
             self._read(process)
             process.enforce_deadlines()
         self._reap()
-        for place in self._places:
-            self._fill(place)
-            place.keep_heartbeat(self._options.heartbeat_file)
-        will_start = any(place.start_at < math.inf for place in self._places)
+        for seat in self._seats:
+            self._fill(seat)
+            seat.keep_heartbeat(self._options.heartbeat_file)
+        will_start = any(seat.start_at < math.inf for seat in self._seats)
         self._end_hold()
         self._isolation.update(self._processes.values())
         self._tell_processes()
@@ -142,7 +142,7 @@ class Parent:
         options = self._options
         if self._revisit_at is None or self._stopping or options.max_jobs or not options.burst:
             return False
-        self._places[0].start_at, self._revisit_at = self._revisit_at, None
+        self._seats[0].start_at, self._revisit_at = self._revisit_at, None
         return True
 
     def _wait(self) -> None:
@@ -160,7 +160,7 @@ class Parent:
     def _start(self, **details: Any) -> WatchedProcess | None:
         assignment = Assignment(
             **{"prefix": new_prefix(), "on_hold": self._on_hold, **details},
-            is_only=len(self._places) == 1,
+            is_only=len(self._seats) == 1,
             may_drain=True,
             may_pause=True,
             may_excuse=True,
@@ -175,41 +175,41 @@ class Parent:
         process.channel.send("assignment", assignment)
         return process
 
-    def _fill(self, place: Place) -> None:
+    def _fill(self, seat: ProcessSeat) -> None:
         if self._stopping:
-            place.start_at = math.inf
+            seat.start_at = math.inf
             return
-        if place.process and place.process.draining and self._has_room_to_drain():
-            place.start_at, place.crashes = 0.0, 0
-        is_unblocked = place.overlaps and not self._processes and place.start_at < math.inf
-        if is_unblocked or place.start_at <= time.monotonic():
-            place.start_at, place.started_at = math.inf, time.monotonic()
-            place.overlaps = len(self._places) == 1 and bool(self._processes)
-            place.process = self._start(
-                number=place.number,
+        if seat.process and seat.process.draining and self._has_room_to_drain():
+            seat.start_at, seat.crashes = 0.0, 0
+        is_unblocked = seat.overlaps and not self._processes and seat.start_at < math.inf
+        if is_unblocked or seat.start_at <= time.monotonic():
+            seat.start_at, seat.started_at = math.inf, time.monotonic()
+            seat.overlaps = len(self._seats) == 1 and bool(self._processes)
+            seat.process = self._start(
+                number=seat.number,
                 first=not self._loaded,
-                max_jobs=place.jobs_left,
-                place=place.id,
+                max_jobs=seat.jobs_left,
+                place=seat.id,
             )
-            place.jobs_left = None
-            if place.process is None:
-                place.count_crash(burst=self._options.burst)
+            seat.jobs_left = None
+            if seat.process is None:
+                seat.count_crash(burst=self._options.burst)
 
     def _has_room_to_drain(self) -> bool:
         """Return whether at most ``--processes`` replaced processes are still finishing jobs."""
-        others = set(self._processes.values()) - {place.process for place in self._places}
-        return sum(process.draining for process in others) <= len(self._places)
+        others = set(self._processes.values()) - {seat.process for seat in self._seats}
+        return sum(process.draining for process in others) <= len(self._seats)
 
     def _end_hold(self) -> None:
         """Let jobs start when every process has loaded the project, or is taking too long."""
         if self._on_hold and self._loaded and not self._stopping:
-            self._on_hold = any(place.is_loading for place in self._places)
+            self._on_hold = any(seat.is_loading for seat in self._seats)
             for process in () if self._on_hold else self._processes.values():
                 process.channel.send("begin")
 
     def _tell_processes(self) -> None:
         suspects = self._suspects.names(time.monotonic())
-        working = {p.number: p.process for p in self._places if p.process and p.process.ready}
+        working = {p.number: p.process for p in self._seats if p.process and p.process.ready}
         for process in self._processes.values():
             process.channel.flush()
             replaced = working.get(process.assignment.number, process) is not process
@@ -227,7 +227,7 @@ class Parent:
     def _assign_leases(self, *, will_start: bool) -> None:
         """Have a healthy process renew the leases of hung processes, and end those of dead ones."""
         responding = [process for process in self._processes.values() if not process.is_frozen]
-        able = [p.process for p in self._places if p.process and p.process in responding]
+        able = [p.process for p in self._seats if p.process and p.process in responding]
         able = able or [p for p in responding if p.ready and not (p.done or p.assignment.stopped)]
         helper = max(able, key=lambda process: process.ready, default=None)
         self._frozen.update(list(self._processes.values()), helper)
@@ -249,8 +249,8 @@ class Parent:
         process.ready, process.lease_seconds = True, lease_seconds
         if not self._loaded:
             self._loaded = True
-            for place in self._places[1:]:
-                place.start_at = 0.0
+            for seat in self._seats[1:]:
+                seat.start_at = 0.0
 
     def _on_counts(self, process: WatchedProcess, counts: dict[str, int]) -> None:
         process.counts = counts
@@ -269,10 +269,10 @@ class Parent:
     def _on_stuck(self, process: WatchedProcess, token: str) -> None:
         process.stuck.add(token)
         self._blame(process, [job for job in process.ledger.running() if job.token == token])
-        if place := self._vacate(process):
-            place.start_at = 0.0
+        if seat := self._vacate(process):
+            seat.start_at = 0.0
             ending = [one for one in self._processes.values() if one.stuck and not one.alone]
-            for oldest in ending[: -len(self._places) - 1]:  # They must not use up the memory.
+            for oldest in ending[: -len(self._seats) - 1]:  # They must not use up the memory.
                 oldest.channel.send("abort")
 
     def _on_forced(self, process: WatchedProcess, prefix: str, tokens: list[str]) -> None:
@@ -287,24 +287,24 @@ class Parent:
                 "Worker process %s cannot be replaced yet, because %d older processes are still "
                 "finishing their jobs. Consider a higher --max-memory or --max-jobs.",
                 process.pid,
-                len(self._places) + 1,
+                len(self._seats) + 1,
             )
         process.draining = True
         self._revisit_at = self._revisit_at or 0.0
 
     def _on_tainted(self, process: WatchedProcess, jobs_left: int | None) -> None:
         process.tainted = True
-        for place in self._places:
-            if place.process is process:
-                place.jobs_left = jobs_left
+        for seat in self._seats:
+            if seat.process is process:
+                seat.jobs_left = jobs_left
 
     def _on_done(self, process: WatchedProcess, abandoned: bool, replace: bool) -> None:
         process.done = True
         process.abandoned_at = time.monotonic() if abandoned else math.inf
-        if place := self._vacate(process):
-            place.crashes = 0
-            if replace or (place.number and not self._options.burst):
-                place.start_at = 0.0
+        if seat := self._vacate(process):
+            seat.crashes = 0
+            if replace or (seat.number and not self._options.burst):
+                seat.start_at = 0.0
 
     def _on_suspect(
         self, process: WatchedProcess, job: bytes, alone: tuple[str, int], prefix: str, last: bool
@@ -332,7 +332,7 @@ class Parent:
         """
         now, delay, started = time.monotonic(), 0.0, None
         groups = [other.alone[1] for other in self._processes.values() if other.alone]
-        has_room = alone[1] not in groups and len(groups) <= len(self._places)
+        has_room = alone[1] not in groups and len(groups) <= len(self._seats)
         if now < self._alone_from:
             process.channel.send("reply", None)
             return
@@ -347,11 +347,11 @@ class Parent:
         self._revisit_at = max(self._revisit_at or 0.0, now + delay)
         process.channel.send("reply", delay)
 
-    def _vacate(self, process: WatchedProcess) -> Place | None:
-        place = next((place for place in self._places if place.process is process), None)
-        if place is not None:
-            place.process = None
-        return place
+    def _vacate(self, process: WatchedProcess) -> ProcessSeat | None:
+        seat = next((seat for seat in self._seats if seat.process is process), None)
+        if seat is not None:
+            seat.process = None
+        return seat
 
     def _reap(self) -> None:
         for wanted in [-1] if self._reaps_orphans else list(self._processes):
@@ -390,7 +390,7 @@ class Parent:
 
         A negative ``status`` is the number of the signal that killed it.
         """
-        place = self._vacate(process)
+        seat = self._vacate(process)
         self._counts.update(jobs=running, died=running)
         if self._stopping:
             return
@@ -400,20 +400,20 @@ class Parent:
             self._alone_from = time.monotonic() + IN_PLACE_SECONDS
         if -status in self._signals.forwarded:  # That signal was meant for the whole command.
             self._fail(status)
-        elif place is not None:  # Otherwise, it was an extra process or had been replaced.
+        elif seat is not None:  # Otherwise, it was an extra process or had been replaced.
             ended = Exit(
                 was_killed=status < 0,
                 was_ready=process.ready,
                 had_jobs=bool(running),
-                started_beside_older=place.overlaps,
-                was_last=len(self._places) == 1 and not self._processes,
+                started_beside_older=seat.overlaps,
+                was_last=len(self._seats) == 1 and not self._processes,
                 any_was_ready=self._loaded,
                 may_fork=self._on_hold,
             )
-            self._replace(place, ended.verdict(), status)
+            self._replace(seat, ended.verdict(), status)
 
-    def _replace(self, place: Place, verdict: Verdict, status: int) -> None:
-        """Schedule the next process of an empty place, or stop the worker."""
+    def _replace(self, seat: ProcessSeat, verdict: Verdict, status: int) -> None:
+        """Schedule the next process of an empty seat, or stop the worker."""
         match verdict:
             case Verdict.FATAL:
                 self._fail(status)
@@ -425,11 +425,11 @@ class Parent:
                     "If the project binds a port or takes a lock, no new jobs will start until the "
                     "older processes have ended. To avoid that, use --start-method=fork."
                 )
-                place.start_at = time.monotonic() + OVERLAP_RETRY_SECONDS
+                seat.start_at = time.monotonic() + OVERLAP_RETRY_SECONDS
             case Verdict.DURING_JOB:
-                place.start_at = 0.0
+                seat.start_at = 0.0
             case Verdict.WITHOUT_JOB:
-                place.count_crash(burst=self._options.burst)
+                seat.count_crash(burst=self._options.burst)
 
     def _fail(self, status: int) -> None:
         """Stop the worker, and exit with a process's status in the form that a shell reports."""
@@ -444,5 +444,5 @@ class Parent:
             process.close()
 
     def _heartbeat_problem(self) -> str:
-        problems = (place.problem(self._options.heartbeat_file) for place in self._places)
+        problems = (seat.problem(self._options.heartbeat_file) for seat in self._seats)
         return next(filter(None, problems), "")

@@ -25,11 +25,11 @@ class PollState:
 
     Attributes:
         expects_jobs: The store has reported jobs, and no thread has polled for them yet.
-        wants_slot: The last poll by ``Lookout`` found a job that could start.
+        wants_slot: The last poll by ``BusyPoller`` found a job that could start.
         may_back_off: Polls may become less frequent while it is empty.
-        is_down: Its store was unavailable, so only ``Lookout`` polls it.
+        is_down: Its store was unavailable, so only ``BusyPoller`` polls it.
         fails_with: The queues that are down if this one is. It is empty if the worker has no other
-            store, or if ``Lookout`` cannot poll this engine.
+            store, or if ``BusyPoller`` cannot poll this engine.
         polls_with: The queues that one query can check for work, including this one, or none.
         in_shared_poll: That query is under way, so the timer must not start another.
     """

@@ -12,7 +12,7 @@ HANDOVER_SECONDS = 1.0
 
 
 class RivalQueues:
-    """The queues that compete with one for the worker's slots. ``Lookout`` polls them."""
+    """The queues that compete with one for the worker's slots. ``BusyPoller`` polls them."""
 
     def __init__(self, tracker: LeaseTracker, fetcher: Fetcher) -> None:
         self._tracker = tracker

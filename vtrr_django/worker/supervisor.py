@@ -22,10 +22,10 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.store_threads import StoreThreads, group_by_store
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.time_limits import Watchdog
+from vtrr_django.worker.busy_poller import BusyPoller
 from vtrr_django.worker.executor import Executor, WatchingParent
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
-from vtrr_django.worker.lookout import Lookout
 from vtrr_django.worker.rival_queues import RivalQueues
 from vtrr_django.worker.shared_store import share_stores
 from vtrr_django.worker.shutdown import Flusher, join_all, release_leases
@@ -104,9 +104,9 @@ class Supervisor:
             )
             for number in range(concurrency)
         ]
-        self._watchers: list[Watchdog | Lookout] = [watchdog]
+        self._watchers: list[Watchdog | BusyPoller] = [watchdog]
         if len(trackers) > 1:
-            self._watchers += [Lookout(store, fetcher) for store in self._stores]
+            self._watchers += [BusyPoller(store, fetcher) for store in self._stores]
             for tracker in trackers:
                 tracker.other_queues = RivalQueues(tracker, fetcher)
         self._threads = [self._store_threads(store) for store in self._stores]

@@ -31,7 +31,7 @@ from vtrr_django.contrib.celery.internals import before_cold_shutdown, current_a
 from vtrr_django.domain.forks import anonymous_file
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.context import Runnable
-from vtrr_django.execution.delivery import RECHECK_SECONDS
+from vtrr_django.execution.interrupt_thread import RECHECK_SECONDS
 from vtrr_django.execution.interruptions import Interruption
 
 BACKSTOP_SECONDS: Final = 2.0

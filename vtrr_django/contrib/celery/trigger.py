@@ -1,4 +1,4 @@
-"""The released path of ``JobFailed``, which Celery's result backends have stored."""
+"""The published path of ``JobFailed``, which Celery's result backends have stored."""
 
 from vtrr_django.contrib.celery.failures import JobFailed
 

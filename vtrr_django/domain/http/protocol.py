@@ -23,7 +23,7 @@ CONCURRENCY_HEADER: Final = "Vtrr-Concurrency"
 """How many jobs a worker runs at once. It runs the jobs of one claim one after another."""
 
 QUOTA_STATUS: Final = 422
-"""The status for ``QuotaExceeded``. Released clients would retry a 429."""
+"""The status for ``QuotaExceeded``. Published clients would retry a 429."""
 
 QUOTA_FIELDS: Final = ("queue", "partition_key", "limit", "count", "requested")
 

@@ -392,7 +392,7 @@ class OrphanedJobs:
     leased: int = 0
 
 
-Stray = OrphanedJobs  # The released name, which custom engines import.
+Stray = OrphanedJobs  # The published name, which custom engines import.
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -1,4 +1,4 @@
-"""A released import path for custom engines."""
+"""A published import path for custom engines."""
 
 from vtrr_django.domain.leasing.outage_grace import *  # noqa: F403
 from vtrr_django.domain.leasing.released import *  # noqa: F403

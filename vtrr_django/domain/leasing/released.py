@@ -1,7 +1,7 @@
-"""Adapt ``exchange()`` to the released methods ``lease()``, ``finish_and_lease()``, ``reclaim()``.
+"""Adapt ``exchange()`` to the published methods ``lease()``, ``finish_and_lease()``, ``reclaim()``.
 
-"Released" means published API. Those signatures cannot change, so a custom engine or source gets
-the rest of a request in context variables, and attaches the ``Wait`` to its list of jobs.
+Those signatures cannot change, so a custom engine or source gets the rest of a request in context
+variables, and attaches the ``Wait`` to its list of jobs.
 """
 
 from __future__ import annotations

@@ -57,7 +57,7 @@ class TaskPauser:
 
     def resume(self, name: str, seconds: float = math.inf) -> None:
         """End a pause, and restore its jobs for up to ``seconds``. Maintenance does the rest."""
-        _ = self._queue.dispatcher  # Fail before the first write if Celery is missing.
+        self._queue.require_celery()
         own = names_of(self._queue, name)
 
         def without_task(old: TaskPauses) -> TaskPauses:

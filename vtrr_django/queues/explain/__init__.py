@@ -11,10 +11,10 @@ from vtrr_django.domain.values import Key, check_lookup_id
 from vtrr_django.queues import unsent
 from vtrr_django.queues.explain import job_reasons, queue_reasons, stop_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
-from vtrr_django.queues.inspect import InspectableQueue
+from vtrr_django.queues.inspect import InspectMixin
 
 
-def explain(queue: InspectableQueue, job_id: Key, owner: str | None = None) -> Explanation | None:
+def explain(queue: InspectMixin, job_id: Key, owner: str | None = None) -> Explanation | None:
     """Explain a job in any state. Return None if it is unknown, or isn't the given owner's."""
     if found := unsent.find(queue, check_lookup_id(job_id, "job_id")):
         explanation = Explanation(status="waiting", reasons=(job_reasons.unsent(),))

@@ -8,7 +8,7 @@ from typing import Final
 
 from vtrr_django.domain.job import JobInfo, PartitionStats
 from vtrr_django.domain.job.states import State
-from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectableQueue
+from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectMixin
 
 MAX_AHEAD: Final = 100
 """How many of a tenant's ready jobs are read to find a job's position."""
@@ -17,7 +17,7 @@ MAX_AHEAD: Final = 100
 class Snapshot:
     """One queue's state. Each part is read once, when it is first needed."""
 
-    def __init__(self, queue: InspectableQueue) -> None:
+    def __init__(self, queue: InspectMixin) -> None:
         self.queue, self.depth = queue, queue.depth()
         self.now = self.depth.now or datetime.now(UTC)
         self.tenant = cache(self._tenant)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Any, NoReturn, TypeVar
 
-from vtrr_django.steps.keeper import Keeper
+from vtrr_django.steps.hooks import StepHooks
 from vtrr_django.steps.records import Saved, refuse
 from vtrr_django.steps.scopes import JobScope, Scope
 
@@ -26,7 +26,7 @@ class LoopCall:
     chunk: int | None
     saved: Saved
     job: JobScope
-    keeper: Keeper
+    hooks: StepHooks
     scope: Scope
 
 

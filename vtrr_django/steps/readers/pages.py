@@ -81,7 +81,7 @@ class Pages(ItemReader):
                 f"{_USE_A_STEP}, and restart the job."
             )
         if begun:
-            self._call.keeper.warn(
+            self._call.hooks.warn(
                 f"resumes a page of loop {self._call.name!r} that could not be saved, so it may "
                 f"have other values than its finished steps saw. {_USE_A_STEP}."
             )
@@ -94,7 +94,7 @@ class Pages(ItemReader):
             return
         page, cursor = yield from self._fetch(self._cursor)
         if cursor == self._cursor == "null" and is_error(page):
-            self._call.keeper.warn(
+            self._call.hooks.warn(
                 f"ends loop {self._call.name!r} after a first page that reports an error, because "
                 "its cursor is None. To try again, raise Snooze."
             )
@@ -122,7 +122,7 @@ class Pages(ItemReader):
 
     def _warn_of_saved_page(self, cause: str) -> None:
         name = self._call.name
-        self._call.keeper.warn(f"retries with the saved page of loop {name!r}, because {cause}.")
+        self._call.hooks.warn(f"retries with the saved page of loop {name!r}, because {cause}.")
 
     def _refresh(self, *, is_stuck: bool) -> Awaiting[None]:
         """Renew the saved page's credentials. A call may cost money, or remove a page.
@@ -132,7 +132,7 @@ class Pages(ItemReader):
         saved = self._current
         unseen = unseen_ids(saved, self.position.inner) if is_stuck else set()
         if is_stuck and not unseen:
-            self._call.keeper.warn(_KEEPS_VALUES.format(self._call.name))
+            self._call.hooks.warn(_KEEPS_VALUES.format(self._call.name))
         is_scroll = self._details.get("stalls", 0) >= max(2, self._done() - 1)
         is_needed = unseen or has_credentials(saved, any_url=is_stuck)
         if is_scroll or "ahead" in self._details or not is_needed:
@@ -230,7 +230,7 @@ class PageRecords(Elements):
         self._text = saved.details.get("records", "") if saved.inner else ""
         if self._text and self._text != dump_or_empty(self._current):
             if not saved.details.get("same_attempt"):
-                self._call.keeper.warn(_KEEPS_VALUES.format(self._call.name))
+                self._call.hooks.warn(_KEEPS_VALUES.format(self._call.name))
             return list(renewed(CODEC.load(self._text), self._current, any_url=True))
         return self._current[:]
 

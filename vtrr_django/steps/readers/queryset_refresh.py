@@ -70,7 +70,7 @@ class LoadedRows:
         different = {name for name in names if own[name] != stored[name]}
         if different and not self._has_warned:
             self._has_warned = True
-            self._call.keeper.warn(
+            self._call.hooks.warn(
                 f"cannot tell whether it has changed {old._meta.label}.{min(different)} before "
                 f"loop {self._call.name!r}, and uses the value in "
                 f"{'the database' if self._follows_work else 'memory'}. Pass list(rows) for the "

@@ -232,12 +232,12 @@ class _RowsByKeys(_KeyedRows):
         place = {"keys": text} if total <= FIRST_CHUNK else {"list": uuid4().hex}
         self.position = replace(self._with_details(index=0, **place), total=total, end=end)
         if "list" in place:
-            self._call.keeper.after_commit(self._save_keys)
+            self._call.hooks.after_commit(self._save_keys)
 
     def _save_keys(self) -> None:
         for numbers in chunked(range(len(self._offsets)), _PAGES_PER_SAVE):
             pages = {self._page_name(n): Saved(details={"keys": self._page(n)}) for n in numbers}
-            self._call.keeper.save_keys(pages)
+            self._call.hooks.save_keys(pages)
 
     def _page_name(self, number: int) -> str:
         return f"{KEYS_PREFIX}{self.position.details['list']} {number}"
@@ -247,7 +247,7 @@ class _RowsByKeys(_KeyedRows):
             self._file.seek(self._offsets[number])
             return self._file.readline().decode().rstrip()
         is_short = "keys" in self.position.details
-        page = self.position if is_short else self._call.keeper.load_keys(self._page_name(number))
+        page = self.position if is_short else self._call.hooks.load_keys(self._page_name(number))
         if page is None:
             self._refuse("The list of its rows was not saved. Restart the job.")
         return str(page.details["keys"])

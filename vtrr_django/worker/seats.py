@@ -1,4 +1,4 @@
-"""A *place* is one of the ``--processes`` positions that the parent keeps a process in."""
+"""The seats of ``--processes``. The parent keeps one process in each, and replaces it there."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ MIN_RESTART_INTERVAL = 1.0
 MAX_HEARTBEAT_AGE = 30.0
 
 MAX_CRASHES = 5
-"""A place is unhealthy after this many crashes in a row, each soon after a process's start."""
+"""A seat is unhealthy after this many crashes in a row, each soon after a process's start."""
 
 CRASHING = f"A worker process has crashed {MAX_CRASHES} times in a row. See the log for the cause."
 
 
 @dataclass
-class Place:
+class ProcessSeat:
     """One of the ``--processes`` positions. If it is empty, a process starts at ``start_at``.
 
     ``crashes`` counts early crashes in a row. ``overlaps`` means that this is the only position,
@@ -62,7 +62,7 @@ class Place:
             refresh(f"{heartbeat_file}.{self.number}" if self.number else heartbeat_file)
 
     def problem(self, heartbeat_file: str | None) -> str:
-        """Return why this place is unhealthy, which stops the heartbeat file, or else ""."""
+        """Return why this seat is unhealthy, which stops the heartbeat file, or else ""."""
         if self.is_young:
             return CRASHING if self.crashes >= MAX_CRASHES else ""
         with contextlib.suppress(FileNotFoundError):  # It is still starting.

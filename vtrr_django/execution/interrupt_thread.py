@@ -6,8 +6,8 @@ from typing import Final
 
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.hooks import WorkerHooks
+from vtrr_django.execution.interrupt_call import Wakeups
 from vtrr_django.execution.interruptions import Interruption
-from vtrr_django.execution.wakeups import Wakeups
 
 RECHECK_SECONDS: Final = 0.01
 """How often to check whether an exception still has to be delivered."""

@@ -10,7 +10,7 @@ from vtrr_django.steps.records import Saved
 from vtrr_django.steps.scopes import Scope
 
 
-class Keeper:
+class StepHooks:
     """The hooks that save and interrupt a job. Outside a worker, these defaults do neither.
 
     ``refusal`` is the error that fails this run, even if the job has caught it.

@@ -1,4 +1,4 @@
-"""Poll the queues that no job thread can be spared for."""
+"""Poll queues while every job thread is busy, or while their store is down."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.poll_state import PollState
 
 
-class Lookout(BackgroundThread):
+class BusyPoller(BackgroundThread):
     """Polls one store's queues without leasing, in a worker that has several queues.
 
     It does so for two reasons. While every slot is busy, a resumable job needs to know whether to
@@ -21,7 +21,7 @@ class Lookout(BackgroundThread):
 
     def __init__(self, trackers: Sequence[LeaseTracker], fetcher: Fetcher) -> None:
         first = trackers[0]
-        super().__init__(f"vtrr-lookout-{first.name}", first.hooks, first.worker_id)
+        super().__init__(f"vtrr-busy-poller-{first.name}", first.hooks, first.worker_id)
         self._fetcher = fetcher
         self._stores = {
             queue: slices.store
