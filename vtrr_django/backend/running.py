@@ -14,7 +14,7 @@ from vtrr_django.backend import results
 from vtrr_django.backend.backend import FairBackend
 from vtrr_django.backend.compat import framework_of
 from vtrr_django.backend.metadata import load_task
-from vtrr_django.backend.task import call_signature, own_limits, run_options, with_lock
+from vtrr_django.backend.task import call_signature, own_limits, run_options, task_options
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.payloads.payload import check_result
 from vtrr_django.domain.settings.retry import RetryPolicy
@@ -22,7 +22,7 @@ from vtrr_django.execution import context as execution
 from vtrr_django.execution.error_text import shortened
 from vtrr_django.execution.leases import Lease
 from vtrr_django.tasks.options import TaskOptions
-from vtrr_django.tasks.task import Owner, Runnable, reject_awaitable, synchronous
+from vtrr_django.tasks.task import BaseTask, Owner, reject_awaitable, synchronous
 
 _OPTIONS = TaskOptions(store_result=True)
 
@@ -33,7 +33,7 @@ def sender_of(task: Any) -> type:
     return type(backends[task.backend]) if task.backend in backends else FairBackend
 
 
-class TaskRun(Runnable):
+class TaskRun(BaseTask):
     """One attempt of a Django task. Creating it imports the task."""
 
     def __init__(self, queue: Owner, job: LeasedJob) -> None:
@@ -44,10 +44,10 @@ class TaskRun(Runnable):
             task = load_task(job.queue, job, metadata, alias)
         except SuspiciousOperation as error:
             task, self._refusal = None, error
-        super().__init__(queue, job.task_name, with_lock(_OPTIONS, task))
+        options = task_options(_OPTIONS, task, atomic=metadata.get("atomic", False))
+        super().__init__(queue, job.task_name, options)
         if self.has_lock:
             self.call_signature = call_signature(task)
-        self.atomic = metadata.get("atomic", False)
         self._own = run_options(task)
         if limits := own_limits(task):
             self.time_limit, self.soft_time_limit = limits

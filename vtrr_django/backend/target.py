@@ -11,7 +11,7 @@ from typing import Any
 
 from vtrr_django.backend.metadata import dump_metadata
 from vtrr_django.backend.results import new_result, project_time
-from vtrr_django.backend.task import NO_OPTIONS, Options, call_signature, own_limits, with_lock
+from vtrr_django.backend.task import NO_OPTIONS, Options, call_signature, own_limits, task_options
 from vtrr_django.conf import get_config
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payloads.payload import add_metadata
@@ -19,16 +19,17 @@ from vtrr_django.enqueuing.targets import Target
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.tasks.job_options import Trait, options_without
 from vtrr_django.tasks.parameters import Parameters
-from vtrr_django.tasks.task import Owner, Runnable
+from vtrr_django.tasks.task import BaseTask, Owner
 
 _ITEM_KEYS = ("partition_key", *options_without(Trait.LOCK))
 _NAMES = [field.name for field in fields(Options) if field.name in _ITEM_KEYS]
 
 
-class _Description(Runnable):
+class _Description(BaseTask):
     def __init__(self, queue: Owner, task: Any) -> None:
-        super().__init__(queue, task.module_path, with_lock(NO_OPTIONS, task))
-        self._task, self.atomic = task, getattr(task, "atomic", False)
+        options = task_options(NO_OPTIONS, task, atomic=getattr(task, "atomic", False))
+        super().__init__(queue, task.module_path, options)
+        self._task = task
 
     @cached_property
     def call_signature(self) -> Signature:  # type: ignore[override]

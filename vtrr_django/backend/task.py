@@ -78,11 +78,11 @@ def run_options(task: Any) -> dict[str, Any]:
     return {name: value for name in names if (value := getattr(task, name)) is not None}
 
 
-def with_lock(options: TaskOptions, task: Any) -> TaskOptions:
-    """Return ``options`` with a task's lock. Another backend's fields are ignored."""
+def task_options(options: TaskOptions, task: Any, *, atomic: bool = False) -> TaskOptions:
+    """Return ``options`` with ``atomic`` and a task's lock. Another backend's lock is ignored."""
     names = LOCK_OPTIONS if isinstance(task, FairMixin) else ()
     own = {name: value for name in names if (value := getattr(task, name)) is not None}
-    return replace(options, **own) if own else options
+    return replace(options, **own, atomic=bool(atomic)) if own or atomic else options
 
 
 def own_limits(task: Any) -> tuple[float | None, float | None] | None:
@@ -105,7 +105,7 @@ class FairMixin(Options):
                 checked = TaskOptions(**own)
                 for name in own:
                     object.__setattr__(self, name, getattr(checked, name))
-            if template := with_lock(NO_OPTIONS, self).lock:
+            if template := task_options(NO_OPTIONS, self).lock:
                 check_template(template, call_signature(self))
             if self.unique_on is not None:
                 names = check_unique_on(self.unique_on, "unique_on", call_signature(self))

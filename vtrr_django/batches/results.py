@@ -88,6 +88,6 @@ def _result(
         is_old = True  # HISTORY_TTL also deletes the results that a batch keeps.
     if is_old and not (job.has_result and keeps(queue.config.result_ttl)):
         task = queue.resolve(job.task_name)
-        values["result_expired"] = job.has_result or task is None or task.store_result
+        values["result_expired"] = job.has_result or task is None or task.options.store_result
         values["result_json"] = None
     return BatchResult(**values)

@@ -15,7 +15,7 @@ from vtrr_django.conf import get_settings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.tasks.options import TaskOptions
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 
 SHORT_LEASE = 5.0
 """Below this many seconds, a brief pause of a process or store can let a lease expire."""
@@ -81,15 +81,15 @@ def check_time_limits() -> Iterator[CheckMessage]:
                 )
 
 
-def _tasks(name: str) -> list[Runnable]:
+def _tasks(name: str) -> list[BaseTask]:
     queue = get_queue(name)
     tasks = list(queue.runnables.values())
     if get_settings().django_tasks and not tasks and not queue.holds_for:
-        tasks.append(Runnable(queue, "@task", TaskOptions()))  # These have the queue's limits.
+        tasks.append(BaseTask(queue, "@task", TaskOptions()))  # These have the queue's limits.
     return tasks
 
 
-def _limits(config: QueueConfig, task: Runnable) -> tuple[float | None, float | None]:
+def _limits(config: QueueConfig, task: BaseTask) -> tuple[float | None, float | None]:
     """Return a task's hard and soft time limits, including Celery's defaults."""
     if config.celery_queue is None or find_spec("celery") is None:
         return task.time_limit, task.soft_time_limit

@@ -32,7 +32,7 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.tasks.finish import AsyncFinishMixin, FinishMixin, Leased, renewal
 from vtrr_django.tasks.registry import TaskRegistry
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 
 MIN_POLL_INTERVAL = 1.0
 MIN_RATE_PAUSE = 0.005
@@ -160,11 +160,11 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
             message = "The server did not record the shutdown. It may need an upgrade. Error: %s"
             logger.warning(message, error, extra={"queue": self.name})
 
-    def resolve_job(self, job: LeasedJob) -> Runnable | None:
+    def resolve_job(self, job: LeasedJob) -> BaseTask | None:
         return self.resolve(job.task_name)
 
-    def _register(self, runnable: Runnable) -> None:
-        if runnable.atomic:
+    def _register(self, runnable: BaseTask) -> None:
+        if runnable.options.atomic:
             raise ValidationError("atomic", "A remote queue cannot run atomic tasks.")
         super()._register(runnable)
 

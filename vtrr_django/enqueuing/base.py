@@ -27,7 +27,7 @@ from vtrr_django.limits.controls import QueueLimits
 from vtrr_django.limits.plans import look_up_plans
 from vtrr_django.stats.recorder import Recorder
 from vtrr_django.tasks.registry import TaskRegistry
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 from vtrr_django.unique.merging import settle_requeued
 
 if TYPE_CHECKING:
@@ -194,7 +194,7 @@ class BaseQueue(TaskRegistry):
         if self.declared_config.celery_queue is not None and self._runnables:
             self._get_dispatcher().attach()
 
-    def _register(self, runnable: Runnable) -> None:
+    def _register(self, runnable: BaseTask) -> None:
         super()._register(runnable)
         if apps.ready:
             self.attach()

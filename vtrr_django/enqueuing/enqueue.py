@@ -47,7 +47,7 @@ def enqueue(
     ``options`` go to ``queue.build()``, and ``adjust`` can change each built job. ``on_commit``
     overrides ``ENQUEUE_ON_COMMIT``. ``exempt`` turns off parts such as the backlog limit.
     """
-    if (runnable := options.get("task") or options.get("runnable")) and runnable.atomic:
+    if (runnable := options.get("task") or options.get("runnable")) and runnable.options.atomic:
         require_database(queue)
     try:
         with queue.build(items, context=Exempt.CONTEXT not in exempt, **options) as built:

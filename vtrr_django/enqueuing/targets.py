@@ -13,7 +13,7 @@ from vtrr_django.domain.values import describe, describe_kind
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.message_types import decode, encode, message_name, refuse_unknown
-from vtrr_django.tasks.task import Handler, Runnable, Task
+from vtrr_django.tasks.task import BaseTask, Handler, Task
 from vtrr_django.tasks.using import TaskWithOptions
 
 
@@ -23,7 +23,7 @@ class Target:
 
     queue: str
     item: dict[str, Any]
-    runnable: Runnable | None = None
+    runnable: BaseTask | None = None
 
     def prepare(self, job: NewJob, now: datetime) -> NewJob:
         return job

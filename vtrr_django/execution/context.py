@@ -18,15 +18,22 @@ from vtrr_django.execution.celery_exceptions import catchable
 
 
 class Runnable(Protocol):
-    """A task or a handler. ``TaskOptions`` describes the limits and retry options."""
+    """A task or a handler, as a runner sees it.
+
+    Read an option from ``options``, its ``TaskOptions``. Only the time limits and retry settings
+    are separate, because the queue or Celery can replace them. Under Celery, ``has_own_limits``
+    lets a Django task keep its time limits.
+    """
 
     name: str
+    options: Any
+    function: Any
+    has_lock: bool
+    has_own_limits: bool
     time_limit: float | None
     soft_time_limit: float | None
     max_retries: int | None
     default_retry_delay: float
-    store_result: bool
-    atomic: bool
 
     def started(self, lease: Any, context: TaskContext) -> None:
         """Prepare an attempt. An exception here is treated as if the job had raised it."""
@@ -39,6 +46,16 @@ class Runnable(Protocol):
 
     def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
         """Return the number of seconds until the next retry, or None if the job should fail."""
+
+
+class PublishedRunnable:
+    """Adapts a custom source's task, whose options are attributes. Those that it lacks are None."""
+
+    def __init__(self, runnable: object) -> None:
+        self._runnable = runnable
+
+    def __getattr__(self, name: str) -> Any:
+        return self if name == "options" else getattr(self._runnable, name, None)
 
 
 class MaxRetriesExceeded(VTRRError):

@@ -35,7 +35,13 @@ from vtrr_django.exceptions import (
 from vtrr_django.execution import error_text
 from vtrr_django.execution.causes import drop_tracebacks
 from vtrr_django.execution.celery_exceptions import is_celery
-from vtrr_django.execution.context import MaxRetriesExceeded, Runnable, TaskContext, seconds_until
+from vtrr_django.execution.context import (
+    MaxRetriesExceeded,
+    PublishedRunnable,
+    Runnable,
+    TaskContext,
+    seconds_until,
+)
 from vtrr_django.execution.database_wait import may_be_outage
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.job_options import RestoredContext, check_expiry
@@ -99,7 +105,7 @@ class Runner:
         CURRENT_JOB.set(job)
         LISTENERS[job.token] = monitor = tracker.monitor
         RESUMABLE[job.token] = partial(open_steps, lease, runnable)
-        start_recording(getattr(runnable, "function", None))
+        start_recording(runnable.function)
         restored = RestoredContext(lease) if tracker.propagators else None
         lease.thread = threading.get_ident()
         try:
@@ -186,7 +192,7 @@ class Runner:
             if lease.overdue:
                 return None
             job, result = lease.job, None
-            if runnable.store_result:
+            if runnable.options.store_result:
                 result = dump_result(value, max_bytes=lease.tracker.config.max_result_bytes)
             lease.runtime = runtime = time.monotonic() - (lease.started_at or 0.0)
             return Outcome(
@@ -200,7 +206,9 @@ class Runner:
 
         outcome = None
         try:
-            outcome = lease.tracker.source.call_in_scope(lease, complete, atomic=runnable.atomic)
+            outcome = lease.tracker.source.call_in_scope(
+                lease, complete, atomic=runnable.options.atomic
+            )
         finally:
             if lease.steps is not None:
                 has_failed = outcome is None and not _is_interruption(sys.exception())
@@ -215,7 +223,7 @@ class Runner:
         try:
             return self.call_with_limits(lease, runnable, context)
         except Exception as exc:
-            if not (runnable.atomic and is_celery(exc, "Ignore")):
+            if not (runnable.options.atomic and is_celery(exc, "Ignore")):
                 raise
             return None  # Ignore completes the job, so its writes must be committed.
         finally:
@@ -286,9 +294,11 @@ class Runner:
                     extra=lease.log_extra,
                 )
             return None
-        if runnable is None and self._should_log(queue, task_name):
+        if runnable is not None:
+            return runnable if hasattr(runnable, "has_own_limits") else PublishedRunnable(runnable)
+        if self._should_log(queue, task_name):
             _log_unknown_task(lease)
-        return runnable
+        return None
 
     def _should_log(self, queue: str, task_name: str) -> bool:
         with self._lock:
@@ -339,7 +349,7 @@ def _decode_arguments(lease: Lease) -> bool:
 
 def _may_start(lease: Lease, runnable: Runnable) -> bool:
     """Return False if a job must wait for its lock, or for an identical unique job."""
-    job, has_lock = lease.job, getattr(runnable, "has_lock", False)
+    job, has_lock = lease.job, bool(runnable.has_lock)
     if (job.msg_id and is_unique(job.msg_id)) or has_lock or lock_of(job.options):
         try:
             with lease.tracker.store_connections():
@@ -375,7 +385,7 @@ def _ended(lease: Lease, runnable: Runnable, outcome: Outcome | None) -> Outcome
         runnable.ended(lease, outcome)
     except BaseException:  # noqa: BLE001 - a receiver may raise anything, even SystemExit
         logger.exception("A task_finished receiver raised an exception.", extra=lease.log_extra)
-    if outcome.kind is OutcomeKind.RETRY and runnable.store_result:
+    if outcome.kind is OutcomeKind.RETRY and runnable.options.store_result:
         return replace(outcome, log_attempt=True)
     return outcome
 

@@ -42,7 +42,7 @@ def open_steps(lease: Lease, runnable: Runnable) -> Steps:
             raise ValidationError(
                 "step", "A remote worker or this queue's ENGINE cannot save a job's steps."
             )
-        if runnable.atomic or lease.in_transaction:
+        if runnable.options.atomic or lease.in_transaction:
             raise ValidationError(
                 "step",
                 "The whole job runs in one transaction, because of atomic=True or TENANT_SCOPE, so "

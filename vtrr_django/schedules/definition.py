@@ -19,7 +19,7 @@ from vtrr_django.schedules.skipping import skip_unfinished
 from vtrr_django.schedules.tenants import ScheduleTenant, tenants_function
 from vtrr_django.schedules.timetable import Timetable, check_zone
 from vtrr_django.tasks.job_options import Trait, options_without
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 from vtrr_django.tasks.validation import new_jobs
 
 OPTIONS: Final = ("partition_key", *options_without(Trait.ONE_JOB | Trait.DELAY))
@@ -81,7 +81,7 @@ class Definition:
             if self.spread > self.timetable.every.total_seconds():
                 raise ValidationError("spread", "Must not be longer than every.")
 
-    def _resolve(self, name: str) -> Runnable | None:
+    def _resolve(self, name: str) -> BaseTask | None:
         return self.target.runnable or self.queue.resolve(name)
 
     def _unique(self, item: Mapping[str, Any]) -> object:
@@ -114,7 +114,7 @@ class Definition:
 
         ``elapsed`` is how many seconds of the spread have passed. None means no spread.
         """
-        if (runnable := self._resolve(self.task_name)) is not None and runnable.atomic:
+        if (runnable := self._resolve(self.task_name)) is not None and runnable.options.atomic:
             require_database(self.queue)
         # With other arguments, an old id would raise DuplicateJobError.
         text = f"{self.queue.name}\0{self.task_name}\0{self._payload}"

@@ -8,13 +8,13 @@ from typing import Any
 from vtrr_django.domain.job.locks import Lock
 from vtrr_django.tasks.lock_options import check_combination, fill_template
 from vtrr_django.tasks.options import TaskOptions
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 
 _NO_OPTIONS = TaskOptions()
 
 
 def lock_options(
-    runnable: Runnable | None,
+    runnable: BaseTask | None,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
     options: Mapping[str, Any],

@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 from typing import Any
 
-from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import (
     MAX_INT32,
@@ -31,11 +30,6 @@ from vtrr_django.tasks.unique_options import check_unique, check_unique_on
 
 DEFAULT_MAX_RETRIES = 3
 DEFAULT_RETRY_DELAY = 180.0
-OWN_OPTIONS = (
-    *("store_result", "atomic", "bind", "name", "aliases", "unique", "unique_on"),
-    *LOCK_OPTIONS,
-)
-"""The options that are not passed on to Celery."""
 
 _RETRY_KWARGS = ("max_retries", "countdown")
 _FLAGS = ("retry_jitter", "acks_late", "reject_on_worker_lost", "store_result", "atomic", "bind")

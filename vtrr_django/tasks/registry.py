@@ -21,7 +21,7 @@ from vtrr_django.tasks.job_options import JobOptions
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.parameters import warn_unless_self
-from vtrr_django.tasks.task import Handler, Runnable, Task, same_function
+from vtrr_django.tasks.task import BaseTask, Handler, Task, same_function
 from vtrr_django.tasks.using import P, R
 from vtrr_django.tasks.validation import new_jobs
 
@@ -40,8 +40,8 @@ class TaskRegistry(ABC):
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self._runnables: dict[str, Runnable] = {}
-        self._aliases: dict[str, Runnable] = {}
+        self._runnables: dict[str, BaseTask] = {}
+        self._aliases: dict[str, BaseTask] = {}
 
     @property
     @abstractmethod
@@ -65,7 +65,7 @@ class TaskRegistry(ABC):
         path: str = "",
         task: Task | None = None,
         partition_key: Key = "",
-        runnable: Runnable | None = None,
+        runnable: BaseTask | None = None,
         context: bool = True,
     ) -> AbstractContextManager[list[NewJob]]:
         """Return a block with these items' validated jobs. Store them in it, as it may be traced.
@@ -165,11 +165,11 @@ class TaskRegistry(ABC):
         return await sync_to_async(self.publish_many)(messages, **options)
 
     @property
-    def runnables(self) -> Mapping[str, Runnable]:
+    def runnables(self) -> Mapping[str, BaseTask]:
         """The tasks and handlers that are registered in this process, by name, without aliases."""
         return self._runnables
 
-    def resolve(self, task_name: str) -> Runnable | None:
+    def resolve(self, task_name: str) -> BaseTask | None:
         """Return the task or handler with that name or alias, or None."""
         return self._runnables.get(task_name) or self._aliases.get(task_name)
 
@@ -254,7 +254,7 @@ class TaskRegistry(ABC):
 
         return decorate if function is None else decorate(function)
 
-    def _register(self, runnable: Runnable) -> None:
+    def _register(self, runnable: BaseTask) -> None:
         for name in (runnable.name, *runnable.aliases):
             known = self.resolve(name)
             if known is not None and not same_function(known, runnable):

@@ -60,7 +60,7 @@ class _QueueLimit:
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name
 
-    def __get__(self, runnable: Runnable, owner: type) -> Any:
+    def __get__(self, runnable: BaseTask, owner: type) -> Any:
         if runnable is None:
             return self
         try:
@@ -69,14 +69,14 @@ class _QueueLimit:
             return None  # A task can be called directly even if the settings are invalid.
 
 
-class Runnable:
-    """Base class for tasks and handlers."""
+class BaseTask:
+    """The ``Runnable`` that tasks, handlers and Django's tasks extend."""
 
     time_limit: Any = _QueueLimit()
     soft_time_limit: Any = _QueueLimit()
     call_signature: inspect.Signature | None = None
+    function: Any = None
     has_own_limits = False
-    """Whether this is a Django task whose time limits replace those of its Celery task."""
 
     def __init__(self, queue: Owner, name: str, options: TaskOptions) -> None:
         self.owner = queue
@@ -86,11 +86,17 @@ class Runnable:
         if options.time_limit or options.soft_time_limit:
             self.time_limit = options.time_limit
             self.soft_time_limit = options.soft_time_limit
-        self.store_result = options.store_result
-        self.atomic = options.atomic
         self.max_retries = options.max_retries
         self.default_retry_delay = options.default_retry_delay
         self.has_lock = options.lock is not None
+
+    @property
+    def store_result(self) -> bool:
+        return self.options.store_result
+
+    @property
+    def atomic(self) -> bool:
+        return self.options.atomic
 
     @property
     def lock_signature(self) -> inspect.Signature | None:
@@ -145,7 +151,7 @@ def _reports_mistakes(enqueue: _Method) -> _Method:
     return cast("_Method", wrapper)
 
 
-class Task(Runnable, Generic[P, R]):
+class Task(BaseTask, Generic[P, R]):
     """A function that is registered with ``@queue.task``.
 
     Use :meth:`enqueue`, :meth:`queue` or :meth:`using` to run it in the background. Calling the
@@ -324,7 +330,7 @@ class Task(Runnable, Generic[P, R]):
         return await self.owner.aput(self, tasks, key, path="tasks", on_commit=on_commit)
 
 
-class Handler(Runnable):
+class Handler(BaseTask):
     """A function that takes one message, an instance of a dataclass."""
 
     def __init__(
@@ -395,7 +401,7 @@ def reject_awaitable(result: object, name: str) -> object:
     return result
 
 
-def unqueued_job(task: Runnable, args: Sequence[Any], kwargs: Mapping[str, Any]) -> LeasedJob:
+def unqueued_job(task: BaseTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> LeasedJob:
     """Return a placeholder job for a task that is called directly."""
     return placeholder_job(task.owner.name, task.name, args, kwargs)
 
@@ -414,9 +420,9 @@ def message_type_of(function: Callable[..., Any]) -> type:
     return found
 
 
-def same_function(first: Runnable, second: Runnable) -> bool:
+def same_function(first: BaseTask, second: BaseTask) -> bool:
     """Return whether two runnables wrap the same source, as after a module was reloaded."""
-    codes = [getattr(getattr(r, "function", None), "__code__", None) for r in (first, second)]
+    codes = [getattr(task.function, "__code__", None) for task in (first, second)]
     if None in codes:
         return False
     return all(

@@ -11,11 +11,11 @@ from typing import Any
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.unique_keys import PREFIXES, is_unique
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 from vtrr_django.tasks.unique_options import check_unique_on
 
 
-def is_unique_call(item: Mapping[str, Any], runnable: Runnable | None) -> bool:
+def is_unique_call(item: Mapping[str, Any], runnable: BaseTask | None) -> bool:
     """Return whether an item's job will be unique, and therefore cannot have a ``msg_id``."""
     kind = item.get("unique")
     if kind is None and runnable is not None:
@@ -24,7 +24,7 @@ def is_unique_call(item: Mapping[str, Any], runnable: Runnable | None) -> bool:
 
 
 def with_unique_key(
-    job: NewJob, options: Mapping[str, Any], runnable: Runnable | None, prefix: str
+    job: NewJob, options: Mapping[str, Any], runnable: BaseTask | None, prefix: str
 ) -> NewJob:
     """Return the job with its key, if its validated options or its task make it unique."""
     kind, names = (

@@ -19,7 +19,7 @@ from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.job_options import CHECKS, Trait, options_with
 from vtrr_django.tasks.locks import lock_options
-from vtrr_django.tasks.task import Runnable, Task
+from vtrr_django.tasks.task import BaseTask, Task
 from vtrr_django.tasks.unique import with_unique_key
 
 _UNIQUE = frozenset(options_with(Trait.UNIQUE))
@@ -37,7 +37,7 @@ def new_jobs(
     task: Task | None = None,
     partition_key: Key = "",
     context: Mapping[str, Any] | None = None,
-    resolve: Callable[[str], Runnable | None] = lambda name: None,
+    resolve: Callable[[str], BaseTask | None] = lambda name: None,
 ) -> list[NewJob]:
     """Validate items and build their jobs. See :meth:`TaskRegistry.build` for the arguments.
 

@@ -20,7 +20,7 @@ from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.schedules.tenants import tenants_function
 from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.tasks.job_options import Trait, options_without
-from vtrr_django.tasks.task import Handler, Runnable
+from vtrr_django.tasks.task import BaseTask, Handler
 from vtrr_django.tasks.unique import is_unique_call
 
 _OPTIONS: Final = options_without(Trait.ONE_JOB)
@@ -69,7 +69,7 @@ def _required_string(options: Mapping[str, Any], key: str) -> str:
     return value
 
 
-def _find_task(queue: Queue, name: str) -> Runnable:
+def _find_task(queue: Queue, name: str) -> BaseTask:
     found = queue.resolve(name)
     if found is None:
         load_tasks()
@@ -85,7 +85,7 @@ def _find_task(queue: Queue, name: str) -> Runnable:
     return found
 
 
-def _partition_keys(options: Mapping[str, Any], runnable: Runnable) -> _Tenants:
+def _partition_keys(options: Mapping[str, Any], runnable: BaseTask) -> _Tenants:
     if "partitions" in options:
         if "partition_key" in options:
             raise ValidationError(

@@ -7,7 +7,7 @@ from typing import Final
 
 from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 
 _TIMEOUT_OPTIONS: Final = {
     "redis": ("socket_timeout", "socket_connect_timeout"),
@@ -61,7 +61,7 @@ def redis_broker() -> tuple[str, int | None] | None:
         return host, int(connection.port or 6379) if is_direct and "/" not in host else None
 
 
-def limits(task: Runnable) -> tuple[float | None, float | None]:
+def limits(task: BaseTask) -> tuple[float | None, float | None]:
     """Return a task's hard and soft time limits, ignoring the worker's command line."""
     app = current_app()
     base = task.options.base or app.Task

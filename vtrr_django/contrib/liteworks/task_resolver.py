@@ -14,14 +14,14 @@ from vtrr_django.domain.values import check_task_name, describe
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.message_types import decode
-from vtrr_django.tasks.task import Handler, Runnable, Task
+from vtrr_django.tasks.task import BaseTask, Handler, Task
 
 
 class ResolvedTask(NamedTuple):
     """A task name, and its task or handler if it is registered in this process."""
 
     name: str
-    runnable: Runnable | None = None
+    runnable: BaseTask | None = None
 
     @property
     def fields(self) -> frozenset[str]:
@@ -131,7 +131,7 @@ class TaskResolver:
         return None
 
 
-def _aliases(name: str, runnable: Runnable | None) -> Iterable[str]:
+def _aliases(name: str, runnable: BaseTask | None) -> Iterable[str]:
     yield from (name, _short_name(name))
     if isinstance(runnable, Handler):
         message_type = runnable.message_type

@@ -48,7 +48,7 @@ from vtrr_django.queues.leasing import lost_replies, scope
 from vtrr_django.queues.leasing.atomic import Call
 from vtrr_django.queues.leasing.starting import start
 from vtrr_django.stats.recorder import EndedLeases
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 from vtrr_django.unique.merging import set_options
 from vtrr_django.unique.starting import settle_postponed
 
@@ -85,7 +85,7 @@ class LocalSource(JobSource):
         return self.queue.propagators
 
     @property
-    def runnables(self) -> Mapping[str, Runnable]:
+    def runnables(self) -> Mapping[str, BaseTask]:
         return self.queue.runnables
 
     @property
@@ -315,11 +315,11 @@ class LocalSource(JobSource):
         if leases := self.queue.engine.leases_with_prefix(prefix):
             self.finish([release(job_id=job_id, token=token) for token, job_id in leases.items()])
 
-    def resolve_job(self, job: LeasedJob) -> Runnable | None:
+    def resolve_job(self, job: LeasedJob) -> BaseTask | None:
         """Return what runs a job, or None. Django's tasks are imported instead of registered."""
         if job.metadata is None:
             return self.queue.resolve(job.task_name)
-        return cast("Runnable", integrations.django_tasks().TaskRun(self.queue, job))
+        return cast("BaseTask", integrations.django_tasks().TaskRun(self.queue, job))
 
     def other_queue_with(self, task_name: str) -> str | None:
         return self.queue.other_queue_with(task_name)

@@ -13,12 +13,12 @@ from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import describe_exception, reason
 from vtrr_django.execution.run import UNKNOWN_TASK_DELAY
 from vtrr_django.tasks.locks import lock_options
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 from vtrr_django.unique.merging import set_options
 from vtrr_django.unique.starting import start_unique
 
 
-def start(queue: BaseQueue, job: LeasedJob, runnable: Runnable | None) -> LeasedJob | Outcome:
+def start(queue: BaseQueue, job: LeasedJob, runnable: BaseTask | None) -> LeasedJob | Outcome:
     """Return the job with its current options, or the outcome that keeps it from starting."""
     if lock_of(job.options) is None and not (runnable and runnable.has_lock):
         return start_unique(queue.engine, job)
@@ -34,7 +34,7 @@ def start(queue: BaseQueue, job: LeasedJob, runnable: Runnable | None) -> Leased
     return started or end(kind=OutcomeKind.SNOOZE, delay=HOLD_SECONDS, reason=HELD_REASON)
 
 
-def _with_declared_lock(queue: BaseQueue, job: LeasedJob, runnable: Runnable | None) -> LeasedJob:
+def _with_declared_lock(queue: BaseQueue, job: LeasedJob, runnable: BaseTask | None) -> LeasedJob:
     """Add the task's lock to a job from a process that didn't know it, such as an older release."""
     if lock_of(job.options) is not None:
         return job

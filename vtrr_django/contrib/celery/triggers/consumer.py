@@ -225,7 +225,7 @@ def _on_worker_init(sender: Any, **kwargs: object) -> None:
     """
     for queue in _consumed(sender.app) if apps.ready else ():
         for runnable in list(queue.runnables.values()):
-            may_loop(getattr(runnable, "function", None))
+            may_loop(runnable.function)
 
 
 def _on_process_init(**kwargs: object) -> None:

@@ -34,11 +34,15 @@ from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, known_queues
 from vtrr_django.schedules.beat_tasks import django_tasks_trigger, shared_trigger
 from vtrr_django.tasks.discovery import load_tasks
-from vtrr_django.tasks.options import OWN_OPTIONS, TaskOptions
-from vtrr_django.tasks.task import Runnable, Task
+from vtrr_django.tasks.options import TaskOptions
+from vtrr_django.tasks.task import BaseTask, Task
 
 _NEVER_AUTORETRIED = (Snooze, Discard, Retry, Reject, ValidationError, *FATAL_EXCEPTIONS)
 _LIMITS = ("time_limit", "soft_time_limit")
+_CELERY_OPTIONS = (
+    *("max_retries", "default_retry_delay", "autoretry_for", "retry_kwargs"),
+    *("retry_backoff", "retry_backoff_max", "retry_jitter", *_LIMITS),
+)
 
 
 class CeleryDispatcher(TriggerSender):
@@ -147,7 +151,7 @@ def register_shared_trigger(app: Any, queue: Queue) -> None:
     """Register the trigger for several tasks. Other processes may have more tasks than this one."""
     name = shared_trigger(queue.name)
     if name not in app.tasks:
-        run = make_run_method(queue, Runnable(queue, name, TaskOptions()))
+        run = make_run_method(queue, BaseTask(queue, name, TaskOptions()))
         app.task(run, name=name, base=SharedTrigger, bind=True, shared=False, vtrr_queue=queue)
 
 
@@ -155,13 +159,13 @@ def register_django_tasks(app: Any, queue: Queue) -> Any:
     """Register and return the one Celery task that runs all of a queue's Django tasks."""
     name = django_tasks_trigger(queue.name)
     if name not in app.tasks:
-        register(app, queue, Runnable(queue, name, TaskOptions()))
+        register(app, queue, BaseTask(queue, name, TaskOptions()))
         register_shared_trigger(app, queue)
         reclaim.register(app, queue, periodic=not apps.is_installed("django_celery_beat"))
     return app.tasks[name]
 
 
-def register(app: Any, queue: Queue, runnable: Runnable) -> None:
+def register(app: Any, queue: Queue, runnable: BaseTask) -> None:
     """Register a queue's task on an app, unless it is already registered."""
     registered = app.tasks.get(runnable.name) if app.finalized else None
     if registered is not None:
@@ -173,7 +177,7 @@ def register(app: Any, queue: Queue, runnable: Runnable) -> None:
         return
 
     # Options that were not specified come from the base class, except these two.
-    names = runnable.options.given - {"base", *OWN_OPTIONS} | {"acks_late", "reject_on_worker_lost"}
+    names = runnable.options.given & {*_CELERY_OPTIONS} | {"acks_late", "reject_on_worker_lost"}
     options = {name: getattr(runnable.options, name) for name in names}
     for name in _LIMITS:
         if limit := getattr(runnable, name):  # It may come from the queue's settings.
@@ -199,7 +203,7 @@ def register(app: Any, queue: Queue, runnable: Runnable) -> None:
     )
 
 
-def register_aliases(app: Any, runnable: Runnable) -> None:
+def register_aliases(app: Any, runnable: BaseTask) -> None:
     """Let a registered task receive the messages that name its aliases."""
     task = app.tasks[runnable.name]
     for alias in runnable.aliases:
@@ -215,7 +219,7 @@ def register_aliases(app: Any, runnable: Runnable) -> None:
             )
 
 
-def restore_limits(task: Any, runnable: Runnable) -> None:
+def restore_limits(task: Any, runnable: BaseTask) -> None:
     """Prefer a task's own time limits to those in ``task_annotations["*"]``."""
     annotated = firstmethod("annotate")(task.app.annotations, task) or {}
     for name in _LIMITS:

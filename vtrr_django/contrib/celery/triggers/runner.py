@@ -82,33 +82,23 @@ class CeleryAttempt(TaskContext):
 
 
 class CeleryRunnable:
-    """A task that is called through its Celery task, with that task's limits."""
+    """A task that is called through its Celery task, with that task's limits and retry settings."""
 
     def __init__(self, runnable: Runnable, task: Any) -> None:
         self.runnable = runnable
         self.task = task
-        self.name = runnable.name
-        own = runnable if getattr(runnable, "has_own_limits", False) else None
+        own = runnable if runnable.has_own_limits else None
         self.time_limit, self.soft_time_limit = get_time_limits(task, own)
         self.max_retries: int | None = task.max_retries
         self.default_retry_delay: float = task.default_retry_delay
-        self.store_result, self.atomic = runnable.store_result, runnable.atomic
-        self.has_lock = getattr(runnable, "has_lock", False)
-        self.function = getattr(runnable, "function", None)
 
-    def started(self, lease: Lease, context: TaskContext) -> None:
-        self.runnable.started(lease, context)
-
-    def ended(self, lease: Lease, outcome: Outcome) -> None:
-        self.runnable.ended(lease, outcome)
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.runnable, name)
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         if job.metadata is not None:  # Django's tasks have no Celery task of their own.
             return self.runnable.run(context, job)
         return self.task.call_function(job)
-
-    def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
-        return self.runnable.retry_delay(exc, job)
 
 
 class _SignalledRunnable(CeleryRunnable):

@@ -20,7 +20,7 @@ from vtrr_django.domain.job import LeasedJob
 from vtrr_django.domain.job.steps import StepMethods
 from vtrr_django.execution.context import report_state
 from vtrr_django.queues.queue import Queue
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 
 
 def _running_job(task: object) -> LeasedJob | None:
@@ -160,7 +160,7 @@ def _custom_call(kind: type) -> Any:
     return None
 
 
-def make_run_method(queue: Queue, runnable: Runnable) -> Callable[..., object]:
+def make_run_method(queue: Queue, runnable: BaseTask) -> Callable[..., object]:
     """Return the Celery task's ``run()``, which calls the project's function."""
 
     def run(self: Any, *args: Any, **kwargs: Any) -> object:
@@ -175,7 +175,7 @@ def make_run_method(queue: Queue, runnable: Runnable) -> Callable[..., object]:
         registered = queue.resolve(runnable.name) or runnable  # The module may have been reloaded.
         return registered.run(self, job)
 
-    function = getattr(runnable, "function", None)
+    function = runnable.function
     name = getattr(function, "__name__", "")
     run.__name__ = name if name.isidentifier() else "handler"  # Celery compiles a def with it.
     run.__qualname__ = getattr(function, "__qualname__", run.__name__)

@@ -15,7 +15,7 @@ from vtrr_django.domain.values import check_queue_name, type_name
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.queues.declared import DECLARATIONS
 from vtrr_django.queues.queue import Queue
-from vtrr_django.tasks.task import Runnable
+from vtrr_django.tasks.task import BaseTask
 
 DEFAULT_LEASE_SECONDS = 60.0
 
@@ -30,7 +30,7 @@ class _ConfiguredQueue(Queue):
         self._declaration = declaration  # A module may keep only the task.
         self._dispatcher = CeleryDispatcher(self, app, periodic=periodic)
 
-    def _register(self, runnable: Runnable) -> None:
+    def _register(self, runnable: BaseTask) -> None:
         first = next(iter(self.runnables), runnable.name)
         if first != runnable.name:
             raise ValueError(
