@@ -21,6 +21,9 @@ from vtrr_django.domain.payloads.typed_values import unpack
 
 Status = Literal["waiting", "running", "completed", "failed"]
 
+STORED_FIELDS = "task_name payload partition_key weight delivery_count timeouts msg_id"
+"""The fields of ``JobStatus`` that every table and every value for a job has under these names."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class JobStatus:
@@ -123,40 +126,25 @@ class StatusPage:
     next: str | None = None
 
 
+def status_of(job: Any, queue: str, status: Status, **others: Any) -> JobStatus:
+    """Build a status from a job's id and ``STORED_FIELDS``, and the ``others`` that it lacks."""
+    stored = {name: getattr(job, name) for name in STORED_FIELDS.split() if name not in others}
+    return JobStatus(id=job.id, queue=queue, status=status, **stored, **others)
+
+
 def unsent_status(queue: str, job: NewJob, enqueued_at: datetime) -> JobStatus:
     """Return the status of a job that has not reached its queue's store yet."""
-    return JobStatus(
-        id=job.id,
-        queue=queue,
-        status="waiting",
-        task_name=job.task_name,
-        payload=job.payload,
-        partition_key=job.partition_key,
-        weight=job.weight,
-        priority=job.priority,
-        delivery_count=job.delivery_count,
-        timeouts=0,
-        msg_id=job.msg_id,
-        enqueued_at=enqueued_at,
-        worker_id=None,
-        started_at=None,
-    )
+    others = {"priority": job.priority, "timeouts": 0, "worker_id": None, "started_at": None}
+    return status_of(job, queue, "waiting", enqueued_at=enqueued_at, **others)
 
 
 def unfinished_status(job: JobInfo, earlier_attempts: tuple[Attempt, ...] = ()) -> JobStatus:
     """Return the status of a ready, scheduled or leased job."""
-    return JobStatus(
-        id=job.id,
-        queue=job.queue,
-        status="running" if job.state is State.LEASED else "waiting",
-        task_name=job.task_name,
-        payload=job.payload,
-        partition_key=job.partition_key,
-        weight=job.weight,
+    return status_of(
+        job,
+        job.queue,
+        "running" if job.state is State.LEASED else "waiting",
         priority=job.priority,
-        delivery_count=job.delivery_count,
-        timeouts=job.timeouts,
-        msg_id=job.msg_id,
         enqueued_at=job.enqueued_at,
         worker_id=job.worker_id,
         started_at=job.leased_at,

@@ -9,7 +9,7 @@ from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.job.status import JobStatus, unfinished_status
+from vtrr_django.domain.job.status import JobStatus, status_of, unfinished_status
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.job_info import JobRef, decode_job
@@ -51,18 +51,11 @@ class Finder:
         job = max(runs, key=lambda run: run.ended_at)
         finished_at = from_microseconds(job.ended_at)
         expired = is_expired(finished_at, datetime.now(UTC), self.result_ttl)
-        return JobStatus(
-            id=job.id,
-            queue=self.commands.queue,
-            status="failed" if job.failure else "completed",
-            task_name=job.task_name,
-            payload=job.payload,
-            partition_key=job.partition_key,
-            weight=job.weight,
+        return status_of(
+            job,
+            self.commands.queue,
+            "failed" if job.failure else "completed",
             priority=-job.precedence,
-            delivery_count=job.delivery_count,
-            timeouts=job.timeouts,
-            msg_id=job.msg_id,
             enqueued_at=from_microseconds(job.created_at),
             worker_id=job.claimed_by,
             started_at=from_microseconds(job.claimed_at),

@@ -13,14 +13,13 @@ from django.utils import timezone
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import read_attempts
-from vtrr_django.domain.job.status import JobStatus
+from vtrr_django.domain.job.status import STORED_FIELDS, JobStatus
 from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.models.tables import COMPLETED, FAILED, JOB, LEASED, QUEUE, RESULT
 
-_COMMON = "task_name payload partition_key weight delivery_count timeouts msg_id"
-_ENDED = f"{_COMMON} priority worker_id created_at claimed_at"
+_ENDED = f"{STORED_FIELDS} priority worker_id created_at claimed_at"
 COLUMNS = {
-    JOB: f"{_COMMON} precedence claimed_by created_at claimed_at state attempts".split(),
+    JOB: f"{STORED_FIELDS} precedence claimed_by created_at claimed_at state attempts".split(),
     RESULT: f"{_ENDED} completed_at result attempts".split(),
     COMPLETED: f"{_ENDED} completed_at".split(),
     FAILED: f"{_ENDED} failed_at reason error_class traceback attempts".split(),
