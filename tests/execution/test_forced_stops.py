@@ -12,7 +12,7 @@ from tests.contract.jobs import put
 from vtrr_django import StoreUnavailable
 from vtrr_django.execution.forced_stops import ForcedStops
 from vtrr_django.execution.hooks import NoHooks
-from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.execution.leases import LeaseTracker, RunnerSetup
 
 pytestmark = pytest.mark.stores("sqlite", "redis", "postgres", "mariadb")
 
@@ -22,8 +22,8 @@ class Process:
 
     def __init__(self, queue):
         self.queue, self.ended = queue, []
-        self.tracker = LeaseTracker(queue.source, "worker-7", NoHooks())
-        self.tracker.end_process = self.ended.append
+        setup = RunnerSetup(end_process=self.ended.append)
+        self.tracker = LeaseTracker(queue.source, "worker-7", NoHooks(), setup)
         self.stops = ForcedStops(self.tracker)
         [self.lease] = self.tracker.finish_and_lease([], 1)
         self.id, self.lease.started_at = self.lease.job.id, time.monotonic()

@@ -7,7 +7,7 @@ from functools import partial
 
 from tests.clock import Clock
 from tests.worker.fakes import tune
-from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.execution.leases import LeaseTracker, RunnerSetup
 from vtrr_django.worker import NoHooks, Worker
 from vtrr_django.worker.fetcher import ExecutorState, Fetcher
 
@@ -28,13 +28,15 @@ class SimulatedWorker:
         tune(monkeypatch, poll_clock=self.clock)
         defaults = Worker(queues)
         self.fetcher = Fetcher(
-            [LeaseTracker(queue.source, "w", NoHooks()) for queue in queues],
             poll_interval=defaults.poll_interval,
             backoff_interval=defaults.backoff_interval,
             max_empty=defaults.max_empty,
             burst=False,
             max_jobs=None,
         )
+        for index, queue in enumerate(queues):
+            setup = RunnerSetup(on_wait=partial(self.fetcher.on_wait, index))
+            self.fetcher.add(LeaseTracker(queue.source, "w", NoHooks(), setup))
         monkeypatch.setattr(self.fetcher._changed, "wait", _refuse_to_wait)
         self._idle = [ExecutorState() for _ in range(slots)]
         self._ends, self._numbers = [], itertools.count()

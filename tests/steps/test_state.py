@@ -11,7 +11,7 @@ from tests.contract.stores import every_store
 from tests.steps.helpers import enqueue, fails, run
 from vtrr_django import Discard, JobYielded, current_job
 from vtrr_django.execution.hooks import NoHooks
-from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.execution.leases import LeaseTracker, RunnerSetup
 from vtrr_django.execution.run import Runner
 from vtrr_django.models import JobStep
 from vtrr_django.testing import run_jobs
@@ -21,8 +21,7 @@ pytestmark = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 
 def run_slice(queue):
     """Run the next job until it first yields. Return its lease, or None."""
-    tracker = LeaseTracker(queue.source, "worker", NoHooks())
-    tracker.interrupts = True
+    tracker = LeaseTracker(queue.source, "worker", NoHooks(), RunnerSetup(interrupts=True))
     for lease in tracker.finish_and_lease([], 1):
         Runner().run(lease)
         tracker.finish_and_lease([lease], 0)

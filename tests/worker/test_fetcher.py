@@ -121,14 +121,15 @@ def test_only_one_slot_polls_while_idle():
 
 
 def make_fetcher(poll_interval: float = 1.0, backoff_interval: float = 100.0) -> Fetcher:
-    return Fetcher(
-        [LeaseTracker(MemorySource(), "w", NoHooks())],
+    fetcher = Fetcher(
         poll_interval=poll_interval,
         backoff_interval=backoff_interval,
         max_empty=4,
         burst=False,
         max_jobs=None,
     )
+    fetcher.add(LeaseTracker(MemorySource(), "w", NoHooks()))
+    return fetcher
 
 
 def test_polls_back_off_after_max_empty_rounds(monkeypatch):

@@ -306,7 +306,7 @@ def test_new_jobs_dont_wake_a_worker_while_the_whole_queue_must_wait(monkeypatch
     monkeypatch.setattr(fetcher, "time", clock := Clock())
     turns = make_fetcher(HOUR, HOUR)
     tracker = turns.queues[0].tracker
-    tracker.on_wait(Wait(30, whole_queue=True))
+    turns.on_wait(0, Wait(30, whole_queue=True))
     turns.on_jobs([tracker.name])
     assert turns.queues[0].wake_at == clock.now + 30
     turns.next_turn(fetcher.ExecutorState())  # This poll reports no wait, as after resume().

@@ -43,7 +43,7 @@ class ForcedStops:
         return is_running and self._tracker.monitor.should_stop(lease.job)
 
     def _force_if_requested(self, lease: Lease) -> None:
-        tracker, end = self._tracker, self._tracker.end_process
+        tracker, end = self._tracker, self._tracker.setup.end_process
         is_requested = tracker.source.answer_forced_stop(
             lease.job.id, accepted=end is not None, worker_id=tracker.worker_id
         )

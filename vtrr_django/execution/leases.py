@@ -59,7 +59,8 @@ _COUNTED_AS = {
 class Lease:
     """A job that is prefetched, running, or finished but not yet saved.
 
-    Timestamps come from ``time.monotonic()``.
+    Timestamps come from ``time.monotonic()``. "A lease's states" in docs/design/architecture.md
+    says which thread sets each flag.
 
     Attributes:
         overdue: A hard time limit or a forced stop is ending the job, so its result is discarded.
@@ -116,8 +117,31 @@ class Lease:
 class OtherQueues(Protocol):
     """Decides whether a resumable job yields to another queue of its worker."""
 
-    def want_slot(self) -> bool: ...
+    def want_slot(self, lease: Lease) -> bool: ...
     def claim_slot(self, lease: Lease) -> bool: ...
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class RunnerSetup:
+    """What a runner gives its ``LeaseTracker`` when it creates it.
+
+    Attributes:
+        store_connections: Lends the calling thread the connections for a call to the store.
+        on_wait: Called when the store reports that a rate limit or throttle is holding jobs back.
+        before_mark: Called with leases before the worker's shutdown is recorded on them.
+        end_process: Ends the process for a job's forced stop. It is None if the runner cannot.
+        is_stopping: Returns whether resumable jobs should yield, so that the worker can exit.
+        other_queues: The queues that resumable jobs can yield to, if the worker has any.
+        interrupts: Whether resumable jobs yield at every opportunity, for tests.
+    """
+
+    store_connections: Callable[[], AbstractContextManager[object]] = nullcontext
+    on_wait: Callable[[Wait], object] = lambda wait: None
+    before_mark: Callable[[Collection[Lease]], object] = lambda leases: None
+    end_process: Callable[[Lease], object] | None = None
+    is_stopping: Callable[[], bool] = lambda: False
+    other_queues: OtherQueues | None = None
+    interrupts: bool = False
 
 
 class LeaseTracker:
@@ -132,25 +156,23 @@ class LeaseTracker:
 
     Attributes:
         prefix: The start of its lease tokens, by which they are found if this process dies.
-        store_connections: Lends a job's thread the connections for :meth:`save_now`.
-        on_wait: Called when the store reports that a rate limit or throttle is holding jobs back.
-        before_mark: Called with leases before the worker's shutdown is recorded on them.
-        renew_if_late: Renews the leases in the calling thread, if the renewer has not.
-        end_process: Ends the process for a job's forced stop. It is None if the runner cannot.
-        ending: Overdue leases that are renewed until the process ends, so they keep their locks.
-        grants_grace: Whether other workers get time to reconnect after a possible outage.
-        database: Holds leases back while a Redis queue's database is down, or is None.
         takes_jobs: Whether to lease. Otherwise, the worker only maintains the queue, and doesn't
             count as one of its workers, until it finds that it has a task for it.
         slots: How many jobs the worker can run at once, or 0 if that is unknown or it is stopping.
-        is_stopping: Returns whether resumable jobs should yield, so that the worker can exit.
-        other_queues: The queues that resumable jobs can yield to, if the worker has any.
-        interrupts: Whether resumable jobs yield at every opportunity, for tests.
+        renew_if_late: Renews the leases in the calling thread. The renewer sets it when it starts.
+        ending: Overdue leases that are renewed until the process ends, so they keep their locks.
+        grants_grace: Whether other workers get time to reconnect after a possible outage.
+        database: Holds leases back while a Redis queue's database is down, or is None.
         is_costly: Whether the store's last reply asked for fewer and larger leases.
     """
 
     def __init__(
-        self, source: JobSource, worker_id: str, hooks: WorkerHooks, prefix: str = ""
+        self,
+        source: JobSource,
+        worker_id: str,
+        hooks: WorkerHooks,
+        setup: RunnerSetup | None = None,
+        prefix: str = "",
     ) -> None:
         self.source = source
         self.name = source.name
@@ -158,20 +180,14 @@ class LeaseTracker:
         self.propagators = source.propagators
         self.worker_id = worker_id
         self.hooks = hooks
+        self.setup = setup or RunnerSetup()
         self.prefix = prefix
-        self.store_connections: Callable[[], AbstractContextManager[object]] = nullcontext
-        self.on_wait: Callable[[Wait], object] = lambda wait: None
-        self.before_mark: Callable[[Collection[Lease]], object] = lambda leases: None
+        self.takes_jobs = True
+        self.slots = 0
         self.renew_if_late: Callable[[], object] = lambda: None
-        self.end_process: Callable[[Lease], object] | None = None
         self.ending: set[Lease] = set()
         self.grants_grace = False
         self.database: DatabaseWait | None = None
-        self.takes_jobs = True
-        self.slots = 0
-        self.is_stopping: Callable[[], bool] = lambda: False
-        self.other_queues: OtherQueues | None = None
-        self.interrupts = False
         self.is_costly = False
         self.log_extra = {"queue": self.name, "worker_id": worker_id}
         self.outage = Outage(f"leasing jobs from queue {self.name}", self.log_extra)
@@ -184,6 +200,11 @@ class LeaseTracker:
         self._problems_due = 0.0
         self._unanswered_prefixes: deque[str] = deque()
         self._counts: Counter[str] = Counter()
+
+    def before_threads_start(self) -> None:
+        """Turn on what needs background threads. Only maintenance ends a wait for the database."""
+        self.monitor.enabled = self.grants_grace = True
+        self.database = self.source.database_wait
 
     def finish_and_lease(
         self, finished: list[Lease], *prefetches: int, stale: bool = False
@@ -226,7 +247,7 @@ class LeaseTracker:
         if self.database is None:
             return
         try:
-            with untraced(), repeatable(), self.store_connections():
+            with untraced(), repeatable(), self.setup.store_connections():
                 self.hooks.before_store()
                 self.database.after_error()
         except Exception as error:  # noqa: BLE001 - it must not change the job's outcome
@@ -324,7 +345,7 @@ class LeaseTracker:
         self.settle(finished, outcomes, reply.accepted, leases)
         self.is_costly = reply.is_costly
         if reply.wait:
-            self.on_wait(reply.wait)
+            self.setup.on_wait(reply.wait)
         return leases, reply.needs_database_check
 
     def _release_later(self, prefix: str) -> None:
@@ -352,7 +373,7 @@ class LeaseTracker:
         lease.outcome = outcome
         try:
             self.hooks.after_job()  # The job may have left a transaction open.
-            with self.store_connections(), repeatable():
+            with self.setup.store_connections(), repeatable():
                 self._save([lease])
         except Exception as error:  # noqa: BLE001 - the caller's next call tries again
             self.outage.failed(error)

@@ -113,7 +113,7 @@ class RenewalSchedule:
         """Renew leases if it is time, and return when to call this again."""
         if self._due <= time.monotonic():
             # After a failure, alternate between the executors' connections and our own.
-            with self._tracker.store_connections() if self._borrows else nullcontext():
+            with self._tracker.setup.store_connections() if self._borrows else nullcontext():
                 self._borrows = not self.renew() and not self._borrows
         return self._due
 

@@ -66,7 +66,10 @@ FATAL_EXCEPTIONS = (SystemExit, KeyboardInterrupt, GeneratorExit)
 
 
 class Runner:
-    """Runs jobs in the calling thread. Without a watchdog, time limits are not enforced."""
+    """Runs jobs in the calling thread. Without a watchdog, time limits are not enforced.
+
+    Each ``run_`` method adds what its name says, and then calls the next one.
+    """
 
     def __init__(self, watchdog: Watchdog | None = None) -> None:
         self._watchdog = watchdog
@@ -76,16 +79,16 @@ class Runner:
     def run(self, lease: Lease) -> None:
         """Run a job and set ``lease.outcome``. If it has no outcome, stop renewing the lease."""
         try:
-            if paused := _outcome_if_paused(lease):
-                lease.outcome = paused
-            elif (runnable := self.resolve(lease)) is None:
-                lease.outcome = postpone(lease, UNKNOWN_TASK, Cause.UNKNOWN_TASK)
-            elif (lease.job.options is None or _decode_arguments(lease)) and _may_start(
-                lease, runnable
+            # A step that keeps the job from starting has set its outcome.
+            if (
+                _is_unpaused(lease)
+                and (runnable := self._find_task(lease)) is not None
+                and _decode_arguments(lease)
+                and _may_start(lease, runnable)
             ):
                 context = self.make_context(runnable, lease)
                 # Context variables, such as Django's active language, must not reach the next job.
-                lease.outcome = copy_context().run(self._attempt, lease, runnable, context)
+                lease.outcome = copy_context().run(self.run_as_current, lease, runnable, context)
                 self.free_locals(context)
         finally:
             if lease.outcome is None:
@@ -98,7 +101,14 @@ class Runner:
                 extra=lease.log_extra,
             )
 
-    def _attempt(self, lease: Lease, runnable: Runnable, context: TaskContext) -> Outcome | None:
+    def _find_task(self, lease: Lease) -> Runnable | None:
+        if (runnable := self.resolve(lease)) is None:
+            lease.outcome = postpone(lease, UNKNOWN_TASK, Cause.UNKNOWN_TASK)
+        return runnable
+
+    def run_as_current(
+        self, lease: Lease, runnable: Runnable, context: TaskContext
+    ) -> Outcome | None:
         job, tracker = lease.job, lease.tracker
         call_hook(tracker.hooks.before_job, tracker.worker_id, job)
         set_job_tenant(job.partition_key)
@@ -109,7 +119,7 @@ class Runner:
         restored = RestoredContext(lease) if tracker.propagators else None
         lease.thread = threading.get_ident()
         try:
-            return self._decide(lease, runnable, context, restored)
+            return self.run_to_outcome(lease, runnable, context, restored)
         finally:
             lease.thread = 0
             if lease.forced:  # Another job of this thread would end with the process.
@@ -126,11 +136,11 @@ class Runner:
                     tracker.check_database()
                 if monitor.watches:
                     token = None if lease.saved and not lease.lost else job.token
-                    monitor.end(job, token, tracker.store_connections)
+                    monitor.end(job, token, tracker.setup.store_connections)
             finally:
                 LISTENERS.pop(job.token, None)
 
-    def _decide(
+    def run_to_outcome(
         self,
         lease: Lease,
         runnable: Runnable,
@@ -146,7 +156,7 @@ class Runner:
             _check_start(lease)
             has_started = True
             _start(lease, runnable, context)
-            outcome = self.call(lease, runnable, context)
+            outcome = self.run_in_scope(lease, runnable, context)
         except BaseException as exc:  # noqa: BLE001 - the exception decides the outcome
             # 0 means that it never started, and Windows' clock may not have advanced.
             lease.runtime = max(time.monotonic() - started_at, 1e-6) if has_started else 0.0
@@ -170,45 +180,14 @@ class Runner:
         )
         return None
 
-    def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
-        return TaskContext(runnable, lease.job, lease.tracker.worker_id)
-
-    def free_locals(self, context: TaskContext) -> None:
-        """Let go of the variables that an ended attempt's exceptions refer to."""
-        if context.ended_by is not None:
-            drop_tracebacks(context.ended_by, context.pending_retry, context.given_up)
-
-    def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> Outcome | None:
+    def run_in_scope(
+        self, lease: Lease, runnable: Runnable, context: TaskContext
+    ) -> Outcome | None:
         """Run the task in ``TENANT_SCOPE``. Return its outcome, or None past the hard limit."""
-
-        def complete() -> Outcome | None:
-            value = self._return_value(lease, runnable, context)
-            if lease.tracker.monitor.has_noticed(lease.job):
-                raise JobStopped
-            if lease.steps is not None:
-                lease.steps.hooks.check()
-            if context.pending_retry is not None:
-                raise context.pending_retry
-            if lease.overdue:
-                return None
-            job, result = lease.job, None
-            if runnable.options.store_result:
-                result = dump_result(value, max_bytes=lease.tracker.config.max_result_bytes)
-            lease.runtime = runtime = time.monotonic() - (lease.started_at or 0.0)
-            return Outcome(
-                kind=OutcomeKind.ACK,
-                job_id=job.id,
-                token=job.token,
-                runtime=runtime,
-                result=result,
-                job=job,
-            )
-
-        outcome = None
+        outcome, atomic = None, runnable.options.atomic
+        call = partial(self.run_to_completion, lease, runnable, context)
         try:
-            outcome = lease.tracker.source.call_in_scope(
-                lease, complete, atomic=runnable.options.atomic
-            )
+            outcome = lease.tracker.source.call_in_scope(lease, call, atomic=atomic)
         finally:
             if lease.steps is not None:
                 has_failed = outcome is None and not _is_interruption(sys.exception())
@@ -218,10 +197,36 @@ class Runner:
                 logger.warning("Job %s %s", label(lease.job), problem, extra=lease.log_extra)
         return outcome
 
-    def _return_value(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def run_to_completion(
+        self, lease: Lease, runnable: Runnable, context: TaskContext
+    ) -> Outcome | None:
+        """Complete a job that has returned, unless it has caught a stop, a yield or a retry."""
+        value = self.run_checking_steps(lease, runnable, context)
+        if lease.tracker.monitor.has_noticed(lease.job):
+            raise JobStopped
+        if lease.steps is not None:
+            lease.steps.hooks.check()
+        if context.pending_retry is not None:
+            raise context.pending_retry
+        if lease.overdue:
+            return None
+        job, result = lease.job, None
+        if runnable.options.store_result:
+            result = dump_result(value, max_bytes=lease.tracker.config.max_result_bytes)
+        lease.runtime = runtime = time.monotonic() - (lease.started_at or 0.0)
+        return Outcome(
+            kind=OutcomeKind.ACK,
+            job_id=job.id,
+            token=job.token,
+            runtime=runtime,
+            result=result,
+            job=job,
+        )
+
+    def run_checking_steps(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         """Run the task and return its value. Raise a misuse of ``step()`` even if it was caught."""
         try:
-            return self.call_with_limits(lease, runnable, context)
+            return self.run_with_limits(lease, runnable, context)
         except Exception as exc:
             if not (runnable.options.atomic and is_celery(exc, "Ignore")):
                 raise
@@ -232,10 +237,18 @@ class Runner:
                 context.pending_retry = None
                 raise lease.steps.hooks.refusal
 
-    def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def run_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         if self._watchdog is not None and (runnable.soft_time_limit or runnable.time_limit):
             return self._watchdog.call(lease, runnable, context)
         return runnable.run(context, lease.job)
+
+    def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
+        return TaskContext(runnable, lease.job, lease.tracker.worker_id)
+
+    def free_locals(self, context: TaskContext) -> None:
+        """Let go of the variables that an ended attempt's exceptions refer to."""
+        if context.ended_by is not None:
+            drop_tracebacks(context.ended_by, context.pending_retry, context.given_up)
 
     def handle_exception(
         self, exc: BaseException, lease: Lease, runnable: Runnable, context: TaskContext
@@ -329,17 +342,21 @@ def _log_unknown_task(lease: Lease) -> None:
     )
 
 
-def _outcome_if_paused(lease: Lease) -> Outcome | None:
-    """Return the outcome of a job that may not start because its task is paused."""
+def _is_unpaused(lease: Lease) -> bool:
+    """If the job's task is paused, set the job aside and return False."""
     source, job = lease.tracker.source, lease.job
     if not source.may_be_paused(job):
-        return None
-    with lease.tracker.store_connections():
-        return source.set_aside([job]).get(job.token)
+        return True
+    with lease.tracker.setup.store_connections():
+        if outcome := source.set_aside([job]).get(job.token):
+            lease.outcome = outcome
+    return outcome is None
 
 
 def _decode_arguments(lease: Lease) -> bool:
     """Restore the types of the job's arguments. If that fails, fail the job and return False."""
+    if lease.job.options is None:
+        return True
     try:
         lease.job = lease.job.decoded()
     except ValidationError as error:
@@ -352,7 +369,7 @@ def _may_start(lease: Lease, runnable: Runnable) -> bool:
     job, has_lock = lease.job, bool(runnable.has_lock)
     if (job.msg_id and is_unique(job.msg_id)) or has_lock or lock_of(job.options):
         try:
-            with lease.tracker.store_connections():
+            with lease.tracker.setup.store_connections():
                 started = lease.tracker.source.start(job, task_has_lock=has_lock)
         except Exception as error:  # noqa: BLE001 - it must not use up one of the job's retries
             lease.tracker.outage.failed(error)

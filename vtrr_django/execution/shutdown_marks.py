@@ -49,7 +49,7 @@ class ShutdownMarks:
         tracker = self._tracker
         tracker.hooks.before_store()
         if stopping:
-            tracker.before_mark(leases)
+            tracker.setup.before_mark(leases)
         tracker.source.mark_stopping({lease.job.token: lease.job.id for lease in leases}, stopping)
 
 
@@ -59,10 +59,10 @@ def uncounted_wait(lease: Lease) -> Iterator[None]:
     tracker, job = lease.tracker, lease.job
 
     def mark(stopping: bool) -> None:
-        if tracker.is_stopping() or not is_last_attempt(job, tracker.config):
+        if tracker.setup.is_stopping() or not is_last_attempt(job, tracker.config):
             return
         try:
-            with tracker.store_connections():
+            with tracker.setup.store_connections():
                 tracker.source.mark_stopping({job.token: job.id}, stopping)
         except Exception as error:  # noqa: BLE001 - the job can run anyway
             tracker.outage.failed(error)

@@ -42,8 +42,6 @@ class StoreThreads:
         self.trackers = trackers
         self.renewer = LeaseRenewer(trackers)
         self.renewer.is_shutting_down = is_shutting_down
-        for tracker in trackers:
-            tracker.is_stopping = is_shutting_down or tracker.is_stopping
         self.maintenance = maintenance or MaintenanceThread(trackers)
         self.background: list[BackgroundThread] = [self.renewer, self.maintenance]
         sources = [one.source for one in trackers if one.source.maintained is not None]
@@ -52,8 +50,7 @@ class StoreThreads:
     def start(self, start: Callable[[Any], object] = threading.Thread.start) -> None:
         """Pass each thread to ``start``. A tracker's monitor starts when a job first needs it."""
         for tracker in self.trackers:
-            tracker.monitor.enabled = tracker.grants_grace = True
-            tracker.database = tracker.source.database_wait  # Only maintenance ends such a wait.
+            tracker.before_threads_start()
         for thread in (*self.background, *self.listeners):
             start(thread)
 

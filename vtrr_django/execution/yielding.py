@@ -180,7 +180,7 @@ class Slice(StepHooks):
     def after_work(self, scope: Scope) -> None:
         if self._run.is_lost:
             self._yield(_LOST)
-        if self._tracker.interrupts and self._can_yield(scope, _TEST):
+        if self._tracker.setup.interrupts and self._can_yield(scope, _TEST):
             self._yield(_TEST)
 
     def _can_yield(self, scope: Scope, reason: str) -> bool:
@@ -198,9 +198,9 @@ class Slice(StepHooks):
         return False
 
     def _why_yield(self, now: float) -> str:
-        if self._tracker.interrupts:
+        if self._tracker.setup.interrupts:
             return _TEST
-        if self._tracker.is_stopping():
+        if self._tracker.setup.is_stopping():
             return "Its worker is shutting down."
         is_tenant_paused = self._job.partition_key in self._slices.latest.paused
         if is_tenant_paused or self._tracker.source.is_paused(self._job):
@@ -213,8 +213,8 @@ class Slice(StepHooks):
         """Return whether the job has run for ``TIME_SLICE``, and another queue is owed its slot."""
         if self._length is None or now < self._first_turn_began + self._length:
             return False
-        others = self._tracker.other_queues
-        return others is not None and others.want_slot()
+        others = self._tracker.setup.other_queues
+        return others is not None and others.want_slot(self._lease)
 
     def _has_rivals(self, now: float) -> bool:
         """Return whether the job has run for ``TIME_SLICE``, and other tenants are waiting."""
@@ -237,7 +237,7 @@ class Slice(StepHooks):
         return bool(ends)
 
     def _give_slot_to_other_queue(self) -> bool:
-        others = self._tracker.other_queues
+        others = self._tracker.setup.other_queues
         if others is None or not others.claim_slot(self._lease):
             return False
         self._slices.store.refund_weight(self._job)

@@ -11,7 +11,7 @@ from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.hooks import NoHooks
-from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.leases import Lease, LeaseTracker, RunnerSetup
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner
 from vtrr_django.execution.source import JobSource
@@ -99,8 +99,8 @@ class _Consumer:
             with _autocommit_for_receivers(queue):
                 # New tenants get their turn on commit, which a test never does.
                 self._engine.reclaim()
-        self.tracker = LeaseTracker(queue.source, new_worker_id(), NoHooks())
-        self.tracker.interrupts = interrupt
+        setup = RunnerSetup(interrupts=interrupt)
+        self.tracker = LeaseTracker(queue.source, new_worker_id(), NoHooks(), setup)
         self._runner = _runner(queue)
         self._finished: list[Lease] = []
 

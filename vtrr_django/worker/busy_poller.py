@@ -48,7 +48,7 @@ class BusyPoller(BackgroundThread):
             queue.wants_slot = False
             return True
         try:
-            with queue.tracker.store_connections():
+            with queue.tracker.setup.store_connections():
                 found = store.next_tenant() is not None and queue.tracker.takes_jobs
         except Exception as error:  # noqa: BLE001 - the fetcher logs the outage
             queue.wants_slot = False

@@ -339,14 +339,14 @@ class _RecordingRunner(Runner):
             found = slot, threading.get_native_id(), FunctionType(code, Runner.run.__globals__)
             return self._slots.setdefault(threading.get_ident(), found)
 
-    def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def run_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         slot, limit = self._slots[threading.get_ident()][0], runnable.time_limit
         if limit:
             self._ledger.times[slot] = time.monotonic() + limit
         if self._main_thread is not None:
             self._link.job_began = latest_start() if runnable.soft_time_limit else (0, 0)
         try:
-            return super().call_with_limits(lease, runnable, context)
+            return super().run_with_limits(lease, runnable, context)
         finally:
             if limit:
                 self._ledger.times[slot] = 0.0

@@ -152,7 +152,7 @@ class Executor(threading.Thread):
         """Check the quiet queues, and wake the others that have work. Return if this has none."""
         own, trackers = turn.queue.tracker, [queue.tracker for queue in turn.quiet]
         try:
-            with untraced(), repeatable(), own.store_connections():
+            with untraced(), repeatable(), own.setup.store_connections():
                 idle = group.idle() if (group := own.source.group(trackers)) else set()
         finally:
             self._fetcher.end_shared_poll(turn)
@@ -164,7 +164,7 @@ class Executor(threading.Thread):
     def _finish_batches(self, tracker: LeaseTracker) -> None:
         """Enqueue the batch callbacks that are due, so that a burst runs them before it ends."""
         if (queue := tracker.source.maintained) is not None:
-            with tracker.store_connections():
+            with tracker.setup.store_connections():
                 queue.archive()
                 if queue.finish_batches():
                     self._fetcher.wake()
@@ -214,7 +214,7 @@ class Executor(threading.Thread):
     def _run_alone(self, lease: Lease) -> None:
         prefetch = self.take_prefetch()
         lease.tracker.defer(prefetch)
-        with lease.tracker.store_connections():
+        with lease.tracker.setup.store_connections():
             lease.tracker.flush()
         with ExitStack() as stack:
             with uncounted_wait(lease):

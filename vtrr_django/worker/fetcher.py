@@ -22,7 +22,6 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
-from functools import partial
 
 from vtrr_django.domain.leasing.request import Wait
 from vtrr_django.exceptions import StoreUnavailable
@@ -46,7 +45,6 @@ class Fetcher:
 
     def __init__(
         self,
-        trackers: Sequence[LeaseTracker],
         *,
         poll_interval: float,
         backoff_interval: float,
@@ -60,10 +58,8 @@ class Fetcher:
         self._max_empty = max_empty
         self.burst = burst
         self._budget = math.inf if max_jobs is None else max_jobs
-        self.queues = [
-            PollState(tracker, tracker.outage, may_back_off=not needs_listener_to_back_off)
-            for tracker in trackers
-        ]
+        self._may_back_off = not needs_listener_to_back_off
+        self.queues: list[PollState] = []
         self._changed = threading.Condition()
         self._timer_at = math.inf
         self._timer: object = None
@@ -76,8 +72,9 @@ class Fetcher:
         self._alone = False
         self.is_paused: Callable[[], bool] = lambda: False
         self.stopping = False
-        for queue in self.queues:
-            queue.tracker.on_wait = partial(self._on_wait, queue)
+
+    def add(self, tracker: LeaseTracker) -> None:
+        self.queues.append(PollState(tracker, tracker.outage, may_back_off=self._may_back_off))
 
     def poll_together(self, trackers: Sequence[LeaseTracker]) -> None:
         """Check these queues of one store with one query while they are idle."""
@@ -236,8 +233,9 @@ class Fetcher:
                     queue.expects_jobs = not queue.closed_until
             self._changed.notify(len(names))
 
-    def _on_wait(self, queue: PollState, wait: Wait) -> None:
-        at = time.monotonic() + wait.seconds
+    def on_wait(self, index: int, wait: Wait) -> None:
+        """Poll the queue at this index again when its rate limit or throttle allows a job."""
+        queue, at = self.queues[index], time.monotonic() + wait.seconds
         with self._changed:
             queue.closed_until = at if wait.whole_queue else 0.0
             queue.wake_after(at)

@@ -14,10 +14,9 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import partial
 from queue import Empty, SimpleQueue
 from typing import cast
 
@@ -27,7 +26,9 @@ from vtrr_django.db.dialect import MYSQL
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.leasing.request import assign_slots
+from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.source import JobSource
 from vtrr_django.signals import job_finished
 
 CONNECTIONS = 3
@@ -107,14 +108,14 @@ class SharedStore:
         return request.leases
 
     @contextmanager
-    def borrow(self, tracker: LeaseTracker) -> Iterator[None]:
+    def borrow(self, hooks: WorkerHooks) -> Iterator[None]:
         """Use the shared connections for a call that cannot be combined with others."""
         prepare_thread()
         shared = cast("SharedConnections", self._acquire(_ExecutorCall()))
         try:
             with shared.installed() as stale:
                 if stale:
-                    tracker.hooks.before_store()
+                    hooks.before_store()
                 yield
         finally:
             self._release(shared)
@@ -206,14 +207,11 @@ def _is_quiet(tracker: LeaseTracker, finished: Sequence[Lease]) -> bool:
     return all(lease.outcome and lease.outcome.kind in _FINAL for lease in finished)
 
 
-def share_stores(stores: Iterable[Sequence[LeaseTracker]]) -> dict[LeaseTracker, SharedStore]:
-    """Give each store's queues one connection pool, except remote ones, whose polls block it."""
-    found = {}
-    for trackers in stores:
-        if isinstance(trackers[0].hooks, DjangoHooks) and trackers[0].source.maintained is not None:
-            shared = SharedStore()
-            for tracker in trackers:
-                found[tracker] = shared
-                tracker.store_connections = partial(shared.borrow, tracker)
-                tracker.monitor.guard = shared.for_monitors
-    return found
+def share_stores(sources: Iterable[JobSource], hooks: WorkerHooks) -> Iterator[SharedStore | None]:
+    """Yield the connection pool of each queue's store. A remote queue's polls would block one."""
+    pools: dict[Hashable, SharedStore | None] = {}
+    for source in sources:
+        if (store := (source.config.place, source.config.database)) not in pools:
+            is_local = isinstance(hooks, DjangoHooks) and source.maintained is not None
+            pools[store] = SharedStore() if is_local else None
+        yield pools[store]

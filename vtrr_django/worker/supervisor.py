@@ -9,12 +9,13 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from functools import partial
 
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution import shared_loop
-from vtrr_django.execution.hooks import call_hook
-from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.hooks import WorkerHooks, call_hook
+from vtrr_django.execution.leases import Lease, LeaseTracker, RunnerSetup
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.maintenance import MAX_FIRING_SECONDS, MaintenanceThread
 from vtrr_django.execution.run import Runner
@@ -27,7 +28,7 @@ from vtrr_django.worker.executor import Executor, WatchingParent
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
 from vtrr_django.worker.rival_queues import RivalQueues
-from vtrr_django.worker.shared_store import share_stores
+from vtrr_django.worker.shared_store import SharedStore, share_stores
 from vtrr_django.worker.shutdown import Flusher, join_all, release_leases
 from vtrr_django.worker.slow_prefetches import SlowPrefetches
 
@@ -59,9 +60,12 @@ class Supervisor:
 
     def __init__(
         self,
-        trackers: Sequence[LeaseTracker],
+        sources: Sequence[JobSource],
         fetcher: Fetcher,
         *,
+        worker_id: str,
+        hooks: WorkerHooks,
+        skips_queues_without_tasks: bool,
         concurrency: int,
         burst: bool,
         replace_grace: float,
@@ -69,24 +73,34 @@ class Supervisor:
         heartbeat: HeartbeatFile | None,
         parent: WatchingParent | None,
     ) -> None:
-        self.trackers = trackers
         self.fetcher = fetcher
         self.mailbox: queue.SimpleQueue[Notice] = queue.SimpleQueue()
         self._burst = burst
         self._replace_grace = replace_grace
         self._heartbeat = heartbeat
         self._parent = parent
-        self._worker_id = trackers[0].worker_id
-        self._extra = {"worker_id": self._worker_id}
-        hooks = trackers[0].hooks
-        for tracker in trackers:
-            tracker.slots, tracker.is_stopping = concurrency, lambda: fetcher.stopping
-            tracker.end_process = self._on_overdue if is_replaceable else None
+        self._worker_id = worker_id
+        self._extra = {"worker_id": worker_id}
+        self._shared_stores: dict[LeaseTracker, SharedStore] = {}
+        for source, shared in zip(sources, share_stores(sources, hooks), strict=True):
+            setup = RunnerSetup(
+                store_connections=partial(shared.borrow, hooks) if shared else nullcontext,
+                on_wait=partial(fetcher.on_wait, len(fetcher.queues)),
+                end_process=self._on_overdue if is_replaceable else None,
+                is_stopping=lambda: fetcher.stopping,
+                other_queues=RivalQueues(fetcher) if len(sources) > 1 else None,
+            )
+            tracker = LeaseTracker(source, worker_id, hooks, setup, parent.prefix if parent else "")
+            tracker.slots = concurrency
+            tracker.takes_jobs = not skips_queues_without_tasks or source.has_tasks
+            if shared:
+                self._shared_stores[tracker], tracker.monitor.guard = shared, shared.for_monitors
+            fetcher.add(tracker)
+        self.trackers = trackers = [queue.tracker for queue in fetcher.queues]
         fetcher.is_paused = lambda: parent is not None and parent.is_paused
         watchdog = Watchdog(self._on_overdue, hooks, self._worker_id)
         runner = Runner(watchdog) if parent is None else parent.start(trackers, watchdog)
         self._stores = group_by_store(trackers)
-        self._shared_stores = share_stores(self._stores)
         for store in self._stores:
             if store[0] in self._shared_stores and not burst:
                 fetcher.poll_together(store)
@@ -107,8 +121,6 @@ class Supervisor:
         self._watchers: list[Watchdog | BusyPoller] = [watchdog]
         if len(trackers) > 1:
             self._watchers += [BusyPoller(store, fetcher) for store in self._stores]
-            for tracker in trackers:
-                tracker.other_queues = RivalQueues(tracker, fetcher)
         self._threads = [self._store_threads(store) for store in self._stores]
         self._slow_prefetches = [
             SlowPrefetches(one, fetcher, self._executors) for one in self._threads

@@ -17,7 +17,6 @@ from vtrr_django.domain.values import (
 )
 from vtrr_django.exceptions import ConfigurationError, WorkerError
 from vtrr_django.execution.hooks import NoHooks, WorkerHooks
-from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.logs import logger
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import WorkerSummary, summarize
@@ -180,13 +179,7 @@ class Worker:
         if self.heartbeat_file is not None:
             self.heartbeat = heartbeat = HeartbeatFile(self.heartbeat_file, worker_id)
             heartbeat.create()
-        prefix = "" if self.parent is None else self.parent.prefix
-        trackers = [LeaseTracker(source, worker_id, self.hooks, prefix) for source in self.sources]
-        if self.skips_queues_without_tasks:
-            for tracker in trackers:
-                tracker.takes_jobs = tracker.source.has_tasks
         fetcher = Fetcher(
-            trackers,
             poll_interval=self.poll_interval,
             backoff_interval=self.backoff_interval,
             max_empty=self.max_empty,
@@ -195,8 +188,11 @@ class Worker:
             needs_listener_to_back_off=self.needs_listener_to_back_off,
         )
         self._supervisor = supervisor = Supervisor(
-            trackers,
+            self.sources,
             fetcher,
+            worker_id=worker_id,
+            hooks=self.hooks,
+            skips_queues_without_tasks=self.skips_queues_without_tasks,
             concurrency=self.concurrency,
             burst=burst,
             replace_grace=self.replace_grace,
@@ -219,7 +215,7 @@ class Worker:
             supervisor.run()
         finally:
             self._supervisor = None
-            summary = summarize(trackers, aborted=supervisor.aborted)
+            summary = summarize(supervisor.trackers, aborted=supervisor.aborted)
             logger.info(
                 "Worker %s stopped after %s.",
                 worker_id,

@@ -292,7 +292,7 @@ class JobInfo:
     ``payload`` is the JSON text ``{"args": [...], "kwargs": {...}}``, unless it is corrupt in
     Redis. ``ready_at`` is when the job became ready, or when a scheduled job is due. Timestamps can
     be None for jobs stored by vtrr-queue. The worker and lease times are only set for leased jobs.
-    ``Queue.explain()`` decodes ``postponement``.
+    To learn why a job was postponed, call ``Queue.explain()``.
     """
 
     id: str

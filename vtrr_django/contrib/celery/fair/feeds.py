@@ -16,7 +16,7 @@ from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.domain.job import Renewal
 from vtrr_django.domain.leasing.request import Wait, assign_slots
 from vtrr_django.execution.groups import in_group
-from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.leases import Lease, LeaseTracker, RunnerSetup
 from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import RETRY_SECONDS, BackgroundThread
 from vtrr_django.queues.queue import MAX_PER_LEASE, Queue
@@ -41,7 +41,10 @@ class Feed:
 
     def __init__(self, queue: Queue, feeder: BackgroundThread, fair: FairOptions) -> None:
         self.queue = queue
-        self.tracker = LeaseTracker(queue.source, feeder.worker_id, feeder.hooks)
+        setup = RunnerSetup(
+            on_wait=self._on_wait, before_mark=self._refund_starts, is_stopping=is_shutting_down
+        )
+        self.tracker = LeaseTracker(queue.source, feeder.worker_id, feeder.hooks, setup)
         self.poll_at = self.paused_until = self.called_at = 0.0
         self.share = QueueShare()
         self.is_busy = False
@@ -49,8 +52,6 @@ class Feed:
         self.priority: int | None = None
         self.unsaved: list[Slot] = []
         self._fair = fair
-        self.tracker.on_wait = self._on_wait
-        self.tracker.before_mark = self._refund_starts
 
     def _refund_starts(self, leases: Collection[Lease]) -> None:
         """Keep a shutdown from using up the starts of tasks that may run again."""

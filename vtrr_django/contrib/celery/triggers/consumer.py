@@ -41,7 +41,7 @@ from vtrr_django.contrib.celery.triggers.shared import SharedRunner
 from vtrr_django.contrib.celery.triggers.wakeups import WakeupTriggers
 from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.execution import shared_loop
-from vtrr_django.execution.leases import Lease, LeaseTracker
+from vtrr_django.execution.leases import Lease, LeaseTracker, RunnerSetup
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.maintenance import STEPS, STOP_SECONDS, MaintenanceThread
 from vtrr_django.execution.store_threads import StoreThreads
@@ -126,11 +126,13 @@ class Consumer:
 
     def __init__(self, queue: Queue) -> None:
         worker_id, hooks = new_worker_id(place() and f"{place()} {queue.name}"), _CeleryHooks()
-        self.tracker = LeaseTracker(queue.source, worker_id, hooks)
-        self.tracker.on_wait = WakeupTriggers(queue).on_wait
+        setup = RunnerSetup(
+            on_wait=WakeupTriggers(queue).on_wait,
+            end_process=partial(kill_own_process, queue) if is_prefork() else None,
+            is_stopping=is_shutting_down,
+        )
+        self.tracker = LeaseTracker(queue.source, worker_id, hooks, setup)
         watchdog = partial(Watchdog, _on_overdue, hooks, worker_id, SoftTimeLimitExceeded)
-        if is_prefork():
-            self.tracker.end_process = partial(kill_own_process, queue)
         self.runner, self.shared_runner = CeleryRunner(watchdog()), SharedRunner(watchdog())
         self.maintenance = CeleryMaintenanceThread(queue, self.tracker)
         self._threads = StoreThreads(

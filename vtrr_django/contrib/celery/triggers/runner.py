@@ -150,7 +150,9 @@ class CeleryRunner(Runner):
     def free_locals(self, context: TaskContext) -> None:
         """Leave that to the trigger, because Celery's hooks haven't seen the exception yet."""
 
-    def call(self, lease: Lease, runnable: Runnable, context: TaskContext) -> Outcome | None:
+    def run_in_scope(
+        self, lease: Lease, runnable: Runnable, context: TaskContext
+    ) -> Outcome | None:
         """Call the task, then send the retry it requested, even if it caught the ``Retry``.
 
         ``self.retry()`` cannot send it, because it may be called in a broken transaction, in a
@@ -158,7 +160,7 @@ class CeleryRunner(Runner):
         """
         attempt = cast("CeleryAttempt", context)
         try:
-            return super().call(lease, runnable, attempt)
+            return super().run_in_scope(lease, runnable, attempt)
         except BaseException as raised:
             retry = None if is_fatal(raised) else self._send_retry(attempt)
             if retry is None or attempt.retry_sent:
@@ -176,7 +178,7 @@ class CeleryRunner(Runner):
             attempt.pending_retry = send()
         return attempt.pending_retry
 
-    def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def run_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         if self._watchdog is None or not (runnable.soft_time_limit or runnable.time_limit):
             return runnable.run(context, lease.job)
         if is_prefork() and not lease.tracker.config.options.get("DRAIN_SECONDS"):

@@ -57,7 +57,7 @@ class SharedRunner(CeleryRunner):
             attempt.start_error = error
         return attempt
 
-    def call_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def run_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
         attempt = cast("CeleryAttempt", context)
         if attempt.start_error is not None:
             raise attempt.start_error
@@ -69,7 +69,7 @@ class SharedRunner(CeleryRunner):
     ) -> object:
         has_limits = runnable.soft_time_limit or runnable.time_limit
         if not (has_limits and is_prefork()) or attempt.celery_request.is_eager:
-            return super().call_with_limits(lease, runnable, attempt)
+            return super().run_with_limits(lease, runnable, attempt)
         with backstop(runnable.time_limit):
             return self._call_signalled(lease, runnable, attempt)
 

@@ -43,7 +43,7 @@ class WakeupTriggers:
         self._known_until = 0.0  # A trigger is known to arrive by then.
 
     def on_wait(self, wait: Wait) -> None:
-        """Handle ``LeaseTracker.on_wait``. An exception would keep the leased job from running."""
+        """Handle ``RunnerSetup.on_wait``. An exception would keep the leased job from running."""
         from vtrr_django.limits.rate_buckets import BucketRow  # noqa: PLC0415 - it imports models
 
         request, now = TASK.get().request, time.monotonic()
