@@ -1,0 +1,1 @@
+"""Tasks for the tests that start real workers."""

@@ -1,0 +1,1 @@
+"""The admin and its dashboard in a real Chromium."""

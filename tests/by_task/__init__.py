@@ -1,0 +1,1 @@
+"""Pausing, resuming and purging the jobs of one task."""

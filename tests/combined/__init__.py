@@ -1,0 +1,1 @@
+"""Features that are used together, such as batches, locks, limits and unique jobs."""

@@ -1,0 +1,1 @@
+"""Context variables, log fields and traces, from the code that enqueues to the job."""

@@ -1,0 +1,1 @@
+"""The behavior that every engine must have, on each store."""

@@ -1,0 +1,1 @@
+"""Running jobs during shutdowns, crashes and outages, under each runner."""

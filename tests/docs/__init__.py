@@ -1,0 +1,1 @@
+"""The examples and instructions in the README and the manual."""

@@ -1,0 +1,1 @@
+"""Moving a queue's jobs to another database or engine."""

@@ -1,0 +1,1 @@
+"""Round trips to the database, and connections that hang or are lost."""

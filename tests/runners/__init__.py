@@ -1,0 +1,1 @@
+"""Every runner and way to enqueue does what docs/reference/support.md says."""

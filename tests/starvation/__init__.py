@@ -1,0 +1,1 @@
+"""No queue or tenant waits indefinitely while others keep a worker busy."""

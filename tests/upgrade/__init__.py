@@ -1,0 +1,1 @@
+"""A rolling upgrade from the previous release, and its rollback."""
