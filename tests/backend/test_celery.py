@@ -20,51 +20,90 @@ QUEUES = {
     "django-limited": {"SOFT_TIME_LIMIT": 0.5},
 }
 
+SQLITE = pytest.param(("sqlite", "prefork"), id="sqlite-prefork")
+MARIADB = pytest.param(("mariadb", "prefork"), id="mariadb-prefork", marks=pytest.mark.slow)
+REDIS = pytest.param(("redis", "prefork"), id="redis-prefork", marks=pytest.mark.slow)
+POSTGRES = pytest.param(("postgres", "threads"), id="postgres-threads", marks=pytest.mark.slow)
 
-@pytest.mark.parametrize(
-    ("store_name", "pool"),
-    [
-        ("sqlite", "prefork"),
-        *(
-            pytest.param(*case, marks=pytest.mark.slow)
-            for case in (("redis", "prefork"), ("postgres", "threads"), ("mariadb", "prefork"))
-        ),
-    ],
-)
-def test_tasks_run_on_celery(open_site, monkeypatch, store_name, pool):  # noqa: F811
-    monkeypatch.setenv("VTRR_TEST_DJANGO_TASKS", "1")
-    with open_site(store_name, "redis", QUEUES) as site:
-        queue = site.queue("django")
-        results = {
-            "async": on(queue, tasks.async_echo).enqueue(1),
-            "exit": on(queue, tasks.misbehave).enqueue("exit"),
-            "slow": on(site.queue("django-limited"), tasks.misbehave).enqueue("loop"),
-        }
-        # Celery must not apply the queue's limit to a task that has its own.
-        limited = site.queue("django-limited")
-        with monkeypatch.context() as patch:  # Its trigger may come from an unaware process.
-            patch.setattr("vtrr_django.backend.backend.own_limits", lambda task: None)
-            results["longer"] = on(limited, tasks.limited, soft_time_limit=60).enqueue(1)
-        results["shorter"] = on(queue, tasks.limited).enqueue(60)
-        if pool == "prefork":
-            results["terminated"] = on(queue, tasks.terminate_once).enqueue()
-        if store_name != "redis":
-            rows = QueueTotals.objects.using(queue.config.database).filter(queue="counter")
-            rows.create(queue="counter")
-            for then in ("return", "raise"):
-                results[then] = on(queue, tasks.increment, atomic=True).enqueue(rows.db, then)
-        site.worker("-c", "2", "-P", pool)
-        for name, result in results.items():
-            until(lambda result=result: result.refresh() or result.is_finished, name)
+with_prefork = pytest.mark.parametrize("site", [SQLITE, MARIADB, REDIS], indirect=True)
+with_sql = pytest.mark.parametrize("site", [SQLITE, MARIADB, POSTGRES], indirect=True)
 
-        assert results["async"].return_value == [[1], {}]
-        assert [error.exception_class for error in results["exit"].errors] == [SystemExit]
-        assert issubclass(results["slow"].errors[0].exception_class, SoftTimeLimitExceeded)
-        assert [results[name].status for name in ("longer", "shorter")] == ["SUCCESSFUL", "FAILED"]
-        if pool == "prefork":
-            assert (results["terminated"].status, results["terminated"].attempts) == (
-                "SUCCESSFUL",
-                2,
-            )
-        if store_name != "redis":
-            assert (results["raise"].status, rows.get().leases) == ("FAILED", 1)
+
+@pytest.fixture(scope="module", params=[SQLITE, MARIADB, REDIS, POSTGRES])
+def site(request, open_site):  # noqa: F811
+    """A site with a running worker, which the tests of one store and pool share."""
+    store_name, pool = request.param
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("VTRR_TEST_DJANGO_TASKS", "1")
+        with open_site(store_name, "redis", QUEUES) as site:
+            site.worker("-c", "2", "-P", pool)
+            yield site
+
+
+@pytest.fixture
+def queue(site):
+    return site.queue("django")
+
+
+@pytest.fixture
+def limited_queue(site):
+    return site.queue("django-limited")
+
+
+@pytest.fixture
+def counter(queue):
+    """A query for the row that ``tasks.increment`` changes."""
+    rows = QueueTotals.objects.using(queue.config.database).filter(queue="counter")
+    rows.create(queue="counter")
+    yield rows
+    rows.delete()
+
+
+def finished(result):
+    until(lambda: result.refresh() or result.is_finished, "the task to finish")
+    return result
+
+
+def test_an_async_task_returns_its_value(queue):
+    result = finished(on(queue, tasks.async_echo).enqueue(1))
+    assert result.return_value == [[1], {}]
+
+
+def test_a_task_that_exits_fails_without_a_retry(queue):
+    result = finished(on(queue, tasks.misbehave).enqueue("exit"))
+    assert [error.exception_class for error in result.errors] == [SystemExit]
+
+
+def test_the_time_limit_of_a_queue_interrupts_a_task(limited_queue):
+    result = finished(on(limited_queue, tasks.misbehave).enqueue("loop"))
+    assert issubclass(result.errors[0].exception_class, SoftTimeLimitExceeded)
+
+
+def test_a_task_may_have_a_longer_time_limit_than_its_queue(limited_queue, monkeypatch):
+    with monkeypatch.context() as patch:  # Its trigger may come from an unaware process.
+        patch.setattr("vtrr_django.backend.backend.own_limits", lambda task: None)
+        result = on(limited_queue, tasks.limited, soft_time_limit=60).enqueue(1)
+    assert finished(result).status == "SUCCESSFUL"
+
+
+def test_a_task_fails_at_its_own_time_limit(queue):
+    result = finished(on(queue, tasks.limited).enqueue(60))
+    assert result.status == "FAILED"
+
+
+@with_prefork
+def test_a_task_runs_again_after_its_process_is_terminated(queue):
+    result = finished(on(queue, tasks.terminate_once).enqueue())
+    assert (result.status, result.attempts) == ("SUCCESSFUL", 2)
+
+
+@with_sql
+def test_an_atomic_task_that_returns_commits_its_writes(queue, counter):
+    result = finished(on(queue, tasks.increment, atomic=True).enqueue(counter.db, "return"))
+    assert (result.status, counter.get().leases) == ("SUCCESSFUL", 1)
+
+
+@with_sql
+def test_an_atomic_task_that_raises_rolls_back_its_writes(queue, counter):
+    result = finished(on(queue, tasks.increment, atomic=True).enqueue(counter.db, "raise"))
+    assert (result.status, counter.get().leases) == ("FAILED", 0)
