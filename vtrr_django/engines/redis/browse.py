@@ -110,7 +110,7 @@ class Browser:
         return list(itertools.islice(remaining, count)), spans
 
     def _blocks(self, blocks: Sequence[bytes], highest: bytes, size: int) -> Iterator[bytes]:
-        """Yield ``blocks`` (groups of ready jobs), then read the next ones, ``size`` at a time."""
+        """Yield the groups of ready jobs up to ``highest``. ``blocks`` is their first page."""
         key = self._keys["backlog"]
         while blocks:
             yield from blocks

@@ -132,7 +132,7 @@ class Outbox:
         return [known.match(job) for job in jobs]
 
     def kept(self, ended: Mapping[str, str]) -> set[str]:
-        """Return the job ids in ``ended`` that the history or Redis still has as finished jobs."""
+        """Return the ids of those finished jobs that have not been pruned yet."""
         ids = {job.id for job in self.unarchived(ended)}
         for table in _TABLES:
             rows = self._store.call(partial(self._history.find, table=table, ids=sorted(ended)))

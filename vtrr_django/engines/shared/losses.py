@@ -80,7 +80,7 @@ def recount(engine: Engine) -> None:
 
 
 def take_census(engine: Engine) -> Census | None:
-    """Record any loss, and return a count that the caller must save if it has changed."""
+    """Check whether the store has lost its jobs, record that, and return its current count."""
     if not engine.can_lose_jobs:
         return None
     if (census := engine.census(remember=True)).is_intact:
@@ -133,7 +133,7 @@ def _recent_loss(row: StoreSighting, now: datetime) -> Loss | None:
 
 
 def _add_loss(row: StoreSighting, now: datetime) -> None:
-    """Add the last count to a row's loss, without saving it. A second loss must not hide one."""
+    """Mark the last counted jobs as lost, in addition to any recent loss. The caller saves it."""
     jobs, counted_at = _count(row)
     earlier = _recent_loss(row, now)
     row.lost_jobs = jobs + (earlier.jobs if earlier else 0)

@@ -35,7 +35,7 @@ _registered: WeakSet[Engine] = WeakSet()
 
 
 def may_have(engine: Engine, store_id: str | None) -> bool:
-    """Return False if a row's job cannot be the engine's, even if that has a job with its id."""
+    """Return whether a row's job may be in this engine. SQL and Redis jobs can share an id."""
     if store_id is None or engine.store_id is None:
         return True
     return (store_id == DATABASE_STORE) == (engine.store_id == DATABASE_STORE)
@@ -65,7 +65,7 @@ def elsewhere(
 
 
 def is_drained(sighting: StoreSighting, engine: Engine) -> bool:
-    """Return whether a store had no job at its last count, and no row shows one since."""
+    """Return whether another store seems to have none of this queue's jobs left."""
     if not sighting.inventory or Inventory(**sighting.inventory).jobs:
         return False
     store = Store(engine.config.database)
@@ -99,7 +99,7 @@ def sightings(alias: str, queues: Collection[str], *, whole: bool = False) -> li
 
 
 def other_sightings(engine: Engine, seen: Sequence[StoreSighting]) -> Iterator[StoreSighting]:
-    """Yield the best sighting of each Redis store but the engine's own."""
+    """Yield one record for each other Redis that the queue has used, with counts if possible."""
     seen = [one for one in seen if one.queue == engine.name]
     if any(one.store != engine.store_id for one in seen):
         known = own_ids(engine, seen)
@@ -119,7 +119,7 @@ def own_ids(engine: Engine, known: Sequence[StoreSighting]) -> set[str]:
 
 
 def register(engine: Engine) -> None:
-    """Make a store known that new rows name, in case no worker ever uses this address."""
+    """Record the engine's Redis after the commit, in case no worker ever uses this address."""
 
     def save() -> None:
         try:

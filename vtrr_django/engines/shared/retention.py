@@ -91,7 +91,7 @@ class Pruner:
         return _Condition(f"{at} <= %s AND ({at} < %s OR seq <= %s)", [ended, ended, seq])
 
     def _surplus(self, now: int, seconds: float, keep: int) -> _Condition | None:
-        """Select the rows older than ``seconds`` and beyond the newest ``keep``, if any can be."""
+        """Return the condition for rows that are too old and not among the newest ``keep``."""
         at, until = self.ended_at, self.store.adapt_time(now - round(seconds * SECOND))
         sql = (
             f"SELECT {at}, seq, {at} > %s FROM {self._table('at')} WHERE queue = %s "
@@ -129,7 +129,7 @@ class Pruner:
                     return
 
     def _counts(self, after: str | None, end: str | None) -> Iterator[tuple[str, int | None]]:
-        """Yield a range of tenants with their row counts, or None where a page cuts one short."""
+        """Yield a range of tenants with their row counts. None means that a count is incomplete."""
         while True:
             bounds = {sign: key for sign, key in ((">", after), ("<=", end)) if key is not None}
             where = " AND ".join(f"partition_key {sign} %s" for sign in bounds)
@@ -145,7 +145,7 @@ class Pruner:
     def _excess(
         self, key: str, surplus: _Condition, per_tenant: int, chunk: int
     ) -> Iterator[list[int]]:
-        """Yield chunks of the primary keys of a tenant's rows that nothing spares."""
+        """Yield the primary keys of a tenant's rows to delete, in chunks."""
         dialect = self.store.dialect
         own = dialect.equals("partition_key", "%s")
         keys = [key] * own.count("%s")

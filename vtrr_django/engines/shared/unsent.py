@@ -63,7 +63,7 @@ class Unsent(NamedTuple):
 
 
 class Candidate(NamedTuple):
-    """What a sender needs to choose a row. ``is_free`` is whether it may claim it."""
+    """An unsent job that a sender may choose. ``is_free`` is whether it can be claimed."""
 
     seq: int
     partition_key: str
@@ -186,7 +186,7 @@ class UnsentRows:
     # Claiming
 
     def claim_own(self, claim: str, count: int) -> int:
-        """Claim the ``count`` rows that were inserted with this value. Return how many are left."""
+        """Claim the jobs that the caller has just saved, and return how many it still has."""
 
         def write(cursor: Cursor) -> int:
             until = _expiry(cursor, count)

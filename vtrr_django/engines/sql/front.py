@@ -194,7 +194,7 @@ class FrontLocks:
         return [row[:-2] for row in rows]
 
     def _may_go_next(self) -> str:
-        """Return the conditions of ``_select()`` for rules 2 and 3 in ``overlap.py``."""
+        """Return the SQL conditions that keep the order fair (rules 2 and 3 in ``overlap.py``)."""
         dialect = self.cursor.dialect
         tag, sorted_by = ("tag", "tag") if dialect.hints else ("virtual_time", _SNAPSHOTS_TAG)
         where = f" AND {tag} <= {horizon(dialect, self.prefetch)}"

@@ -66,7 +66,7 @@ def make_ready(cursor: Cursor, partitions: Partitions, places: Mapping[str, Plac
 
 
 def _next_time(cursor: Cursor, queue: str, job: _Job) -> int | None:
-    """Return the time for ``Place.NEXT``, or None if that is the end of the backlog."""
+    """Return the ``scheduled_at`` that puts a job at ``Place.NEXT``, or None if it goes last."""
     dialect = cursor.dialect
     sql = (
         f"SELECT scheduled_at FROM {JOB}{dialect.using('vtrr_job_line')} "

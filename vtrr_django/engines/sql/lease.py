@@ -150,7 +150,7 @@ class Leaser:
     def _lock_contenders(
         self, cursor: Cursor, locked: Candidates, request: LeaseRequest, result: LeaseResult
     ) -> None:
-        """Count the locked partitions' slots, and lock those that could go before them."""
+        """Also lock the tenants that may go first because they hold fewer slots."""
         measured, unreserved = self.config.cost == "runtime", request.unreserved(self.config)
         slots = assign_slots(request.prefetches, request.count)
         front, n = list(locked.by_key.values()), request.count + locked.displaced

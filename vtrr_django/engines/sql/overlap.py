@@ -51,7 +51,7 @@ STUCK_SECONDS = QUICK.lock or 0
 
 
 class Stall(NamedTuple):
-    """The last partition that a lease waited for in vain. None waits while it has this ``tag``."""
+    """A partition that stayed locked. Leases don't wait for it again while it has this ``tag``."""
 
     key: str | None = None
     tag: float = 0.0
@@ -75,7 +75,7 @@ class Stall(NamedTuple):
 
     @property
     def is_stuck(self) -> bool:
-        """Whether the queue's time may pass it. New tenants would otherwise get a growing lead."""
+        """Whether it has been locked so long that the queue's virtual time may pass it."""
         return time.monotonic() >= self.first_seen + STUCK_SECONDS
 
 

@@ -282,7 +282,7 @@ class Partitions:
         return found
 
     def _full(self, cursor: Cursor, rows: list[PartitionRow], waiting: Collection[str]) -> set[str]:
-        """Return the partitions at their concurrency limit. Only ``waiting`` ones are counted."""
+        """Return those of the ``waiting`` partitions that are at their concurrency limit."""
         limits = {
             row.partition_key: limit
             for row in rows
@@ -353,7 +353,7 @@ class Partitions:
         return self.stranded(changes.deactivated) + self.stale(changes.activated, changes.period)
 
     def stale(self, activated: list[str], period: int) -> list[str]:
-        """Return ``activated`` if the count of virtual time resets has passed ``period``, or []."""
+        """Return the activated partitions that missed a virtual time reset, to refresh them."""
         if not activated or self.store.dialect.serial:
             return []
         rows = self.store.read(f"SELECT period FROM {QUEUE} WHERE queue = %s", [self.name])
@@ -370,7 +370,7 @@ class Partitions:
         return self.store.call(partial(self.outdated_in, keys=keys)) if keys else []
 
     def outdated_in(self, cursor: Cursor, keys: Collection[str]) -> list[str]:
-        """Return ``keys`` wrongly saved as unable to run, or whose virtual time wasn't reset."""
+        """Like :meth:`outdated`, but with the caller's cursor."""
         outdated, limits = set(keys), {}
         for key, eligible, held, *own, stale in _FLAGS.rows(cursor, self.name, keys, [self.name]):
             if held or (eligible and not stale):

@@ -28,7 +28,7 @@ class QueueTime:
     members: int = 0
 
     def advance(self, row: PartitionRow, to: float) -> None:
-        """Move forward to a time, and record it in a locked row that the caller saves."""
+        """Advance the queue's virtual time. It is kept in ``row``, which the caller must save."""
         if to <= self.current:
             return
         start = round_start(to)
@@ -36,7 +36,7 @@ class QueueTime:
         self.current = row.leased_tag = to
 
     def serve(self, row: PartitionRow, tag: float, end: Callable[[], float]) -> None:
-        """Finish leasing a tenant's job. If that had the current ``tag``, it joins the round."""
+        """Count a tenant's lease towards the current round, which may advance the virtual time."""
         row.virtual_time = without_nudge(row.virtual_time, tag)
         if tag == self.current and row.leased_tag < round_start(tag):
             row.leased_tag = tag

@@ -76,7 +76,7 @@ def _count(cursor: Cursor, queue: str, rows: Sequence[PartitionRow]) -> None:
 
 
 def may_pass_front(front: Sequence[PartitionRow], slots: Sequence[int]) -> bool:
-    """Return whether a lease might find that the first ``FRONT_SIZE`` partitions all hold slots."""
+    """Return whether to look for less loaded tenants, because the first may all hold slots."""
     if len(front) < len(slots) + FRONT_SIZE - 1:
         return False  # No other partition is waiting.
     served_meanwhile = len(slots) - 1 if any(slots) else 0
@@ -84,7 +84,7 @@ def may_pass_front(front: Sequence[PartitionRow], slots: Sequence[int]) -> bool:
 
 
 def least_loaded(cursor: Cursor, queue: str, n: int) -> list[str]:
-    """Return the first ``n`` waiting partitions without a slot, and the least loaded ``n`` with."""
+    """Return the next ``n`` waiting tenants without a slot, and the ``n`` least loaded others."""
     parts = [
         cursor.dialect.union_part.format(f"{_by_load(cursor, condition)} LIMIT {n:d}")
         for condition in ("<= 0", "> 0")
@@ -102,7 +102,7 @@ def _by_load(cursor: Cursor, condition: str) -> str:
 
 
 def for_reserve(cursor: Cursor, queue: str, n: int, held: Held) -> tuple[list[str], list[str]]:
-    """Return the first ``n`` waiting partitions without a slot, and the others before them."""
+    """Return the next ``n`` tenants that may use a reserved slot, and the busy ones they pass."""
     rows = cursor.rows(
         f"SELECT partition_key FROM {PARTITION}{cursor.dialect.using('vtrr_partition_next')} "
         "WHERE queue = %s AND eligible = %s ORDER BY virtual_time, head_id LIMIT %s",
@@ -133,7 +133,7 @@ class SlotRepair:
     _slots_left: int = MIN_SLOTS_PER_REPAIR
 
     def after_lease(self, slots: int) -> None:
-        """Repair after filling as many slots as are busy, so that each costs about one read."""
+        """Count the slots that a lease has filled, and repair when enough have been."""
         self._slots_left -= slots
         if self._slots_left <= 0:
             self.run()

@@ -24,7 +24,7 @@ def read(cursor: Cursor, queue: str, lock: str = "") -> TaskPauses:
 
 
 def replace(cursor: Cursor, queue: str, old: TaskPauses, new: TaskPauses) -> bool:
-    """Store ``new`` if the queue has ``old``, and return whether it had."""
+    """Save the paused tasks, or return False if another process has changed them from ``old``."""
     current_period(cursor, queue)  # This creates the row.
     if read(cursor, queue, cursor.dialect.lock_wait) != old:
         return False

@@ -36,7 +36,7 @@ class Positions:
 
     @property
     def are_needed(self) -> bool:
-        """Whether scans stay long. Without a snapshot, the first makes the others skip its rows."""
+        """Whether scans stay long, which suggests that an old snapshot keeps dead rows."""
         return self._long_scans > 1
 
     def current(self) -> dict[str, Any] | None:
@@ -45,13 +45,13 @@ class Positions:
         return positions if time.monotonic() < until else None
 
     def record_full_scan(self, found: dict[str, int] | None, keys: Collection[str]) -> None:
-        """Record a lease from the partitions ``keys``. If it read many entries, it found these."""
+        """Remember where to start the next scans. ``found`` is None if this one was short."""
         self._long_scans = self._long_scans + 1 if found else 0
         if found and self.are_needed:
             self._remembered = time.monotonic() + KEEP_SECONDS, {**found, "keys": [*keys]}
 
     def record_use(self, used: dict[str, Any], keys: Collection[str]) -> None:
-        """Record a lease with positions. It has read those ``keys`` that had none in full."""
+        """Add the tenants that a lease has just served, so that their next scans are short too."""
         until, positions = self._remembered
         if positions is used and len(used["keys"]) < _MAX_KEYS and set(keys) - set(used["keys"]):
             self._remembered = until, {**used, "keys": [*{*keys, *used["keys"]}]}
