@@ -95,7 +95,6 @@ def dashboard(request: HttpRequest) -> HttpResponse:
 
 
 def _caller(request: HttpRequest) -> Caller | None:
-    """Return the authenticated caller, or None."""
     try:
         return authenticate(request, b"")
     except ApiError:

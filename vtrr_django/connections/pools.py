@@ -102,7 +102,6 @@ def _get_pooled_connection(connection: Any, params: dict[str, Any]) -> Any:
 
 
 def _check(alias: str, pool: Any, raw: Any) -> None:
-    """Check a pool's connection, with a deadline."""
     watch = deadlines.watch(connections[alias])
     watch.candidate = raw
     try:

@@ -101,7 +101,7 @@ def call_briefly(engine: Engine, read: Callable[[], T]) -> T:
 
 
 def unless_down(engine: Engine, follow_up: Callable[[], object]) -> None:
-    """Do work that maintenance also does. With ``RELIABLE_ENQUEUE``, an outage is no error."""
+    """Call ``follow_up``. With ``RELIABLE_ENQUEUE``, leave it to maintenance in an outage."""
     if not engine.config.reliable_enqueue:
         follow_up()
         return

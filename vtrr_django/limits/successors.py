@@ -33,7 +33,7 @@ def _key(job: LeasedJob) -> object:
 
 
 def is_successor(parent: LeasedJob | None, ids: list[str]) -> bool:
-    """Let the running job ``parent`` add one job (``ids``) to a full backlog, or return False."""
+    """Return whether a running job may exceed a full backlog, as it may for one new job."""
     if parent is None or FAN_OUT_OPTION in (parent.options or {}):
         return False
     used = _granted.get(_key(parent))

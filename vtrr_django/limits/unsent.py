@@ -34,12 +34,12 @@ def has_key(job: NewJob) -> bool:
 
 
 def _has_own_key(job: NewJob) -> bool:
-    """Return whether the caller chose an id or a ``msg_id``, and so must learn who has it."""
+    """Return whether the caller chose the id or ``msg_id``, which an existing job may have."""
     return job.given_id or (job.msg_id is not None and not is_unique(job.msg_id))
 
 
 def count_stored(engine: Engine, count: Callable[[], dict[str, int]]) -> dict[str, int]:
-    """Call ``count``, which counts jobs in Redis, unless that is known to fail."""
+    """Count the jobs in Redis with ``count``, without waiting for one that is known to be down."""
     store = unsent_rows(engine).store
     with guard(engine):
         # While a transaction waits for a Redis that hangs, SQLite lets no other one write.

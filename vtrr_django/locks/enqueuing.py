@@ -50,7 +50,7 @@ class NewRequests:
         self.not_held = [job for job, kept in zip(jobs, self._held, strict=True) if job is kept]
 
     def write(self, store: StoreJobs) -> None:
-        """Call ``store``, which returns the id of each job or of the one that it duplicates."""
+        """Store the jobs with ``store``, so that those with a lock wait until it is granted."""
         engine = self._engine
         if not engine.has_locks:
             raise ConfigurationError(f"The ENGINE of queue {engine.name!r} doesn't support locks.")
@@ -85,7 +85,7 @@ class NewRequests:
         return [one for one in requests if one.stage == Stage.WAITING]
 
     def _hold(self, waiting: Sequence[Request], cursor: Cursor) -> None:
-        """Extend the jobs' delays while their rows are locked, so that none has had its turn."""
+        """Keep waiting jobs delayed. Their rows are locked, so that none is granted meanwhile."""
         if not rows.move(cursor, waiting, Stage.WAITING, Stage.WAITING):
             waiting = self._waiting(cursor, [one.id for one in waiting])
         self._engine.reschedule([one.id for one in waiting], HOLD_SECONDS)

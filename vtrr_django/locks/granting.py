@@ -163,7 +163,7 @@ class Granter:
         return plan
 
     def _apply(self, plan: _Plan, cursor: Cursor) -> list[Request]:
-        """Make holders ready while their rows are locked, so that none has started and retried."""
+        """Grant locks and make their jobs ready, with row locks so that none starts meanwhile."""
         if not rows.move(cursor, plan.granted, Stage.GRANTED, Stage.HOLDING):
             raise _Outdated
         if not rows.grant(cursor, plan.permits):

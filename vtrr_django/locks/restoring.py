@@ -27,7 +27,7 @@ _EARLIER: Final = 2**52
 
 
 def restore(granter: Granter, ids: Sequence[str]) -> int:
-    """If one of these jobs is lost, restore all that are. Return how many jobs became ready."""
+    """Recreate all lost requests if these jobs have one. Return how many jobs became ready."""
     engine = granter.queue.engine
     if not (ids and _lost(granter, ids, granter.call(rows.of_own_jobs, engine, ids))):
         return 0
@@ -52,7 +52,7 @@ def restore(granter: Granter, ids: Sequence[str]) -> int:
 
 
 def _lost(granter: Granter, ids: Sequence[str], requests: Sequence[Request]) -> list[NewRequest]:
-    """Return the requests that lost jobs need. ``requests`` must be read before the jobs are."""
+    """Build new requests for the lost jobs. ``requests`` must be read before the jobs are."""
     waiting = {one.id for one in requests if one.stage in (Stage.WAITING, Stage.GRANTED)}
     return list(_of_held(granter, [job_id for job_id in ids if job_id not in waiting]))
 

@@ -142,7 +142,7 @@ def digests_after(cursor: Cursor, queue: str, stage: Stage, after: str) -> list[
 
 
 def queues_after(cursor: Cursor, names: Sequence[str]) -> set[str]:
-    """For each name, find the next queue in the index that has a request."""
+    """Return the next queue with a request after each name, to list queues without a scan."""
     table = LOCK + cursor.dialect.using("vtrr_lock_job")
     select = f"SELECT queue FROM {table} WHERE queue > %s ORDER BY queue"
     return {name for _, _, name in first_values(cursor, names, [select]) if name is not None}

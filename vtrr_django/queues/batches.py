@@ -157,7 +157,7 @@ class BatchMixin(InspectMixin):
         return count if changed_only else count + self._batches(seconds).finish_all()
 
     def _finish_changed_batches(self) -> None:
-        """Call back without delay if this process has just removed a batch's last member."""
+        """Finish a batch at once if this process has just removed its last member."""
         if self.engine.changed_batches:
             finish = partial(self.finish_batches, changed_only=True, seconds=FINISH_BATCHES_SECONDS)
             after_commit(self.config.database, lambda: unless_down(self.engine, finish))

@@ -81,7 +81,7 @@ def find(engines: Sequence[Engine], *, with_empty: bool = False) -> list[LeftBeh
 
 
 def _without_copies(other: Inventory | None, engine: Engine) -> Inventory | None:
-    """Omit the settings for which the engine's store has a value too."""
+    """Omit the other store's settings that the current store has too."""
     if other is None or not (other.paused or other.tenants):
         return other
     own, tenants = engine.inventory(), {}
@@ -112,7 +112,7 @@ def purge(queue: BaseQueue) -> int:
 
 
 def _check_unused(engine: Engine, store: Store) -> None:
-    """Refuse a store that is in use, as the new one is if the caller has the old settings."""
+    """Refuse to forget a recently used store, because the caller may have outdated settings."""
     recently = from_microseconds(store.now()) - _IN_USE
     jobs = Job.objects.using(store.alias).filter(queue=engine.name, created_at__gt=recently)
     for one in find([engine], with_empty=True):

@@ -53,7 +53,7 @@ class QueueRecovery:
                 _try_to_renew(queue, renewal, queue.config.lease_seconds)
 
     def accept_forced_stops(self, prefix: str) -> list[str]:
-        """Answer for the frozen process with this token prefix. Return the tokens to end."""
+        """Accept the forced stops of a frozen process's jobs, and return their lease tokens."""
         tokens = []
         for queue in self._queues.values():
             try:

@@ -61,7 +61,7 @@ def _run_now(snapshot: Snapshot, job: JobInfo) -> bool:
 
 
 def has_delay(reasons: Iterable[Reason]) -> bool:
-    """Return whether ``run_now()`` would end one of a job's reasons."""
+    """Return whether a job is waiting for a delay that ``run_now()`` can end."""
     return any(reason.code in ("delayed", "snoozed", "retry") for reason in reasons)
 
 
@@ -82,6 +82,6 @@ def tokens_of_retry_messages(queue: InspectMixin, ids: Sequence[str]) -> dict[st
 
 
 def end_retry_message(queue: InspectMixin, job_id: str, token: str) -> bool:
-    """Count the retry, as its message would have. Workers then ignore that message."""
+    """Retry a job now, instead of when its Celery message arrives. Workers then ignore that."""
     retry = Outcome(kind=OutcomeKind.RETRY, job_id=job_id, token=token, runtime=0.0)
     return all(queue.engine.finish([retry]))

@@ -50,7 +50,6 @@ def purge(queue: InspectMixin, name: str, key: str | None) -> Iterator[int]:
 
 
 def _ids(queue: InspectMixin, name: str, key: str | None, *states: State) -> Iterator[list[str]]:
-    """Yield the ids of the task's jobs in each page."""
     names = names_of(queue, name)
     for state in states:
         for page in pages(queue.engine, state, key):

@@ -25,7 +25,7 @@ class BlockRecord:
         self.earlier_id = ""
 
     def open(self, steps: Steps | None) -> None:
-        """Guess ``earlier_id`` on entering ``with batch()``, as the job may use the id at once."""
+        """Guess which batch an earlier run created here, because the job may use its id at once."""
         self._entered = entered_scope()
         if steps is None:
             return

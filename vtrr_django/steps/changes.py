@@ -81,7 +81,7 @@ class ItemRows:
         _watched_items()[item] = self
 
     def forget(self, instance: Model, names: Collection[str] | None) -> None:
-        """Drop the first values of some fields, or of all."""
+        """Stop tracking changes to fields that the job has saved. None means all fields."""
         first = self._first.get(_key_of(instance), {})
         for field in instance._meta.concrete_fields:
             if names is None or field.name in names or field.attname in names:

@@ -28,7 +28,7 @@ IMMUTABLE: Final = frozenset(
 
 
 def _ordered_items(value: Any) -> list[Any]:
-    """Only an ``OrderedDict``'s own iterator knows its order, but that hashes the keys."""
+    """Return an ``OrderedDict``'s items, in order unless that could run a key's own code."""
     is_safe = IMMUTABLE.issuperset(map(type, dict.keys(value)))
     return list(OrderedDict.items(value) if is_safe else dict.items(value))
 
@@ -119,7 +119,7 @@ class _Copier(pickle.Pickler):
         return _create, arguments, attributes, None, None, _set_attributes
 
     def _refer_to(self, value: Any) -> Any:
-        """Don't keep the value alive, because it may refer to the row whose record this is."""
+        """Pickle a placeholder. Avoid keeping the value alive, as it may refer to its row."""
         checksum, reference = 0, lambda: value
         with suppress(TypeError):
             reference = weakref.ref(value)
@@ -151,7 +151,7 @@ def _layout(kind: type) -> tuple[type, dict[str, Any]] | None:
 
 
 def _part(index: int, checksum: int) -> None:
-    """Stand for a reference in a pickle. :meth:`Copy.restore` replaces this function."""
+    """A placeholder for an object that was not pickled. :meth:`Copy.restore` replaces it."""
 
 
 def _create(kind: type, base: Any, *arguments: object) -> object:

@@ -56,7 +56,7 @@ def _handlers(tree: ast.Module, line: int) -> Iterator[ast.ExceptHandler]:
 def _is_saved(
     node: ast.AST, parents: dict[ast.AST, ast.AST], frame: FrameType, value: Any, copy: Any
 ) -> bool:
-    """Return whether an expression, which has ``value`` or ``copy``, is used in the same way."""
+    """Return whether an expression would have the same effect with the saved ``copy``."""
     if (text := dump_or_empty(copy)) and text == dump_or_empty(value):
         return True
     parent = parents[node]

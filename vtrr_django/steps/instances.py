@@ -117,7 +117,7 @@ def _read(result: Any, places: Sequence[_InstanceLocation]) -> list[Any]:
 
 
 def _key(model: Any, stored: Any) -> Any:
-    """A new instance has its key as it was passed, which may be the text of a number or a UUID."""
+    """Convert a saved primary key to its field's type. It may have been passed as text."""
     if not model._meta.is_composite_pk:
         return model._meta.pk.to_python(stored)
     parts = zip(model._meta.pk_fields, stored, strict=True)

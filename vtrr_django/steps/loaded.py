@@ -79,7 +79,7 @@ def _was_only_read(instance: Model, name: str, record: dict[str, object], value:
 
 
 def unchanged_among(instance: Model, names: Iterable[str], *, in_loop: bool) -> set[str]:
-    """Return those of some attributes that equal the record. Only a loop can allow for reads."""
+    """Return the attributes that haven't changed. In a loop, a change by reading doesn't count."""
     record = _read(instance) or {}
     return {
         name
@@ -122,7 +122,7 @@ def saved_objects(inputs: Iterable[Any], step: Scope) -> dict[str, list[str]]:
 def mark_saved(
     inputs: Sequence[Any], names: Collection[str], objects: Mapping[str, list[str]]
 ) -> None:
-    """Skip a step that has saved these fields. Code such as ``+=`` has given them new values."""
+    """Treat the fields that a skipped step had saved as unchanged, even after a ``+=``."""
     for row in _rows_among(inputs) if names else ():
         mark_unchanged(row, names)
     for row in _rows_among(inputs, most=_ROWS_PER_STORED * len(objects)) if objects else ():
@@ -143,13 +143,13 @@ def _is_recorded(value: Any) -> bool:
 def _on_save(
     instance: Any = None, update_fields: Collection[str] | None = None, **kwargs: Any
 ) -> None:
-    """Projects also send ``post_save`` themselves, with only the arguments that they need."""
+    """Receive ``post_save``. Projects that send it themselves may omit arguments."""
     if _is_recorded(instance):
         _mark_stored(instance, update_fields)
 
 
 def _mark_stored(instance: Model, update_fields: Collection[str] | None) -> None:
-    """Record a save, also in the running steps. A later run assigns again, but skips those."""
+    """Record which fields were saved, also in the running steps, which a later run will skip."""
     if (record := _read(instance)) is not None and (scope := entered_scope()) is not None:
         fields = _field_attributes(type(instance))
         values = _snapshot(instance, fields)

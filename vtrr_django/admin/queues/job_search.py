@@ -91,7 +91,6 @@ class JobSearchView(QueueView):
         return self.links.url(FailedJob, "changelist", **query)
 
     def _states(self) -> list[str]:
-        """Return the states that the user may list."""
         tables = {"failed": FailedJob, "completed": CompletedJob}
         return [*LIVE_STATES, *(one for one in tables if self.links.url(tables[one], "changelist"))]
 

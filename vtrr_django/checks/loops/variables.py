@@ -53,8 +53,6 @@ def _is_fixed(value: ast.AST | None) -> bool:
 
 
 class _Use:
-    """One use of a variable in a loop."""
-
     def __init__(self, body: Body, loop: Loop, name: ast.Name) -> None:
         self.body, self.loop, self.name = body, loop, name
         self.uses = [use for use in body.names if use.id == name.id]

@@ -97,7 +97,7 @@ _reenter = contextmanager(_run_block)
 
 
 def callback_origin() -> Any:
-    """In a callback that hasn't switched tenants itself, return the mark of its registration."""
+    """Return a library's tenant from when this callback was registered, unless it has switched."""
     block = _current.get()
     return None if _switches is None or _switches.has_switched(block.mark) else block.origin
 

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 
 
 class LockShortcuts:
-    """An engine that does none of that work. The queue always does whatever is left."""
+    """The default for engines without shortcuts, which leaves all the work to the queue."""
 
     stores_requests = False
     """Whether ``Engine.enqueue()`` holds the jobs that have a lock, and saves their requests."""
@@ -19,7 +19,7 @@ class LockShortcuts:
     def grant(
         self, digests: Sequence[str], new: Collection[str] | None
     ) -> tuple[int, Sequence[str]]:
-        """Begin ``Granter.grant()``. Return how many jobs became ready, and the locks left over."""
+        """Grant locks in one call. Return how many jobs became ready, and the locks left over."""
         return 0, digests
 
     def take_acquired(self, token: str) -> str | None:
@@ -27,5 +27,5 @@ class LockShortcuts:
         return None
 
     def take_settled(self, token: str) -> list[str] | None:
-        """If an outcome was applied to its job's request, return the locks left to grant."""
+        """Return the locks left to grant, or None if the engine left this outcome to the queue."""
         return None

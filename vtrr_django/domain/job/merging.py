@@ -97,7 +97,7 @@ class StoredJob:
         msg_id: str | None = None,
         absorbs: Iterable[StoredJob] = (),
     ) -> Change:
-        """Build a change of options (None removes one) or ``msg_id`` that deletes ``absorbs``."""
+        """Describe an update of this job, and the duplicates to delete. None removes an option."""
         payload = change_options(self.payload, options) if options else self.payload
         return Change(self, payload, msg_id or self.msg_id, tuple(absorbs))
 

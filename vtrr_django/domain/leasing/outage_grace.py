@@ -43,11 +43,11 @@ class Contact:
         self._failed = False
 
     def assume(self) -> None:
-        """Treat the store as just reached, so that an earlier outage doesn't delay reclaiming."""
+        """Assume that there was no outage, so that expired leases are reclaimed at once."""
         self._reached_at, self._failed = time.monotonic(), False
 
     def begin(self) -> None:
-        """Treat the store as just reached, unless this process has already tried to reach it."""
+        """Assume that there was no outage before this process's first call to the store."""
         if self._reached_at is None:
             self.assume()
 

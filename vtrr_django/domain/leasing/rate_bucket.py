@@ -155,7 +155,7 @@ class Refund(NamedTuple):
 
 
 class Wakeup(NamedTuple):
-    """Requests a Celery trigger in ``delay`` microseconds. ``own``: the current one's due time."""
+    """A request to wake a Celery worker. ``own`` is when the running trigger was due."""
 
     delay: int
     own: int | None

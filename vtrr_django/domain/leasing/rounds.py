@@ -26,7 +26,7 @@ ROUND_WIDTH = 1e-13
 
 
 def round_start(current: float) -> float:
-    """Return a virtual time just before the round at ``current`` began."""
+    """Return the lowest virtual time that counts as the same round as ``current``."""
     return current * (1 - ROUND_WIDTH)
 
 

@@ -142,7 +142,7 @@ class QueueConfig:
 
     @property
     def locks_queue(self) -> bool:
-        """Whether its leases take turns, if it is in a database."""
+        """Whether SQL leases must lock the whole queue, and so run one at a time."""
         return self.counts_slots or self.limit is not None
 
     @property

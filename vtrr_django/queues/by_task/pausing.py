@@ -24,7 +24,7 @@ _MAX_ATTEMPTS: Final = 100
 
 
 class _Pass(NamedTuple):
-    """How far a resume has read the jobs that are set aside, and whether any were its own."""
+    """A resume's progress through the set-aside jobs, and whether it found any to restore."""
 
     pauses: TaskPauses = NO_PAUSES
     after: str | None = None
@@ -109,7 +109,7 @@ class TaskPauser:
         return count
 
     def _restore_page(self, pauses: TaskPauses) -> int:
-        """Continue the current pass. One that finds nothing proves that the resume is complete."""
+        """Restore one page of jobs. End the resume once a whole pass has found none."""
         queue, engine, last = self._queue, self._queue.engine, self._pass
         if last.pauses != pauses or last.after is None:
             last = _Pass(pauses, engine.set_aside_cursor)

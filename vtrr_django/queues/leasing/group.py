@@ -22,8 +22,6 @@ from vtrr_django.stats.writer import StatsReport
 
 
 class _Source(Protocol):
-    """What a group needs of a ``LocalSource``."""
-
     queue: BaseQueue
     reserve: Reserve
 

@@ -18,7 +18,7 @@ _STATUS = {OutcomeKind.ACK: "completed", OutcomeKind.FAIL: "failed"}
 def confirm(
     queue: BaseQueue, outcomes: Sequence[Outcome], done: Sequence[bool], worker_id: str
 ) -> list[bool]:
-    """Return ``done``, whether each outcome was saved, with True if only the reply was lost."""
+    """Return whether each outcome was saved, including by an earlier call whose reply was lost."""
     confirmed = list(done)
     for index, outcome in enumerate(outcomes):
         # The recorder only knows a lease until a reply to its outcome arrives.

@@ -118,7 +118,7 @@ class StepRows:
         return turn.rival is not None
 
     def refund_weight(self, job: LeasedJob) -> None:
-        """Make a slice that yields to another queue cost one turn, like any other but the last."""
+        """Charge a job that yields to another queue for one turn, instead of its whole weight."""
         engine = self.queue.engine
         if engine.config.cost != "weight" or job.weight == 1:
             return

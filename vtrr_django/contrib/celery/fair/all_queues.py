@@ -51,7 +51,7 @@ def _copied_config(app: Any, configured: Mapping[str, QueueConfig]) -> QueueConf
 
 
 def former_queue(app: Any, source: str) -> Queue | None:
-    """Return what held a Celery queue's messages while it was declared, unless that is in use."""
+    """Return the queue that may hold a formerly fair Celery queue's jobs, unless it is in use."""
     name, configured = _valid_name(source), conf.get_settings().queues
     if get_queue(name).holds_for:
         return None

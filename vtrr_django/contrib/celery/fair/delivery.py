@@ -34,7 +34,7 @@ _by_tag: WeakValueDictionary[str, Delivery] = WeakValueDictionary()
 
 
 class Observer(Protocol):
-    """Hears from deliveries, in any thread. Each ends once, with an outcome."""
+    """Receives the events of deliveries, in any thread. Each delivery ends once."""
 
     def on_ready(self, delivery: Delivery) -> None: ...
     def on_start(self, delivery: Delivery) -> None: ...

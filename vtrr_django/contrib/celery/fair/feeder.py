@@ -132,7 +132,7 @@ class Feeder(BackgroundThread):
                 gate.leave(feed.unsaved.pop())
 
     def _part_of(self, feed: Feed, due: list[Feed]) -> Fraction:
-        """Deal the free slots to these feeds one at a time, and return how many ``feed`` gets."""
+        """Return how many of the pool's free slots ``feed`` gets if it shares them with ``due``."""
         if len(due) == 1:
             return self._room
         held, room = self._held.copy(), self._room
@@ -175,7 +175,7 @@ class Feeder(BackgroundThread):
         return bool(feed.poll_at)
 
     def empty_of(self, feed: Feed, is_urgent: Callable[[Feed], bool]) -> bool:
-        """Do the same while a feed's next job is urgent, which only leasing it can show."""
+        """Like :meth:`empty`, but release the first job that is not urgent, and stop there."""
         while self._room:
             if feed.paused_until > time.monotonic() or not (leases := feed.call(1)):
                 return True
@@ -220,7 +220,7 @@ class Feeder(BackgroundThread):
         return {name: self._feeds[queue.name] for name, queue in queues.items()}
 
     def _accept(self, lease: Lease) -> None:
-        """Make a job wait for the pool, or else give it an outcome."""
+        """Add a leased job to those waiting for the pool, or else fail, forward or postpone it."""
         job = lease.job
         if job.options is None or CELERY_MESSAGE not in job.options:
             problem = "Job %s was postponed. Queue %s uses make_fair() and cannot run other jobs."

@@ -105,7 +105,7 @@ class HeldMessage:
 
     @property
     def retries(self) -> int:
-        """The task's earlier retries. Each start that has no outcome adds 1 to the job's count."""
+        """How often Celery had retried the task before it sent this message."""
         return int(self.headers.get("retries") or 0)
 
     def starts(self, job: LeasedJob) -> int:

@@ -186,5 +186,5 @@ class Slots:
 
 
 def _slot_of(turn: PoolEntry) -> object:
-    """Return what is the same for turns that must not run at once."""
+    """Return a key that a prefetch's jobs share, so that they run one at a time."""
     return (turn.lease.prefetch or turn) if isinstance(turn, Delivery) else turn
