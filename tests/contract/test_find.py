@@ -8,7 +8,7 @@ import pytest
 from tests.contract.jobs import LEASE_SECONDS, end, job, take
 from tests.contract.stores import every_store
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.domain.job.status import JobStatus, unsent_status
+from vtrr_django.domain.job.status import JobStatus, new_job_status
 
 FAILURE = {"reason": "It broke.", "error_class": "app.Oops", "traceback": "line 1"}
 ENDINGS = {
@@ -54,7 +54,7 @@ def test_every_field_is_found_in_every_state(store, ending):
     engine, new = store.engine(), full_job()
     engine.enqueue([new], {})
     expected = NOT_STARTED | {"queue": engine.name, "enqueued_at": engine.job(new.id).enqueued_at}
-    check(unsent_status(engine.name, new, expected["enqueued_at"]), new, expected)
+    check(new_job_status(new, engine.name, "waiting", expected["enqueued_at"]), new, expected)
     check(engine.find(new.id), new, expected)
 
     take(engine, worker_id="dies")

@@ -11,13 +11,14 @@ from typing import Any
 
 from vtrr_django.backend.metadata import dump_metadata
 from vtrr_django.backend.results import new_result, project_time
-from vtrr_django.backend.task import NO_OPTIONS, Options, call_signature, own_limits, task_options
+from vtrr_django.backend.task import Options, call_signature, own_limits, task_options
 from vtrr_django.conf import get_config
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payloads.payload import add_metadata
 from vtrr_django.enqueuing.targets import Target
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.tasks.job_options import Trait, options_without
+from vtrr_django.tasks.options import NO_OPTIONS
 from vtrr_django.tasks.parameters import Parameters
 from vtrr_django.tasks.task import BaseTask, Owner
 

@@ -20,7 +20,7 @@ from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.lock_options import as_template, check_template
-from vtrr_django.tasks.options import TaskOptions
+from vtrr_django.tasks.options import NO_OPTIONS, TaskOptions
 from vtrr_django.tasks.parameters import task_signature
 from vtrr_django.tasks.unique_options import Unique, check_unique, check_unique_on
 
@@ -66,7 +66,6 @@ class Options:
 
 _NAMES = tuple(option.name for option in fields(Options))
 
-NO_OPTIONS = TaskOptions()
 
 RUN_OPTIONS = ("max_retries", "time_limit", "soft_time_limit")
 """The options that workers read from the task, so that a deployment changes them for all jobs."""

@@ -12,8 +12,9 @@ from typing import Any, Final
 from vtrr_django.batches.reading import BatchReader
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import owners
-from vtrr_django.domain.job.status import BatchResult, JobStatus
+from vtrr_django.domain.job.status import BatchResult, JobStatus, new_job_status
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.engines.shared.find import find_finished, is_expired
 from vtrr_django.enqueuing.base import BaseQueue
@@ -60,22 +61,9 @@ def _reuses_the_id(job: JobStatus, batch: Batch) -> bool:
 
 
 def _pruned_job(member: BatchMember, batch: Batch) -> JobStatus:
-    return JobStatus(
-        id=member.job_id,
-        queue=member.queue,
-        status="completed",
-        task_name="",
-        payload='{"args":[],"kwargs":{}}',
-        partition_key=batch.partition_key if member.same_tenant else "",
-        weight=1,
-        priority=0,
-        delivery_count=0,
-        timeouts=0,
-        msg_id=None,
-        enqueued_at=None,
-        worker_id=None,
-        started_at=None,
-    )
+    key = batch.partition_key if member.same_tenant else ""
+    job = NewJob(member.job_id, "", '{"args":[],"kwargs":{}}', key)
+    return new_job_status(job, member.queue, "completed", None)
 
 
 def _result(

@@ -116,12 +116,12 @@ class TaskContext(StepMethods):
     __slots__ = (
         "_called_directly",
         "_request",
-        "_runnable",
         "_worker_id",
         "ended_by",
         "given_up",
         "job",
         "pending_retry",
+        "runnable",
     )
 
     def __init__(
@@ -129,7 +129,7 @@ class TaskContext(StepMethods):
     ) -> None:
         self.job = job
         self._called_directly = called_directly
-        self._runnable = runnable
+        self.runnable = runnable
         self._worker_id = worker_id
         self._request: TaskRequest | None = None
         self.given_up: BaseException | None = None
@@ -160,17 +160,17 @@ class TaskContext(StepMethods):
     @property
     def name(self) -> str:
         """The task's name."""
-        return self._runnable.name
+        return self.runnable.name
 
     @property
     def max_retries(self) -> int | None:
         """The maximum number of retries, or None for no limit."""
-        return self._runnable.max_retries
+        return self.runnable.max_retries
 
     @property
     def default_retry_delay(self) -> float:
         """The default ``countdown`` of :meth:`retry`, in seconds."""
-        return self._runnable.default_retry_delay
+        return self.runnable.default_retry_delay
 
     @property
     def MaxRetriesExceededError(self) -> type[MaxRetriesExceeded]:  # noqa: N802 - Celery's name
@@ -189,7 +189,7 @@ class TaskContext(StepMethods):
                 kwargs=job.kwargs,
                 retries=job.delivery_count,
                 hostname=self._worker_id,
-                timelimit=(self._runnable.time_limit, self._runnable.soft_time_limit),
+                timelimit=(self.runnable.time_limit, self.runnable.soft_time_limit),
                 parent_id=job.parent_id,
                 vtrr_timeouts=job.timeouts,
                 vtrr_job=job,

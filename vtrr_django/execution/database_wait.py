@@ -88,7 +88,7 @@ def may_be_outage(*raised: BaseException | None) -> bool:
 
 
 def _is_answer(error: Error) -> bool:
-    """Return whether an error is one that working servers often send."""
+    """Return whether an error is no sign of an outage, as working servers often send it."""
     return (
         isinstance(error, DataError | IntegrityError | ProgrammingError)
         or is_contention(error)

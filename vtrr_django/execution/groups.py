@@ -12,7 +12,7 @@ from vtrr_django.execution.source import QueueGroup
 def in_group(
     trackers: Sequence[LeaseTracker], call: Callable[[QueueGroup], set[str]]
 ) -> list[LeaseTracker]:
-    """Return the queues that ``call`` has dealt with. The others need a call of their own."""
+    """Make one call for all queues of a store. Return those that need no call of their own."""
     first = trackers[0]
     try:
         if (group := first.source.group(trackers)) is None:

@@ -60,19 +60,10 @@ class Lease:
     """A job that is prefetched, running, or finished but not yet saved.
 
     Timestamps come from ``time.monotonic()``. "A lease's states" in docs/design/architecture.md
-    says which thread sets each flag.
+    describes the flags, and which thread sets each.
 
     Attributes:
-        overdue: A hard time limit or a forced stop is ending the job, so its result is discarded.
-        forced: The worker has accepted a forced stop.
-        thread: The identifier of the thread that is running the job, or 0.
-        lost: The store refused to renew or finish the lease.
-        committing: An atomic job is about to end its own lease.
-        saved: The store already has the outcome.
-        unanswered: A call with the outcome got no reply, so the store may have it.
-        dropped_as: Why the worker stopped renewing it without an outcome, such as "died".
         prefetch: A marker object shared by the jobs that one slot runs one after another.
-        in_transaction: ``TENANT_SCOPE`` has opened a transaction around the job.
         steps: Set once the job has called ``step()``, ``iterate()`` or ``state()``.
     """
 

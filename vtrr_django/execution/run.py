@@ -88,7 +88,7 @@ class Runner:
             ):
                 context = self.make_context(runnable, lease)
                 # Context variables, such as Django's active language, must not reach the next job.
-                lease.outcome = copy_context().run(self.run_as_current, lease, runnable, context)
+                lease.outcome = copy_context().run(self.run_as_current, lease, context)
                 self.free_locals(context)
         finally:
             if lease.outcome is None:
@@ -106,10 +106,8 @@ class Runner:
             lease.outcome = postpone(lease, UNKNOWN_TASK, Cause.UNKNOWN_TASK)
         return runnable
 
-    def run_as_current(
-        self, lease: Lease, runnable: Runnable, context: TaskContext
-    ) -> Outcome | None:
-        job, tracker = lease.job, lease.tracker
+    def run_as_current(self, lease: Lease, context: TaskContext) -> Outcome | None:
+        job, tracker, runnable = lease.job, lease.tracker, context.runnable
         call_hook(tracker.hooks.before_job, tracker.worker_id, job)
         set_job_tenant(job.partition_key)
         CURRENT_JOB.set(job)
@@ -119,7 +117,7 @@ class Runner:
         restored = RestoredContext(lease) if tracker.propagators else None
         lease.thread = threading.get_ident()
         try:
-            return self.run_to_outcome(lease, runnable, context, restored)
+            return self.run_to_outcome(lease, context, restored)
         finally:
             lease.thread = 0
             if lease.forced:  # Another job of this thread would end with the process.
@@ -141,13 +139,9 @@ class Runner:
                 LISTENERS.pop(job.token, None)
 
     def run_to_outcome(
-        self,
-        lease: Lease,
-        runnable: Runnable,
-        context: TaskContext,
-        restored: RestoredContext | None,
+        self, lease: Lease, context: TaskContext, restored: RestoredContext | None
     ) -> Outcome | None:
-        job = lease.job
+        job, runnable = lease.job, context.runnable
         lease.started_at = started_at = time.monotonic()
         has_started = False
         try:
@@ -155,8 +149,8 @@ class Runner:
                 restored.enter()
             _check_start(lease)
             has_started = True
-            _start(lease, runnable, context)
-            outcome = self.run_in_scope(lease, runnable, context)
+            _start(lease, context)
+            outcome = self.run_in_scope(lease, context)
         except BaseException as exc:  # noqa: BLE001 - the exception decides the outcome
             # 0 means that it never started, and Windows' clock may not have advanced.
             lease.runtime = max(time.monotonic() - started_at, 1e-6) if has_started else 0.0
@@ -168,7 +162,7 @@ class Runner:
                 logger.exception(message, label(job), extra=lease.log_extra)
                 return _ended(lease, runnable, lease.outcome)
             if not lease.overdue:
-                return _ended(lease, runnable, self.handle_exception(exc, lease, runnable, context))
+                return _ended(lease, runnable, self.handle_exception(exc, lease, context))
         else:
             if outcome is not None:
                 return _ended(lease, runnable, outcome)
@@ -180,12 +174,10 @@ class Runner:
         )
         return None
 
-    def run_in_scope(
-        self, lease: Lease, runnable: Runnable, context: TaskContext
-    ) -> Outcome | None:
+    def run_in_scope(self, lease: Lease, context: TaskContext) -> Outcome | None:
         """Run the task in ``TENANT_SCOPE``. Return its outcome, or None past the hard limit."""
-        outcome, atomic = None, runnable.options.atomic
-        call = partial(self.run_to_completion, lease, runnable, context)
+        outcome, atomic = None, context.runnable.options.atomic
+        call = partial(self.run_to_completion, lease, context)
         try:
             outcome = lease.tracker.source.call_in_scope(lease, call, atomic=atomic)
         finally:
@@ -197,11 +189,9 @@ class Runner:
                 logger.warning("Job %s %s", label(lease.job), problem, extra=lease.log_extra)
         return outcome
 
-    def run_to_completion(
-        self, lease: Lease, runnable: Runnable, context: TaskContext
-    ) -> Outcome | None:
+    def run_to_completion(self, lease: Lease, context: TaskContext) -> Outcome | None:
         """Complete a job that has returned, unless it has caught a stop, a yield or a retry."""
-        value = self.run_checking_steps(lease, runnable, context)
+        value = self.run_checking_steps(lease, context)
         if lease.tracker.monitor.has_noticed(lease.job):
             raise JobStopped
         if lease.steps is not None:
@@ -211,7 +201,7 @@ class Runner:
         if lease.overdue:
             return None
         job, result = lease.job, None
-        if runnable.options.store_result:
+        if context.runnable.options.store_result:
             result = dump_result(value, max_bytes=lease.tracker.config.max_result_bytes)
         lease.runtime = runtime = time.monotonic() - (lease.started_at or 0.0)
         return Outcome(
@@ -223,12 +213,12 @@ class Runner:
             job=job,
         )
 
-    def run_checking_steps(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def run_checking_steps(self, lease: Lease, context: TaskContext) -> object:
         """Run the task and return its value. Raise a misuse of ``step()`` even if it was caught."""
         try:
-            return self.run_with_limits(lease, runnable, context)
+            return self.run_with_limits(lease, context)
         except Exception as exc:
-            if not (runnable.options.atomic and is_celery(exc, "Ignore")):
+            if not (context.runnable.options.atomic and is_celery(exc, "Ignore")):
                 raise
             return None  # Ignore completes the job, so its writes must be committed.
         finally:
@@ -237,7 +227,8 @@ class Runner:
                 context.pending_retry = None
                 raise lease.steps.hooks.refusal
 
-    def run_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def run_with_limits(self, lease: Lease, context: TaskContext) -> object:
+        runnable = context.runnable
         if self._watchdog is not None and (runnable.soft_time_limit or runnable.time_limit):
             return self._watchdog.call(lease, runnable, context)
         return runnable.run(context, lease.job)
@@ -251,7 +242,7 @@ class Runner:
             drop_tracebacks(context.ended_by, context.pending_retry, context.given_up)
 
     def handle_exception(
-        self, exc: BaseException, lease: Lease, runnable: Runnable, context: TaskContext
+        self, exc: BaseException, lease: Lease, context: TaskContext
     ) -> Outcome | None:
         """Decide whether a job that raised an exception is retried, snoozed or failed."""
         if is_fatal(exc) and exc is not context.given_up:
@@ -267,18 +258,18 @@ class Runner:
         if isinstance(exc, JobStopped) or lease.tracker.monitor.should_stop(lease.job):
             return _stopped(lease, exc)
         try:
-            if outcome := _requested_outcome(lease, context.pending_retry or exc, runnable):
+            if outcome := _requested_outcome(lease, context.pending_retry or exc, context.runnable):
                 return outcome
         except BaseException as error:  # noqa: BLE001 - an invalid delay or reason fails the job
             return fail(lease, error)
         reason = ""
         if isinstance(exc, SoftTimeLimitExceeded) and not exc.args:
-            limit = runnable.soft_time_limit  # None if the limit came from a Celery message.
+            limit = context.runnable.soft_time_limit  # None if it came from a Celery message.
             length = "" if limit is None else f" of {limit} s"
             reason = f"SoftTimeLimitExceeded: The job exceeded its soft time limit{length}."
         if isinstance(exc, (ValidationError, MaxRetriesExceeded)) or exc is context.given_up:
             return fail(lease, exc, reason)
-        delay = _retry_delay(lease, exc, runnable)
+        delay = _retry_delay(lease, exc, context.runnable)
         return fail(lease, exc, reason) if delay is None else _retry(lease, exc, delay, reason)
 
     def resolve(self, lease: Lease) -> Runnable | None:
@@ -387,12 +378,12 @@ def _check_start(lease: Lease) -> None:
         check_expiry(lease)
 
 
-def _start(lease: Lease, runnable: Runnable, context: TaskContext) -> None:
+def _start(lease: Lease, context: TaskContext) -> None:
     try:
         lease.tracker.source.job_started(lease.job, lease.tracker.worker_id)
     except Exception:  # noqa: BLE001 - a receiver must not fail the job
         logger.exception("A job_started receiver raised an exception.", extra=lease.log_extra)
-    runnable.started(lease, context)
+    context.runnable.started(lease, context)
 
 
 def _ended(lease: Lease, runnable: Runnable, outcome: Outcome | None) -> Outcome | None:

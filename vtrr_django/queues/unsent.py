@@ -8,7 +8,7 @@ from itertools import chain
 
 from django.db.models import F
 
-from vtrr_django.domain.job.status import JobStatus, unsent_status
+from vtrr_django.domain.job.status import JobStatus, new_job_status
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.availability import guard
@@ -29,7 +29,7 @@ def find(queue: BaseQueue, job_id: str) -> JobStatus | None:
         stored = engine.find(job_id)  # Its sender may have failed after storing it.
         if stored and (stored.finished_at is None or stored.finished_at >= enqueued_at):
             return None
-    return unsent_status(queue.name, job, enqueued_at)
+    return new_job_status(job, queue.name, "waiting", enqueued_at)
 
 
 def tenants(queue: BaseQueue, ids: Sequence[str]) -> dict[str, str]:

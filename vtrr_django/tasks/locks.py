@@ -7,10 +7,8 @@ from typing import Any
 
 from vtrr_django.domain.job.locks import Lock
 from vtrr_django.tasks.lock_options import check_combination, fill_template
-from vtrr_django.tasks.options import TaskOptions
+from vtrr_django.tasks.options import NO_OPTIONS
 from vtrr_django.tasks.task import BaseTask
-
-_NO_OPTIONS = TaskOptions()
 
 
 def lock_options(
@@ -21,7 +19,7 @@ def lock_options(
     prefix: str = "",
 ) -> dict[str, Any]:
     """Return the payload options for a call's lock. Its validated ``options`` take precedence."""
-    declared = _NO_OPTIONS if runnable is None else runnable.options
+    declared = NO_OPTIONS if runnable is None else runnable.options
     name = options.get("lock")
     if name is None and runnable is not None and declared.lock is not None:
         name = fill_template(declared.lock, runnable.lock_signature, args, kwargs, prefix + "lock")

@@ -226,3 +226,6 @@ def _checked_kwargs(given: object) -> dict[str, Any]:
         options["countdown"] = as_seconds(options["countdown"])
         check_delay(options["countdown"], "retry_kwargs.countdown")
     return options
+
+
+NO_OPTIONS = TaskOptions()

@@ -6,6 +6,7 @@ import functools
 import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import is_dataclass, replace
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Unpack, cast, get_type_hints
 
 from vtrr_django.connections.async_jobs import run_on_own_loop, run_on_shared_loop
@@ -77,6 +78,8 @@ class BaseTask:
     call_signature: inspect.Signature | None = None
     function: Any = None
     has_own_limits = False
+    store_result = property(attrgetter("options.store_result"))
+    atomic = property(attrgetter("options.atomic"))
 
     def __init__(self, queue: Owner, name: str, options: TaskOptions) -> None:
         self.owner = queue
@@ -89,14 +92,6 @@ class BaseTask:
         self.max_retries = options.max_retries
         self.default_retry_delay = options.default_retry_delay
         self.has_lock = options.lock is not None
-
-    @property
-    def store_result(self) -> bool:
-        return self.options.store_result
-
-    @property
-    def atomic(self) -> bool:
-        return self.options.atomic
 
     @property
     def lock_signature(self) -> inspect.Signature | None:

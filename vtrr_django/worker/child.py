@@ -20,7 +20,7 @@ from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.job import LeasedJob, OutcomeKind, Renewal
 from vtrr_django.domain.leasing.request import new_prefix
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.execution.context import Runnable, TaskContext
+from vtrr_django.execution.context import TaskContext
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.interrupt_call import has_interrupted_call
 from vtrr_django.execution.leases import Lease, LeaseTracker
@@ -339,14 +339,14 @@ class _RecordingRunner(Runner):
             found = slot, threading.get_native_id(), FunctionType(code, Runner.run.__globals__)
             return self._slots.setdefault(threading.get_ident(), found)
 
-    def run_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
-        slot, limit = self._slots[threading.get_ident()][0], runnable.time_limit
+    def run_with_limits(self, lease: Lease, context: TaskContext) -> object:
+        slot, limit = self._slots[threading.get_ident()][0], context.runnable.time_limit
         if limit:
             self._ledger.times[slot] = time.monotonic() + limit
         if self._main_thread is not None:
-            self._link.job_began = latest_start() if runnable.soft_time_limit else (0, 0)
+            self._link.job_began = latest_start() if context.runnable.soft_time_limit else (0, 0)
         try:
-            return super().run_with_limits(lease, runnable, context)
+            return super().run_with_limits(lease, context)
         finally:
             if limit:
                 self._ledger.times[slot] = 0.0

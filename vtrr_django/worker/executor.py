@@ -149,7 +149,7 @@ class Executor(threading.Thread):
             self._state.prefetch_sizes[tracker] = usual  # The next jobs may be long.
 
     def _is_idle(self, turn: Turn) -> bool:
-        """Check the quiet queues, and wake the others that have work. Return if this has none."""
+        """Return whether to skip this lease. The query also wakes other queues that have jobs."""
         own, trackers = turn.queue.tracker, [queue.tracker for queue in turn.quiet]
         try:
             with untraced(), repeatable(), own.setup.store_connections():

@@ -201,7 +201,7 @@ class SharedStore:
 
 
 def _is_quiet(tracker: LeaseTracker, finished: Sequence[Lease]) -> bool:
-    """Return whether saving these outcomes runs no receiver. ``job_retried`` always has one."""
+    """Return whether another thread may save these outcomes, as that runs no signal receiver."""
     if job_finished.has_listeners(tracker.source.maintained):
         return not finished
     return all(lease.outcome and lease.outcome.kind in _FINAL for lease in finished)

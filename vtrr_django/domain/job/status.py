@@ -132,10 +132,10 @@ def status_of(job: Any, queue: str, status: Status, **others: Any) -> JobStatus:
     return JobStatus(id=job.id, queue=queue, status=status, **stored, **others)
 
 
-def unsent_status(queue: str, job: NewJob, enqueued_at: datetime) -> JobStatus:
-    """Return the status of a job that has not reached its queue's store yet."""
+def new_job_status(job: NewJob, queue: str, status: Status, since: datetime | None) -> JobStatus:
+    """Return the status of a job that no store has, because it is unsent or was pruned."""
     others = {"priority": job.priority, "timeouts": 0, "worker_id": None, "started_at": None}
-    return status_of(job, queue, "waiting", enqueued_at=enqueued_at, **others)
+    return status_of(job, queue, status, enqueued_at=since, **others)
 
 
 def unfinished_status(job: JobInfo, earlier_attempts: tuple[Attempt, ...] = ()) -> JobStatus:

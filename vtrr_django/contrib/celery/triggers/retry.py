@@ -211,7 +211,7 @@ def _send(
 
 
 def _waits_for_database(attempt: CeleryAttempt) -> bool:
-    """Return whether the database is down. A message could reach a process that doesn't know."""
+    """Return whether the database is down, so that the retry must wait in the queue."""
     tracker = attempt.lease.tracker
     if may_be_outage(attempt.retry_cause):
         tracker.check_database()
@@ -219,7 +219,7 @@ def _waits_for_database(attempt: CeleryAttempt) -> bool:
 
 
 def _has_limit(attempt: CeleryAttempt) -> bool:
-    """Return whether a message would bypass a rate or pause, or seem to occupy a worker."""
+    """Return whether the retry must wait in the queue, so that limits and pauses apply to it."""
     queue = attempt.task.vtrr_queue
     config = queue.config
     if config.counts_slots or config.limit or config.effective_limit(None) or config.rate:

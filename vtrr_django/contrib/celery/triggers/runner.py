@@ -150,9 +150,7 @@ class CeleryRunner(Runner):
     def free_locals(self, context: TaskContext) -> None:
         """Leave that to the trigger, because Celery's hooks haven't seen the exception yet."""
 
-    def run_in_scope(
-        self, lease: Lease, runnable: Runnable, context: TaskContext
-    ) -> Outcome | None:
+    def run_in_scope(self, lease: Lease, context: TaskContext) -> Outcome | None:
         """Call the task, then send the retry it requested, even if it caught the ``Retry``.
 
         ``self.retry()`` cannot send it, because it may be called in a broken transaction, in a
@@ -160,7 +158,7 @@ class CeleryRunner(Runner):
         """
         attempt = cast("CeleryAttempt", context)
         try:
-            return super().run_in_scope(lease, runnable, attempt)
+            return super().run_in_scope(lease, attempt)
         except BaseException as raised:
             retry = None if is_fatal(raised) else self._send_retry(attempt)
             if retry is None or attempt.retry_sent:
@@ -178,7 +176,8 @@ class CeleryRunner(Runner):
             attempt.pending_retry = send()
         return attempt.pending_retry
 
-    def run_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def run_with_limits(self, lease: Lease, context: TaskContext) -> object:
+        runnable = context.runnable
         if self._watchdog is None or not (runnable.soft_time_limit or runnable.time_limit):
             return runnable.run(context, lease.job)
         if is_prefork() and not lease.tracker.config.options.get("DRAIN_SECONDS"):
@@ -189,7 +188,7 @@ class CeleryRunner(Runner):
             finally:
                 soft_limit.close()
             # Celery sends its signal once, and it arrived while the job was being leased.
-            return self._call_signalled(lease, runnable, cast("CeleryAttempt", context))
+            return self._call_signalled(lease, cast("CeleryAttempt", context))
         if not is_green():
             return self._started(self._watchdog).call(lease, runnable, context)
         if not (self.is_shared or TASK.get().shares_queue):
@@ -197,10 +196,11 @@ class CeleryRunner(Runner):
         with green_limits(runnable.time_limit, runnable.soft_time_limit):
             return runnable.run(context, lease.job)
 
-    def _call_signalled(self, lease: Lease, runnable: Runnable, attempt: CeleryAttempt) -> object:
+    def _call_signalled(self, lease: Lease, attempt: CeleryAttempt) -> object:
         """Call a job in a prefork pool, and let the watchdog send the soft limit's signal."""
         watchdog = self._started(cast("Watchdog", self._watchdog))
-        signalled = _SignalledRunnable(cast("CeleryRunnable", runnable).runnable, attempt.task)
+        adapter = cast("CeleryRunnable", attempt.runnable)
+        signalled = _SignalledRunnable(adapter.runnable, attempt.task)
         try:
             return watchdog.call(lease, signalled, attempt, soft_limit.send)
         finally:
@@ -213,7 +213,7 @@ class CeleryRunner(Runner):
         return watchdog
 
     def handle_exception(
-        self, exc: BaseException, lease: Lease, runnable: Runnable, context: TaskContext
+        self, exc: BaseException, lease: Lease, context: TaskContext
     ) -> Outcome | None:
         attempt = cast("CeleryAttempt", context)
         attempt.raised = exc
@@ -231,7 +231,7 @@ class CeleryRunner(Runner):
                     extra=lease.log_extra,
                 )
                 return None
-        outcome = super().handle_exception(exc, lease, runnable, context)
+        outcome = super().handle_exception(exc, lease, context)
         if outcome and outcome.cause is Cause.STOPPED and not isinstance(exc, JobStopped):
             attempt.raised = JobStopped()  # Celery must not record a retry.
         if outcome and outcome.kind is OutcomeKind.RETRY and attempt.retry_cause is not None:

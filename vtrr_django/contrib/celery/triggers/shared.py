@@ -57,21 +57,19 @@ class SharedRunner(CeleryRunner):
             attempt.start_error = error
         return attempt
 
-    def run_with_limits(self, lease: Lease, runnable: Runnable, context: TaskContext) -> object:
+    def run_with_limits(self, lease: Lease, context: TaskContext) -> object:
         attempt = cast("CeleryAttempt", context)
         if attempt.start_error is not None:
             raise attempt.start_error
-        attempt.value = self._call_with_signals(lease, runnable, attempt)
+        attempt.value = self._call_with_signals(lease, attempt)
         return attempt.value
 
-    def _call_with_signals(
-        self, lease: Lease, runnable: Runnable, attempt: CeleryAttempt
-    ) -> object:
-        has_limits = runnable.soft_time_limit or runnable.time_limit
+    def _call_with_signals(self, lease: Lease, attempt: CeleryAttempt) -> object:
+        has_limits = attempt.runnable.soft_time_limit or attempt.runnable.time_limit
         if not (has_limits and is_prefork()) or attempt.celery_request.is_eager:
-            return super().run_with_limits(lease, runnable, attempt)
-        with backstop(runnable.time_limit):
-            return self._call_signalled(lease, runnable, attempt)
+            return super().run_with_limits(lease, attempt)
+        with backstop(attempt.runnable.time_limit):
+            return self._call_signalled(lease, attempt)
 
 
 def call_hooks(
