@@ -87,10 +87,8 @@ class TaskRun(BaseTask):
             context.given_up = error
             raise
         try:
-            value, max_bytes = (
-                reject_awaitable(value, self.name),
-                self.owner.config.max_result_bytes,
-            )
+            value = reject_awaitable(value, self.name)
+            max_bytes = self.owner.config.max_result_bytes
             check_result(value, results.normalized_contents, max_bytes=max_bytes)
             self._value = base.normalize_json(value)
         except (TypeError, ValueError, RecursionError) as error:

@@ -147,7 +147,9 @@ class Runner:
         try:
             if restored is not None:
                 restored.enter()
-            _check_start(lease)
+            if job.options is not None or lease.tracker.monitor.requests:
+                lease.tracker.monitor.begin(job)
+                check_expiry(lease)
             has_started = True
             _start(lease, context)
             outcome = self.run_in_scope(lease, context)
@@ -370,12 +372,6 @@ def _may_start(lease: Lease, runnable: Runnable) -> bool:
         else:
             lease.job = started
     return lease.outcome is None
-
-
-def _check_start(lease: Lease) -> None:
-    if lease.job.options is not None or lease.tracker.monitor.requests:
-        lease.tracker.monitor.begin(lease.job)
-        check_expiry(lease)
 
 
 def _start(lease: Lease, context: TaskContext) -> None:

@@ -10,6 +10,7 @@ from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.links import Links
+from vtrr_django.admin.permissions import has_perm
 from vtrr_django.admin.rendering import AdminView, render
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job import QueueStats
@@ -30,7 +31,9 @@ def configured_queue(name: str) -> Queue:
 
 
 class QueueView(AdminView):
-    """A view that requires a configured queue and the model admin's view permission."""
+    """A view that requires a configured queue, the view permission and its ``permissions``."""
+
+    permissions: tuple[str, ...] = ()
 
     def dispatch(self, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
         if not self.has_permission():
@@ -41,7 +44,8 @@ class QueueView(AdminView):
         return super().dispatch(request, *args, **kwargs)
 
     def has_permission(self) -> bool:
-        return bool(self.model_admin.has_view_permission(self.request))
+        can_view = bool(self.model_admin.has_view_permission(self.request))
+        return can_view and all(has_perm(self.request, name) for name in self.permissions)
 
     def render(self, template: str, context: dict[str, Any], status: int = 200) -> HttpResponse:
         context |= {"queue": self.queue, "queue_url": self.links.queue(self.queue.name)}

@@ -8,7 +8,7 @@ from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.links import unquote_job_id
-from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
+from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER
 from vtrr_django.admin.queues.actions import count_failed
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
@@ -20,8 +20,7 @@ from vtrr_django.tasks.discovery import load_tasks
 class RequeueAllView(QueueView):
     """Confirm "Requeue all failed"."""
 
-    def has_permission(self) -> bool:
-        return super().has_permission() and has_perm(self.request, REQUEUE)
+    permissions = (REQUEUE,)
 
     def get(self, request: HttpRequest) -> HttpResponse:
         name = self.queue.name
@@ -49,8 +48,7 @@ class RequeueAllView(QueueView):
 class RunScheduleView(QueueView):
     """Confirm "Run now" for a schedule that has ``tenants``."""
 
-    def has_permission(self) -> bool:
-        return super().has_permission() and has_perm(self.request, STEER)
+    permissions = (STEER,)
 
     def get(self, request: HttpRequest) -> HttpResponse:
         load_tasks(strict=False)
@@ -71,8 +69,7 @@ class RunScheduleView(QueueView):
 class PauseTaskView(QueueView):
     """Confirm the pause of a task whose name was typed, possibly without its module."""
 
-    def has_permission(self) -> bool:
-        return super().has_permission() and has_perm(self.request, STEER)
+    permissions = (STEER,)
 
     def get(self, request: HttpRequest) -> HttpResponse:
         context: dict[str, object] = {
@@ -98,8 +95,7 @@ class PauseTaskView(QueueView):
 class ForceStopView(QueueView):
     """Confirm "Force stop", which also affects the other jobs of the process."""
 
-    def has_permission(self) -> bool:
-        return super().has_permission() and has_perm(self.request, PURGE)
+    permissions = (PURGE,)
 
     def get(self, request: HttpRequest, quoted_id: str) -> HttpResponse:
         name, job_id = self.queue.name, unquote_job_id(quoted_id)

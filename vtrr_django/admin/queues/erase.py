@@ -9,7 +9,7 @@ from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin.markup import number
-from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
+from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER
 from vtrr_django.admin.queues.actions import BaseActionView
 from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.domain.values import check_partition_key
@@ -22,9 +22,7 @@ ERASE_SECONDS: Final = 5.0
 class EraseView(BaseActionView):
     """Erase a tenant for ``ERASE_SECONDS``, and return to the confirmation if anything is left."""
 
-    def has_permission(self) -> bool:
-        permitted = all(has_perm(self.request, name) for name in (PURGE, REQUEUE, STEER))
-        return super().has_permission() and permitted
+    permissions = (PURGE, REQUEUE, STEER)
 
     def get(self, request: HttpRequest) -> HttpResponse:
         key = _checked(request.GET.get("key"))

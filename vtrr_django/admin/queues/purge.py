@@ -9,7 +9,7 @@ from django.http import HttpRequest, HttpResponse
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin.markup import number
-from vtrr_django.admin.permissions import PURGE, has_perm
+from vtrr_django.admin.permissions import PURGE
 from vtrr_django.admin.queues.actions import BaseActionView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.admin.tenant_names import TenantNames
@@ -25,8 +25,7 @@ class PurgeView(BaseActionView):
     queue could never be purged.
     """
 
-    def has_permission(self) -> bool:
-        return super().has_permission() and has_perm(self.request, PURGE)
+    permissions = (PURGE,)
 
     def get(self, request: HttpRequest) -> HttpResponse:
         return self._confirm(request.GET.get("key"))

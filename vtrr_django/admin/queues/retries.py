@@ -93,8 +93,7 @@ class RetryListView(BaseRetryView):
 class RunRetriesView(BaseRetryView):
     """Search for all matching retries, in several requests if needed, and ask for confirmation."""
 
-    def has_permission(self) -> bool:
-        return super().has_permission() and has_perm(self.request, STEER)
+    permissions = (STEER,)
 
     def get(self, request: HttpRequest) -> HttpResponse:
         try:

@@ -14,7 +14,7 @@ from django.utils.translation import gettext, ngettext
 from vtrr_django.admin import markup
 from vtrr_django.admin.bulk import chunks
 from vtrr_django.admin.markup import number
-from vtrr_django.admin.permissions import STEER, has_perm
+from vtrr_django.admin.permissions import STEER
 from vtrr_django.admin.queues.actions import ButtonView
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.run_plan import PlannedJob, RunPlan
@@ -31,8 +31,7 @@ from vtrr_django.queues.run_now import has_delay, run_all_now
 class RunNowView(ButtonView):
     """Run a confirmed plan, or selected jobs. Those need confirmation unless all are retries."""
 
-    def has_permission(self) -> bool:
-        return super().has_permission() and has_perm(self.request, STEER)
+    permissions = (STEER,)
 
     def post(self, request: HttpRequest) -> HttpResponse:
         try:

@@ -41,8 +41,7 @@ def schedule_row(request: HttpRequest, status: ScheduleStatus, now: datetime) ->
 class ScheduleActionView(ButtonView):
     """Pause or resume a schedule, or run it now."""
 
-    def has_permission(self) -> bool:
-        return super().has_permission() and has_perm(self.request, STEER)
+    permissions = (STEER,)
 
     def post(self, request: HttpRequest) -> HttpResponse:
         load_tasks(strict=False)
