@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from vtrr_django.queues.queue import Queue, get_queue
     from vtrr_django.queues.tenant import TenantQueue
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 __all__ = [
     "ConfigurationError",

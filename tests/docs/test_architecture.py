@@ -10,6 +10,13 @@ from tests.docs.pages import ROOT
 PAGE = (ROOT / "docs/design/architecture.md").read_text()
 
 
+def test_the_table_of_folders_has_every_package():
+    table = PAGE.partition("## Folders")[2].partition("The folders form layers")[0]
+    cells = re.findall(r"^\|[^|]*\|([^|]*)\|", table, flags=re.MULTILINE)
+    packages = {path.parent.name for path in ROOT.glob("vtrr_django/*/__init__.py")}
+    assert set(re.findall(r"`(\w+)`", "".join(cells))) == packages
+
+
 @pytest.mark.extended
 def test_files_exist():
     paths = re.findall(r"`([\w*/]+\.(?:py|lua))`", PAGE)
