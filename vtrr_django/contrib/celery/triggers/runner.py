@@ -93,7 +93,7 @@ class CeleryRunnable:
         self.default_retry_delay: float = task.default_retry_delay
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self.runnable, name)
+        return vars(self).setdefault(name, getattr(self.runnable, name))  # Look it up only once.
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         if job.metadata is not None:  # Django's tasks have no Celery task of their own.
