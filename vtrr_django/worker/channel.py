@@ -44,7 +44,7 @@ class Assignment:
         may_taint: The parent accepts "tainted", which reports that a job's call was interrupted.
         max_jobs: What is left of ``--max-jobs``, if the process replaces a tainted one.
         exclusive: ``job`` waits until the worker's other jobs have ended.
-        place: The id of its ``ProcessSeat``, with which the worker's id ends.
+        place: The id of its ``ProcessSeat``, for the worker's id. Older parents use this name.
     """
 
     prefix: str
