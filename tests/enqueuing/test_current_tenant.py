@@ -84,12 +84,27 @@ def test_a_job_passes_its_tenant_on(queue, request, has_scope):
     def parent(self, spawn):
         if spawn:
             children.extend([parent.enqueue(False), queue.publish(Note())])
+            children.extend(queue.publish_many([Note(), (Note(), {"partition_key": ""})]))
 
     parent.enqueue(True, partition_key="acme")
     with tenant("the test's"):
         run_jobs(queue)
         assert current_tenant() == "the test's"
-    assert keys(queue, *children) == ["acme", "acme" if has_scope else ""]
+    assert keys(queue, *children) == ["acme", "acme", "acme", ""]
+
+
+def test_a_handler_without_a_tenant_publishes_without_one(queue):
+    children = []
+
+    @queue.handler
+    def forward(note: Note):
+        if not children:
+            children.append(queue.publish(Note()))
+
+    queue.publish(Note())
+    with tenant("the test's"):
+        run_jobs(queue)
+    assert keys(queue, *children) == [""]
 
 
 @pytest.mark.extended

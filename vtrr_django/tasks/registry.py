@@ -135,7 +135,7 @@ class TaskRegistry(ABC):
     ) -> str:
         """Enqueue a dataclass instance for its handler and return the job's id.
 
-        Outside a ``tenant()`` block, messages without a ``partition_key`` share the tenant ``""``.
+        Without a ``partition_key``, the message gets the current tenant, or else the tenant ``""``.
         See :meth:`Task.enqueue` and :meth:`Task.using` for the options and the exceptions.
         """
         given = {"partition_key": partition_key, **options}

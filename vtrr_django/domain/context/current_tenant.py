@@ -38,7 +38,6 @@ class _Block(NamedTuple):
     """
 
     key: str | Callable[[], Key | None] | None = None
-    covers_messages: bool = False
     mark: Any = None
     on_exit: dict[object, Callable[[], None]] | None = None
     origin: Any = None
@@ -74,7 +73,7 @@ def tenant(key: Key | Callable[[], Key | None] | None) -> Iterator[None]:
 
 def _run_block(key: Any, origin: Any = None, had_switched: bool = False) -> Iterator[None]:
     on_exit: dict[object, Callable[[], None]] = {}
-    token = _current.set(_Block(key, True, _mark(), on_exit, origin, had_switched))
+    token = _current.set(_Block(key, _mark(), on_exit, origin, had_switched))
     try:
         yield
     finally:
@@ -133,7 +132,7 @@ def restart_block() -> None:
 
 def set_job_tenant(key: str) -> None:
     """Make a job's tenant current. Call this in the job's own copy of the context."""
-    _current.set(_Block(key or None, False, _mark()))
+    _current.set(_Block(key or None, _mark()))
 
 
 def task_tenant(partition_key: Key, hint: str = "") -> Key:
@@ -149,13 +148,8 @@ def task_tenant(partition_key: Key, hint: str = "") -> Key:
 
 
 def message_tenant(partition_key: Key) -> Key:
-    """Return a message's tenant: ``partition_key``, or else a :func:`tenant` block's, or "".
-
-    A message never inherits the running job's tenant, because existing programs rely on that.
-    """
-    if partition_key is not CURRENT:
-        return partition_key
-    return (_current.get().covers_messages and new_job_tenant()) or ""
+    """Return the given key or the current tenant. Unlike a task, a message may have none."""
+    return (new_job_tenant() or "") if partition_key is CURRENT else partition_key
 
 
 def _mark() -> Any:
