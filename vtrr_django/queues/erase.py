@@ -25,11 +25,12 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared.running_jobs import RunningJobs
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.enqueuing.unsent.removing import remove_all
 from vtrr_django.exceptions import ValidationError, count_progress
 from vtrr_django.models import BulkAction, ScheduleState
 from vtrr_django.queues import left_behind
+from vtrr_django.queues.inspect import InspectMixin
+from vtrr_django.queues.run_now import end_retry_messages, tokens_of_retry_messages
 from vtrr_django.stats.erase import erase_attempts, erase_samples
 
 _PASSES = 3
@@ -39,7 +40,7 @@ _MAX_PAUSE = 0.25
 
 
 def erase(
-    queue: BaseQueue, partition_key: Key, timeout: Duration | None, measure: Callable[[], None]
+    queue: InspectMixin, partition_key: Key, timeout: Duration | None, measure: Callable[[], None]
 ) -> Erasure:
     """See :meth:`Queue.erase`. ``measure`` saves this process's statistics."""
     key = checks.check_partition_key(partition_key, "partition_key", required=True)
@@ -96,12 +97,17 @@ def _run(
 
 
 def _chunks(
-    queue: BaseQueue, store: Store, key: str, measure: Callable[[], None]
+    queue: InspectMixin, store: Store, key: str, measure: Callable[[], None]
 ) -> Iterator[Mapping[str, int]]:
     engine = queue.engine
     yield from Batches(queue).erase(key)  # This comes first, or the batches would call back.
     if store.alias == DEFAULT_DB_ALIAS:  # RELIABLE_ENQUEUE may just have been turned off.
         yield from ({"waiting": len(ids)} for ids in remove_all(queue, key))
+    if queue.config.celery_queue:
+        for ids in _job_ids(engine, State.LEASED, key):
+            if tokens := tokens_of_retry_messages(queue, ids):
+                end_retry_messages(queue, tokens)  # The next step deletes these jobs.
+                yield {}
     for state in (State.SCHEDULED, State.READY):  # In this order, because jobs become due.
         for ids in _job_ids(engine, state, key):
             yield {"waiting": len(engine.cancel(ids))}

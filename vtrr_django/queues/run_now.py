@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from typing import Final
 
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import JobInfo, Outcome, OutcomeKind
@@ -14,6 +15,9 @@ from vtrr_django.exceptions import ConfigurationError, count_progress
 from vtrr_django.queues.explain import job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.inspect import InspectMixin, checked_ids
+
+RETRY_MARK: Final = "-retry"
+"""Ends the token of a lease that is only kept for a Celery retry message."""
 
 
 def run_all_now(
@@ -41,8 +45,8 @@ def _run_now(snapshot: Snapshot, job: JobInfo) -> bool:
     queue = snapshot.queue
     dispatcher = queue.dispatcher  # Fail before the first write if Celery is missing.
     if job.state is State.LEASED:
-        token = tokens_of_retry_messages(queue, [job.id]).get(job.id)
-        make_ready = partial(end_retry_message, queue, job.id, token) if token else None
+        tokens = tokens_of_retry_messages(queue, [job.id])
+        make_ready = partial(end_retry_messages, queue, tokens) if tokens else None
     else:
         is_delayed = has_delay(job_reasons.obstacles(snapshot, job))
         make_ready = partial(_end_delay, queue, job) if is_delayed else None
@@ -76,12 +80,22 @@ def tokens_of_retry_messages(queue: InspectMixin, ids: Sequence[str]) -> dict[st
 
     A token is read before its job, because the message replaces it when it starts the job.
     """
+    snapshot = Snapshot(queue)
+
+    def is_waiting(job_id: str, token: str) -> bool:
+        if token.endswith(RETRY_MARK):
+            return True
+        job = queue.job(job_id)  # A retry that 0.6.0 has sent only shows in the statistics.
+        return job is not None and has_delay(job_reasons.lease(snapshot, job))
+
     tokens = queue.engine.lease_tokens(ids)
-    jobs, snapshot = list(filter(None, map(queue.job, tokens))), Snapshot(queue)
-    return {job.id: tokens[job.id] for job in jobs if has_delay(job_reasons.lease(snapshot, job))}
+    return {job_id: token for job_id, token in tokens.items() if is_waiting(job_id, token)}
 
 
-def end_retry_message(queue: InspectMixin, job_id: str, token: str) -> bool:
-    """Retry a job now, instead of when its Celery message arrives. Workers then ignore that."""
-    retry = Outcome(kind=OutcomeKind.RETRY, job_id=job_id, token=token, runtime=0.0)
-    return all(queue.engine.finish([retry]))
+def end_retry_messages(queue: InspectMixin, tokens: Mapping[str, str], delay: float = 0.0) -> bool:
+    """Let jobs wait in the queue instead of for their Celery messages, which workers then drop."""
+    retries = [
+        Outcome(kind=OutcomeKind.RETRY, job_id=job_id, token=token, delay=delay, runtime=0.0)
+        for job_id, token in tokens.items()
+    ]
+    return all(queue.engine.finish(retries))

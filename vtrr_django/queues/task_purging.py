@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.job.states import State
 from vtrr_django.queues import unsent
 from vtrr_django.queues.by_task.names import names_of
 from vtrr_django.queues.by_task.pages import pages
 from vtrr_django.queues.inspect import InspectMixin
-from vtrr_django.queues.run_now import tokens_of_retry_messages
+from vtrr_django.queues.run_now import end_retry_messages, tokens_of_retry_messages
 
 _MAX_PASSES: Final = 3
 """Jobs can change their state during a pass. New ones can keep arriving, so there is a limit."""
@@ -45,7 +44,7 @@ def purge(queue: InspectMixin, name: str, key: str | None) -> Iterator[int]:
         if not has_found:
             break
     for tokens in _retry_messages(queue, name, key):
-        engine.finish([_retry(job_id, token) for job_id, token in tokens.items()])
+        end_retry_messages(queue, tokens, _RETRY_DELAY)
         yield len(engine.cancel(list(tokens)))
 
 
@@ -62,9 +61,3 @@ def _retry_messages(queue: InspectMixin, name: str, key: str | None) -> Iterator
         for ids in filter(None, _ids(queue, name, key, State.LEASED)):
             if tokens := tokens_of_retry_messages(queue, ids):
                 yield tokens
-
-
-def _retry(job_id: str, token: str) -> Outcome:
-    return Outcome(
-        kind=OutcomeKind.RETRY, job_id=job_id, token=token, delay=_RETRY_DELAY, runtime=0.0
-    )

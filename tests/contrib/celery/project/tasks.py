@@ -311,6 +311,21 @@ def _send_retry_slowly(self: Any, label: str, flag: str) -> None:
     raise self.retry(exc=Wanted(label), countdown=0, max_retries=1)
 
 
+def _retry_without_a_reply(self, label):
+    """Ask for the only retry. The store extends the lease for it, but its reply is lost."""
+    engine = self.vtrr_queue.engine
+    renew = engine.renew
+
+    def unanswered(*args, **kwargs):
+        del engine.renew
+        renew(*args, **kwargs)
+        raise ours.StoreUnavailable("The reply was lost.")
+
+    if not self.request.retries:
+        engine.renew = unanswered
+        raise self.retry(countdown=0)
+
+
 def _limit_at_the_end(self: Any, label: str) -> None:
     """Have Celery's soft limit come in the moment in which the lease ends."""
     engine = self.vtrr_queue.engine
@@ -448,6 +463,7 @@ _STEPS = {
     "retry with a header": _retry_with_a_header,
     "retry or raise": _retry_or_raise,
     "send retry slowly": _send_retry_slowly,
+    "retry without a reply": _retry_without_a_reply,
     "retry delivered twice": _retry_delivered_twice,
     "retry from a broken transaction": _retry_from_a_broken_transaction,
     "retry in a transaction": _retry_in_a_transaction,

@@ -312,6 +312,11 @@ class ConcurrentPool:
         assert (attempts, site.starts("due retry")) == (ONCE, RETRIED)
 
     @pytest.mark.extended
+    def test_retry_runs_although_the_reply_to_its_renewal_was_lost(self, site):
+        job_id = site.enqueue("plain", "unanswered", ["retry without a reply"])
+        assert site.end_of("plain", job_id) == OK
+        assert (site.starts("unanswered"), site.warned(job_id)) == ([(0, 0), (1, 0)], True)
+
     def test_retry_that_is_delivered_twice_runs_once(self, site):
         flag = site.flag()
         job_id = site.enqueue("plain", "twice", ["retry delivered twice"], ["wait", str(flag)])

@@ -12,7 +12,8 @@ from __future__ import annotations
 import math
 import secrets
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -41,7 +42,7 @@ from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.execution.run import log_retry
 from vtrr_django.execution.suspects import is_suspect
 from vtrr_django.queues.queue import get_queue
-from vtrr_django.queues.run_now import end_retry_message
+from vtrr_django.queues.run_now import RETRY_MARK, end_retry_messages
 
 GRACE_LEASES: Final = 5
 """A retry message may wait this many times ``LEASE_SECONDS`` for a free process.
@@ -187,11 +188,11 @@ def _send(
         or _waits_for_database(attempt)
         or _has_limit(attempt)
     )
-    if not attempt.retry_in_queue:
-        _extend_lease(attempt, delay)
-    message = {RETRIED: dump_job(attempt.original_job())}
+    token = attempt.job.token if attempt.retry_in_queue else _extend_lease(attempt, delay)
     try:
-        sent = celery_retry((), message, exc=retry.exc, throw=False, **options)
+        with _taking_lease_back(attempt, token):
+            message = {RETRIED: dump_job(replace(attempt.original_job(), token=token))}
+            sent = celery_retry((), message, exc=retry.exc, throw=False, **options)
     except Reject as reject:
         logger.warning(
             "Could not send the retry of job %s to the Celery broker (%s). Scheduling it in "
@@ -237,16 +238,20 @@ def _grace(task: Any) -> float:
     return max(GRACE_LEASES * lease_seconds, lease_seconds + (get_time_limits(task)[0] or 0.0))
 
 
-def _extend_lease(attempt: CeleryAttempt, delay: float) -> None:
-    """Stop renewing the lease and make it outlast the delay. Raise ``Ignore`` if it was lost."""
+def _extend_lease(attempt: CeleryAttempt, delay: float) -> str:
+    """Stop renewing the lease and make it outlast the delay. Return the token for the message.
+
+    Raises:
+        Ignore: The lease was lost.
+    """
     queue, lease, job = attempt.task.vtrr_queue, attempt.lease, attempt.job
-    grace = _grace(attempt.task)
+    grace, token = _grace(attempt.task), job.token + RETRY_MARK
     lease.tracker.drop(lease, "retried")
     try:
         lease.tracker.hooks.before_store()
         with get_consumer(queue).renewer.paused():  # A concurrent renewal would shorten the lease.
             [extended] = queue.source.renew_many(
-                [Renewal(job_id=job.id, token=job.token)], delay + grace
+                [Renewal(job_id=job.id, token=job.token, new_token=token)], delay + grace
             )
     except StoreUnavailable:
         logger.warning(
@@ -255,11 +260,11 @@ def _extend_lease(attempt: CeleryAttempt, delay: float) -> None:
             label(job),
             extra=lease.log_extra,
         )
-        return
+        return job.token
     outcome = Outcome(
         kind=OutcomeKind.RETRY,
         job_id=job.id,
-        token=job.token,
+        token=token,
         reason=error_text.reason(attempt.retry_cause),
         error_class=error_text.error_class(attempt.retry_cause),
     )
@@ -272,6 +277,21 @@ def _extend_lease(attempt: CeleryAttempt, delay: float) -> None:
             extra=lease.log_extra,
         )
         raise Ignore
+    return token
+
+
+@contextmanager
+def _taking_lease_back(attempt: CeleryAttempt, token: str) -> Iterator[None]:
+    """If the message with ``token`` is not sent, restore the token that the outcome will have."""
+    job = attempt.job
+    try:
+        yield
+    except BaseException:
+        if token != job.token:
+            renewal = Renewal(job_id=job.id, token=token, new_token=job.token)
+            with suppress(StoreUnavailable):  # The job is then reclaimed.
+                attempt.task.vtrr_queue.source.renew_many([renewal])
+        raise
 
 
 def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -> Lease | None:
@@ -287,6 +307,9 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
         if job.queue != queue.name and _retry_in_old_queue(job):
             return None
         [renewed] = queue.source.renew_many([renewal])
+        if not (renewed or job.token.endswith(RETRY_MARK)):
+            # The store may have extended the lease although its reply was lost.
+            [renewed] = queue.source.renew_many([replace(renewal, token=job.token + RETRY_MARK)])
     except Exception as error:  # noqa: BLE001 - the message is sent again
         # If the token did change, the new message is ignored and the lease expires.
         task.apply_async(
@@ -299,8 +322,8 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
         return None
     if not renewed:
         logger.warning(
-            "Ignored a retry message for job %s because it is a duplicate or the job was "
-            "already reclaimed.",
+            "Ignored a retry message for job %s because it is a duplicate, or the job was "
+            "reclaimed or deleted.",
             label(job),
             extra=job_extra(job, tracker.worker_id),
         )
@@ -316,7 +339,7 @@ def _retry_in_old_queue(job: LeasedJob) -> bool:
     if job.queue not in get_settings().queues:
         return False
     queue = get_queue(job.queue)
-    is_ready = end_retry_message(queue, job.id, job.token)
+    is_ready = end_retry_messages(queue, {job.id: job.token})
     if is_ready and queue.dispatcher is not None:
         queue.dispatcher.dispatch(1)
     return is_ready
