@@ -20,6 +20,7 @@ from tests.admin.helpers import (
 )
 from tests.admin.html import numbers
 from vtrr_django import get_queue
+from vtrr_django.domain.job.msg_ids import identity
 from vtrr_django.models import (
     CompletedJob,
     FailedJob,
@@ -86,6 +87,21 @@ def test_search(alias, root):
         "q=%00": [task, tenant, named, plain],
     }
     assert_lists(root, FAILED, expected)
+
+
+@pytest.mark.extended
+@on_databases()
+def test_search_by_a_msg_id_that_tenants_share(alias, root):
+    def add_job(tenant, text):
+        return add_failed(alias, "one", partition_key=tenant, msg_id=identity(tenant, text))[0]
+
+    long = "x" * 254
+    acme, globex = add_job("acme", "a.pdf"), add_job("globex", "a.pdf")
+    first, _, _ = add_job("acme", f"{long}1"), add_job("acme", f"{long}2"), add_job("x", "a.pdf/1")
+    expected = {"q=a.pdf": [globex, acme], "q=a.pdf&partition=acme": [acme], f"q={long}1": [first]}
+    assert_lists(root, FAILED, expected)
+    page = get_page(root, history_url(acme, "change"))
+    assert ("a.pdf" in page.text, "vtrr-tenant/" in page.text) == (True, False)
 
 
 @pytest.mark.extended

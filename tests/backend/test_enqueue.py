@@ -94,17 +94,18 @@ def test_a_repeated_msg_id_returns_the_first_result(queue, connect):
     assert task.enqueue("second") == first
     work(queue, first)
     assert task.enqueue("third") == first
-    for other in (
-        task.using(partition_key="globex"),
-        on(queue, tasks.describe, msg_id="invoice-7"),
-    ):
-        with pytest.raises(DuplicateJobError):
-            other.enqueue()
+    with pytest.raises(DuplicateJobError):
+        on(queue, tasks.describe, msg_id="invoice-7").enqueue()
     queue.archive()
     JobResult.objects.using(queue.config.database).delete()
     expired = task.enqueue("fourth")
     assert (expired.id, expired.is_finished) == (first.id, False)
     assert (sent, tasks.calls) == ([first.id], [("first",)])
+
+    other = task.using(partition_key="globex").enqueue("fifth")
+    work(queue, other)
+    assert (sent[1:], tasks.calls[1:]) == ([other.id], [("fifth",)])
+    assert tasks.echo.get_result(other.id).task.msg_id == "invoice-7"
 
 
 @without_reliable_enqueue

@@ -41,13 +41,13 @@ def test_a_batch_waits_for_the_jobs_that_it_duplicates(make_queue, key):
     assert sorted(tasks.calls, key=str) == [summary(one, completed=3) for one in batches]
 
 
-def test_a_duplicate_of_a_finished_job_counts_but_another_tenants_job_does_not(tasks):
+def test_a_duplicate_of_a_finished_job_counts_but_another_tenants_job_is_no_duplicate(tasks):
     request(tasks, ["ok", "fail"], "msg_id")
     run_jobs(tasks.queue)
     tasks.work.enqueue(partition_key="b", msg_id="foreign", delay=60)
     batch_id = batch(tasks, ["ok", "fail", "foreign"], "msg_id")
     run_jobs(tasks.queue)
-    assert tasks.calls == [summary(batch_id, completed=1, failed=1)]
+    assert tasks.calls == [summary(batch_id, completed=2, failed=1)]
 
 
 @every_store

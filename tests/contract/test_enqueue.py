@@ -150,10 +150,11 @@ def test_a_msg_id_returns_the_first_job_while_it_lives_and_while_it_is_remembere
     [first] = put(engine, "a", msg_id="m")
     assert put(engine, "a", msg_id="m") == [first]
     [leased] = take(engine)
-    assert put(engine, "b", msg_id="m") == [first]
+    assert put(engine, "a", msg_id="m") == [first]
     assert end(engine, leased)
-    assert put(engine, "b", msg_id="m") == [first]
-    assert engine.known([job(msg_id="m"), job(msg_id="unknown"), job()]) == [first, None, None]
+    assert put(engine, "a", msg_id="m") == [first]
+    jobs = [job("a", msg_id="m"), job("a", msg_id="unknown"), job("a")]
+    assert engine.known(jobs) == [first, None, None]
     assert take(engine) == []
 
 

@@ -63,7 +63,7 @@ def test_the_names_of_a_discarded_letter_are_free_again(store):
     new = job("a", id="own", given_id=True, msg_id="m")
     engine.enqueue([new], {})
     assert end(engine, take(engine)[0], OutcomeKind.FAIL, reason="r")
-    other = job("b", msg_id="m")
+    other = job("a", msg_id="m")
     assert engine.enqueue([other], {}) == ["own"]
     assert engine.discard(["own"]) == ["own"]
     assert engine.known([new, other]) == [None, None]
@@ -233,7 +233,7 @@ def test_letters_requeued_one_after_the_other_share_no_msg_id_while_they_live(st
         rewrite(store, engine, job_id, msg_id="m")
     assert engine.requeue([ids[3]]) == [ids[3]]
     assert engine.requeue([ids[0], ids[2]]) == [ids[0], ids[2]]
-    assert engine.enqueue([job("z", msg_id="m")], {}) == [ids[3]]
+    assert engine.enqueue([job("d", msg_id="m")], {}) == [ids[3]]
     leased = take(engine, 10)
     assert {one.id: one.msg_id for one in leased} == {ids[3]: "m", ids[0]: None, ids[2]: None}
     assert engine.requeue([ids[1]]) == [ids[1]]
@@ -250,7 +250,7 @@ def test_a_job_that_has_ended_lets_its_msg_id_go(store, kind):
     [leased] = take(engine)
     assert end(engine, leased, kind, reason="r")
     assert engine.requeue([second]) == [second]
-    assert engine.enqueue([job("z", msg_id="m")], {}) == [second]
+    assert engine.enqueue([job("b", msg_id="m")], {}) == [second]
     assert msg_ids(engine) == {second: "m"}
 
 

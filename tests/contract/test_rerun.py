@@ -71,9 +71,9 @@ def test_live_ids_still_prevent_duplicates(store, engine):
 
 def test_msg_ids_still_prevent_duplicates(engine):
     run(engine, named(msg_id="m"))
-    assert engine.enqueue([named(msg_id="m"), job(msg_id="m")], {}) == ["x", "x"]
+    assert engine.enqueue([named(msg_id="m"), job("tenant1", msg_id="m")], {}) == ["x", "x"]
     assert take(engine) == []
-    assert engine.enqueue([job(msg_id="m"), named(number=2)], {}) == ["x", "x"]
+    assert engine.enqueue([job("tenant1", msg_id="m"), named(number=2)], {}) == ["x", "x"]
     assert [leased.args for leased in drain(engine)] == [[2]]
 
 

@@ -1,10 +1,9 @@
-"""A job is dropped with a warning if another tenant or task has used its msg_id."""
+"""A job is dropped with a warning if its tenant has used the msg_id for another task."""
 
 import pytest
 from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
-from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.enqueuing import enqueue as pipeline
 from vtrr_django.tasks.validation import new_jobs
 
@@ -14,12 +13,12 @@ def warnings(caplog):
     return lambda: [record for record in caplog.records if record.name == "vtrr_django.queue"]
 
 
-def item(task="a", tenant="acme", msg_id="42", **more):
-    return {"task": task, "partition_key": tenant, "msg_id": msg_id, **more}
+def item(task="a", msg_id="42", **more):
+    return {"task": task, "partition_key": "acme", "msg_id": msg_id, **more}
 
 
 @pytest.mark.parametrize("state", ["waiting", "failed", "archived"])
-def test_only_another_tenant_or_task_is_reported(make_queue, warnings, state):
+def test_only_another_task_is_reported(make_queue, warnings, state):
     queue = make_queue()
     ids = queue.put_all([item()])
     if state != "waiting":
@@ -29,13 +28,13 @@ def test_only_another_tenant_or_task_is_reported(make_queue, warnings, state):
     assert queue.put_all([item(args=["other arguments"])]) == ids
     assert warnings() == []
 
-    found = queue.put_all([item(tenant="globex")]) + queue.put_all([item(task="b")])
-    assert found == ids * 2
+    found = queue.put_all([item(task="b")])
+    assert found == ids
     assert {type(job_id) for job_id in found} == {str}
-    tenant, task = warnings()
-    assert (tenant.levelname, tenant.partition_key, task.task_name) == ("WARNING", "globex", "b")
-    for name in ("msg_id '42'", "'acme'", "'globex'", ids[0]):
-        assert name in tenant.getMessage()
+    [warning] = warnings()
+    assert (warning.levelname, warning.partition_key, warning.task_name) == ("WARNING", "acme", "b")
+    for name in ("msg_id '42'", "task a", "task b", ids[0]):
+        assert name in warning.getMessage()
 
 
 @pytest.mark.stores("sqlite", "redis")
@@ -43,7 +42,7 @@ def test_a_bulk_call_logs_once_without_a_query_for_each_job(make_queue, warnings
     queue, keys = make_queue(), range(1000)
     ids = queue.put_all([item(msg_id=key) for key in keys])
     with CaptureQueriesContext(connections["default"]) as queries:
-        assert queue.put_all([item(tenant="globex", msg_id=key) for key in keys]) == ids
+        assert queue.put_all([item(task="b", msg_id=key) for key in keys]) == ids
     assert len(queries) < 20
     [warning] = warnings()
     assert "1,000" in warning.getMessage()
@@ -51,8 +50,8 @@ def test_a_bulk_call_logs_once_without_a_query_for_each_job(make_queue, warnings
 
 @pytest.mark.stores("sqlite", "redis")
 def test_a_conflict_within_one_call(make_queue, warnings):
-    assert len(set(make_queue().put_all([item(), item(), item(tenant="globex")]))) == 1
-    assert [warning.partition_key for warning in warnings()] == ["globex"]
+    assert len(set(make_queue().put_all([item(), item(), item(task="b")]))) == 1
+    assert [warning.task_name for warning in warnings()] == ["b"]
 
 
 @pytest.mark.stores("redis", "postgres")
@@ -62,7 +61,7 @@ def test_a_conflict_after_the_commit(make_queue, warnings, commit):
     stored = queue.put_all([item(msg_id="stored")])
     with transaction.atomic():
         pending = queue.put_all([item()])
-        found = queue.put_all([item(tenant="globex"), item(tenant="globex", msg_id="stored")])
+        found = queue.put_all([item(task="b"), item(task="b", msg_id="stored")])
         transaction.set_rollback(not commit)
     assert found == pending + stored
     assert {type(job_id) for job_id in found} == {str}
@@ -74,18 +73,9 @@ def test_a_conflict_with_rerun_finished_ids(make_queue, warnings):
     queue = make_queue(RERUN_FINISHED_IDS=True)
     queue.put_all([item(id="j")])
     queue.ack(queue.lease()[0])
-    assert queue.put_all([item(tenant="globex", id="j")]) == ["j"]
-    celery_message = new_jobs([item(tenant="initech")], max_bytes=100)
+    assert queue.put_all([item(task="b", id="j")]) == ["j"]
+    celery_message = new_jobs([item(task="c")], max_bytes=100)
     assert pipeline.store(queue, celery_message, on_commit=False, exempt=pipeline.Exempt.RERUN) == [
         "j"
     ]
-    assert [warning.partition_key for warning in warnings()] == ["globex", "initech"]
-
-
-@pytest.mark.stores("sqlite")
-def test_an_engine_may_return_plain_ids(make_queue, warnings, monkeypatch):
-    enqueue = SQLEngine.enqueue
-    monkeypatch.setattr(SQLEngine, "enqueue", lambda *args: list(map(str, enqueue(*args))))
-    queue = make_queue()
-    assert queue.put_all([item()]) == queue.put_all([item()])
-    assert warnings() == []
+    assert [warning.task_name for warning in warnings()] == ["b", "c"]

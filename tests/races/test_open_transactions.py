@@ -63,6 +63,19 @@ def test_enqueues_of_one_tenant_do_not_wait_for_each_other(store, make_queue, kn
     assert len(queue.lease(10)) == 1
 
 
+@many_writers
+def test_tenants_with_the_same_msg_id_do_not_wait_for_each_other(store, make_queue):
+    queue = make_queue()
+
+    def publish(key: str) -> Callable[[], str]:
+        return lambda: queue.publish(Note(), partition_key=key, msg_id="invoice.pdf")
+
+    with open_transaction(queue.engine, publish("acme")):
+        others = {Background(publish(key)).result() for key in ("globex", "initech", "")}
+        assert {job.id for job in Background(lambda: queue.lease(10)).result()} == others
+    assert [job.partition_key for job in queue.lease(10)] == ["acme"]
+
+
 @one_writer
 def test_enqueues_take_turns_where_there_is_one_writer(store, make_queue):
     # Here the second must wait: that it does so patiently, with no "database is locked",

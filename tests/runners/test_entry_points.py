@@ -103,6 +103,15 @@ def test_a_repeated_request_gives_one_job(entry, option):
 
 
 @pytest.mark.extended
+@each_option(supported, "msg_id")
+def test_another_tenants_request_is_no_repeat(entry, option):
+    entry.declare()
+    send(entry, msg_id="invoice.pdf")
+    jobs = send(entry, msg_id="invoice.pdf", partition_key="globex")
+    assert sorted(job.partition_key for job in jobs) == ["acme", "globex"]
+
+
+@pytest.mark.extended
 @each_option(supported, "delay", "debounce")
 def test_the_job_is_delayed(entry, option):
     entry.declare()

@@ -5,7 +5,7 @@ Django's ``search_fields`` would scan the whole table. This uses an index wherev
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any, Final
@@ -27,6 +27,7 @@ from vtrr_django.admin.history_queries import (
 )
 from vtrr_django.admin.markup import local
 from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.domain.job.msg_ids import identity, key_range
 from vtrr_django.execution.error_text import MAX_REASON
 from vtrr_django.models import FailedJob
 from vtrr_django.reports.errors import class_contains, message_contains
@@ -114,10 +115,9 @@ class Selection:
             return replace(self, tasks=matches)
         table = all_rows(model, self.database)
         rows = table.filter(_any_queue(queues if self.queue is None else [self.queue]))
-        exact = [
-            Exists(rows.filter(**{f"{column}__in": {self.term, term}}))
-            for column in ("id", "msg_id", "partition_key")
-        ]
+        terms = {self.term, term}
+        conditions = [*self._naming_jobs(terms), Q(partition_key__in=terms)]
+        exact = [Exists(rows.filter(condition)) for condition in conditions]
         if any(table.values_list(*exact).first() or ()):
             return replace(self, tasks=matches)
         return replace(self, tasks=matches, search_errors=True, search_messages=messages or None)
@@ -195,13 +195,21 @@ class Selection:
         terms = [value for value in {self.term, self.term.strip()} if len(value) <= MAX_KEY_LENGTH]
         indexed = all_rows(model, alias).filter(in_queues)
         seqs = indexed.values_list("seq", flat=True)
-        named = seqs.filter(id__in=terms).union(seqs.filter(msg_id__in=terms), all=True)
-        found = Q(seq__in=set(named[:MAX_ID_MATCHES]))
+        first, *others = map(seqs.filter, self._naming_jobs(terms))
+        found = Q(seq__in=set(first.union(*others, all=True)[:MAX_ID_MATCHES]))
         if indexed.filter(partition_key__in=terms).exists():
             found |= in_queues & Q(partition_key__in=terms)
         if self.tasks:
             found |= Q(task_name__in=self.tasks)
         return found
+
+    def _naming_jobs(self, terms: Collection[str]) -> list[Q]:
+        """Return the conditions for the jobs with these IDs or msg_ids. Each can use an index."""
+        if self.partition is None:
+            keys = [Q(msg_id__range=key_range(term)) for term in terms]
+        else:  # Any number of other tenants may have the same msg_id.
+            keys = [Q(msg_id__in=[identity(self.partition, term) for term in terms])]
+        return [Q(id__in=terms), Q(msg_id__in=terms), *keys]
 
     def describe(self) -> list[str]:
         """Return a label for each filter."""

@@ -13,7 +13,7 @@ from vtrr_django.domain import values
 from vtrr_django.domain.http import protocol as http_protocol
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.job.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
-from vtrr_django.domain.job.unique_keys import PREFIXES
+from vtrr_django.domain.job.unique_keys import PREFIXES, ClientKey
 from vtrr_django.enqueuing.enqueue import CHUNK
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
@@ -112,8 +112,9 @@ _ITEM_FIELDS = {
     ),
     "msg_id": _key(
         schema.MSG_ID,
-        "An idempotency key. If a job with this key is waiting, running or in the history, its "
-        "id is returned and no job is added. All tenants and tasks of the queue share these keys.",
+        "An idempotency key. If the tenant's job with this key is waiting, running or in the "
+        "history, its id is returned and no job is added. A tenant's tasks share these keys.",
+        lambda value, path: ClientKey(value) if isinstance(value, str) else value,
     ),
     "unique": choice(
         PREFIXES,

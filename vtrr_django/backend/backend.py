@@ -82,7 +82,7 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
             InvalidTask: The task is invalid, or a worker could not import it.
             TypeError: An argument has a type that JSON doesn't support.
             ValidationError: An argument cannot be stored for another reason, such as NaN.
-            DuplicateJobError: Another task or tenant has used the ``msg_id``.
+            DuplicateJobError: The tenant has used the ``msg_id`` for another task.
             QuotaExceeded: The tenant has reached its ``PARTITION_BACKLOG``.
             StoreUnavailable: The database or Redis is unavailable.
         """
@@ -108,10 +108,10 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
         if job_id != fresh_id:
             update(result, id=job_id)
             first = queue.find(job_id)  # It may be waiting for a commit, or have expired.
-            if first and (first.task_name, first.partition_key) != (task.module_path, key):
+            if first and first.task_name != task.module_path:
                 raise DuplicateJobError(
-                    f"The msg_id {first.msg_id!r} belongs to another task or tenant on queue "
-                    f"{queue.name!r}. Include the task and the tenant in the msg_id."
+                    f"The msg_id {first.msg_id!r} belongs to another task on queue "
+                    f"{queue.name!r}. Include the task in the msg_id."
                 )
             return self._result(first) or result
         framework_of(task).signals.task_enqueued.send_robust(type(self), task_result=result)

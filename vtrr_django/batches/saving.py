@@ -205,7 +205,7 @@ class _Addition:
         keys = {}
         self.repeats.clear()
         for job, job_id in zip(self.insertion.jobs, self.insertion.stored_ids, strict=True):
-            if isinstance(job_id, MatchedId) and job_id.owner != (job.partition_key, job.task_name):
+            if isinstance(job_id, MatchedId) and job_id.task_name != job.task_name:
                 continue  # The call was dropped with a warning.
             keys[str(job_id)] = job.partition_key
             if job_id in self._existing or not (job_id in self._new or is_unique(job.msg_id)):

@@ -17,6 +17,7 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.msg_ids import with_stored_keys
 from vtrr_django.engines.base import Engine
 from vtrr_django.enqueuing.base import BaseQueue, require_database
 from vtrr_django.enqueuing.insertion import Exempt, Insertion, unknown, warn_of_conflicts
@@ -77,7 +78,7 @@ def store(
     """
     if not jobs:
         return []
-    engine = queue.engine
+    engine, jobs = queue.engine, with_stored_keys(jobs)
     if engine.config.partition_backlog is not None and Exempt.BACKLOG not in exempt:
         check_backlog(engine, jobs)
     if not (engine.config.rerun_finished_ids and Exempt.RERUN in exempt):
@@ -95,6 +96,7 @@ def store_each(queue: BaseQueue, jobs: Sequence[NewJob]) -> list[str]:
     """Store jobs in chunks. Raise one tenant's error only after storing the others' jobs."""
     if not jobs:
         return []
+    jobs = with_stored_keys(jobs)
     settings, errors = _check_tenants(queue, jobs)
     accepted = [job for job in jobs if job.partition_key not in errors]
     ids: list[str] = []

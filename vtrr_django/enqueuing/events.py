@@ -24,6 +24,7 @@ from vtrr_django.domain.job import (
     OutcomeKind,
     Reclaimed,
 )
+from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.domain.payloads.payload import read_metadata
 from vtrr_django.engines.base import Engine
@@ -61,7 +62,8 @@ def django_tasks_enqueued(queue: TaskRegistry, jobs: Sequence[NewJob]) -> None:
     for job in jobs:
         if metadata := read_metadata(job.payload):
             with _logging_errors("task_enqueued", queue, job.id):
-                integrations.django_tasks().send_enqueued(queue.name, job, metadata)
+                given = job._replace(msg_id=given_msg_id(job.msg_id, job.payload))
+                integrations.django_tasks().send_enqueued(queue.name, given, metadata)
 
 
 def started(queue: TaskRegistry, job: LeasedJob, worker_id: str) -> None:

@@ -12,6 +12,7 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import MatchedId, NewJob
 from vtrr_django.domain.job.locks import stored_lock
+from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.enqueuing import events
 from vtrr_django.enqueuing.base import BaseQueue, logger
@@ -167,7 +168,7 @@ class Insertion:
         if self._has_msg_ids:
             repeat_after_commit(self.engine, jobs, ids, self._run_for)
             warn_of_conflicts(queue, jobs, ids)
-            ids = list(map(str, ids))  # A MatchedId would carry another tenant's key to the caller.
+            ids = list(map(str, ids))
         events.enqueued(queue, jobs, ids, alias)
         if Exempt.TASK_ENQUEUED not in self._exempt:
             events.django_tasks_enqueued(queue, self.new_jobs)
@@ -179,33 +180,31 @@ class Insertion:
 
 
 def warn_of_conflicts(queue: BaseQueue, jobs: Sequence[NewJob], ids: Sequence[str | None]) -> None:
-    """Log one warning for the jobs dropped because another tenant or task has their ``msg_id``.
+    """Log one warning for the jobs dropped because another task has their ``msg_id``.
 
     A Python warning would be shown only once, and with ``-W error`` it would fail the enqueue.
     """
-    owners: dict[str, tuple[str, str]] = {}
+    task_names: dict[str, str] = {}
     conflicts = []
     for job, job_id in zip(jobs, ids, strict=True):
-        own = (job.partition_key, job.task_name)
         if isinstance(job_id, MatchedId):
-            owners[job_id] = job_id.owner
+            task_names[job_id] = job_id.task_name
         elif job_id == job.id:
-            owners[job_id] = own
+            task_names[job_id] = job.task_name
         if job_id is None or job.msg_id is None or is_unique(job.msg_id):
             continue
-        if owners.get(job_id, own) != own:
-            conflicts.append((job, job_id, owners[job_id]))
+        if task_names.get(job_id, job.task_name) != job.task_name:
+            conflicts.append((job, job_id))
     if not conflicts:
         return
-    job, job_id, (partition_key, task_name) = conflicts[0]
+    job, job_id = conflicts[0]
     logger.warning(
         "A job of task %s for tenant %r was not enqueued, because its msg_id %r belongs to job %s. "
-        "All tenants and tasks of queue %s share their msg_ids, so include the tenant and the task "
-        "in each.%s",
+        "A tenant's tasks on queue %s share their msg_ids, so include the task in each.%s",
         job.task_name,
         job.partition_key,
-        job.msg_id,
-        job_label(job_id, task_name, partition_key),
+        given_msg_id(job.msg_id, job.payload),
+        job_label(job_id, task_names[job_id], job.partition_key),
         queue.name,
         f" This call dropped {len(conflicts):,} jobs for that reason." if conflicts[1:] else "",
         extra={"queue": queue.name, "task_name": job.task_name, "partition_key": job.partition_key},

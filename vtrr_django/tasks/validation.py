@@ -13,6 +13,7 @@ from vtrr_django.domain import values as checks
 from vtrr_django.domain.chunks import check_total_size
 from vtrr_django.domain.job import NewJob, expiry_time
 from vtrr_django.domain.job.ids import new_job_ids
+from vtrr_django.domain.job.unique_keys import PREFIX, ClientKey, is_unique
 from vtrr_django.domain.payloads.payload import change_options, dump_payload, pack_context
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
@@ -68,6 +69,7 @@ def new_jobs(
             job_id, name, payload, key, options.get("weight", 1), options.get("priority", 0)
         )
         if options and options.keys() - _REQUIRED:
+            _check_reserved(item.get("msg_id"), prefix)
             job = _with_options(job, options, prefix)
         if task is not None:
             task.check_call(args, kwargs, item_path)
@@ -103,6 +105,12 @@ def _aware(value: datetime) -> datetime:
     # A client of the HTTP API may have no settings.
     is_local = timezone.is_naive(value) and settings.configured and not settings.USE_TZ
     return timezone.make_aware(value) if is_local else value
+
+
+def _check_reserved(msg_id: object, prefix: str) -> None:
+    """Refuse a key with which another tenant's unique job would be merged into this one."""
+    if isinstance(msg_id, str) and is_unique(msg_id) and not isinstance(msg_id, ClientKey):
+        raise ValidationError(prefix + "msg_id", f"Must not start with {PREFIX!r}.")
 
 
 def _with_options(job: NewJob, options: Mapping[str, Any], prefix: str) -> NewJob:

@@ -41,6 +41,12 @@ def test_jobs_that_share_a_msg_id_are_all_imported(queue, file, capsys):
     )
 
 
+def test_tenants_keep_the_same_msg_id(queue, file):
+    file.jobs(*({"msg_id": "m", "payload": envelope(tenant=tenant)} for tenant in "ab"))
+    apply(file, "--partition-field=tenant")
+    assert {job.partition_key: job.msg_id for job in drain(queue)} == {"a": "m", "b": "m"}
+
+
 def test_numeric_ids_get_the_name_of_their_queue(store, make_queue, tmp_path):
     queue = make_queue()
     files = [File(tmp_path, f"{name}.db") for name in ("emails", "reports")]

@@ -58,7 +58,7 @@ def test_a_msg_id_that_comes_up_meanwhile(store, ends, payload, own):
                 other.archive()
 
     before(engine, "enqueue", somebody_else)
-    new = job("b", msg_id="m", **payload, **own)
+    new = job("a", msg_id="m", **payload, **own)
     assert engine.enqueue([job("c"), new, job("c")], {})[1] == first.id
     assert engine.stats().ready == 2 + (ends == "lives")
 

@@ -27,6 +27,7 @@ from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import CELERY_MESSAGE, LEASE_TIMEOUT, JobInfo, expiry_time
 from vtrr_django.domain.job.celery_ids import celery_task_id
+from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
@@ -120,7 +121,7 @@ def option_fields(job: JobInfo | FinishedJob) -> list[tuple[str, str]]:
     return [
         *([(gettext("Celery task ID"), markup.name(task_id))] if task_id else ()),
         *([(gettext("Expires at"), markup.absolute_time(expires_at, None))] if expires_at else ()),
-        ("msg_id", markup.name(job.msg_id)),
+        ("msg_id", markup.name(given_msg_id(job.msg_id, job.payload))),
         (gettext("Weight"), number(job.weight)),
         (gettext("Priority"), number(job.priority)),
         *(() if retries is None else [(gettext("Retries used"), number(retries))]),

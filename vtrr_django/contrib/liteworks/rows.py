@@ -77,7 +77,7 @@ class RowParser:
 
     def reset(self) -> None:
         """Prepare for another pass over the file."""
-        self._seen_msg_ids: set[str] = set()
+        self._seen_msg_ids: set[tuple[str, str]] = set()
         self._original_ids: dict[str, str] = {}
         self.tasks.unknown_fields.clear()
         self.without_msg_id = 0
@@ -101,7 +101,7 @@ class RowParser:
         )
         # Reserve these last, so that an invalid row doesn't take another row's id or msg_id.
         self._reserve_id(row, job.id)
-        return job._replace(msg_id=self._reserve_msg_id(job.msg_id))
+        return job._replace(msg_id=self._reserve_msg_id(key, job.msg_id))
 
     def finished_job(self, row: SourceRow) -> FinishedJob:
         """Convert a failed or completed job."""
@@ -226,14 +226,14 @@ class RowParser:
     def _msg_id(self, row: SourceRow) -> str | None:
         return checks.check_msg_id(row.text("msg_id"), "msg_id")
 
-    def _reserve_msg_id(self, msg_id: str | None) -> str | None:
-        """Keep only the first use of a msg_id, or later jobs would be dropped as duplicates."""
+    def _reserve_msg_id(self, partition_key: str, msg_id: str | None) -> str | None:
+        """Keep only a tenant's first use of a msg_id, or its later jobs would be dropped."""
         if msg_id not in self._repeated_msg_ids:
             return msg_id
-        if msg_id in self._seen_msg_ids:
+        if (partition_key, msg_id) in self._seen_msg_ids:
             self.without_msg_id += 1
             return None
-        self._seen_msg_ids.add(msg_id)
+        self._seen_msg_ids.add((partition_key, msg_id))
         return msg_id
 
     def _parent_id(self, row: SourceRow) -> str | None:

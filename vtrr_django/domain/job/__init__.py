@@ -32,7 +32,7 @@ class NewJob(NamedTuple):
         partition_key: The tenant, or ``""`` if there is none.
         delay: The seconds until the job is due, by the store's clock.
         due_at: An alternative to ``delay``. A time in the past makes the job ready immediately.
-        msg_id: An idempotency key that is unique within the queue.
+        msg_id: The caller's idempotency key, and later the key that is stored. See ``msg_ids``.
         given_id: Whether the caller chose ``id``, so that it must be checked for duplicates.
         delivery_count: The attempts that an imported job has already used.
     """
@@ -52,16 +52,16 @@ class NewJob(NamedTuple):
 
 
 class MatchedId(str):
-    """The id of an existing job with the same ``msg_id``. ``owner`` is its (tenant, task name)."""
+    """The id of the tenant's existing job with the same ``msg_id``, and that job's task."""
 
-    __slots__ = ("owner",)
+    __slots__ = ("task_name",)
 
-    owner: tuple[str, str]
+    task_name: str
 
     @classmethod
-    def of(cls, job_id: str, partition_key: str, task_name: str) -> MatchedId:
+    def of(cls, job_id: str, task_name: str) -> MatchedId:
         matched = cls(job_id)
-        matched.owner = (partition_key, task_name)
+        matched.task_name = task_name
         return matched
 
 

@@ -9,6 +9,7 @@ from typing import Any, Literal
 from vtrr_django.domain.attempts import Attempt
 from vtrr_django.domain.job import JobInfo, NewJob
 from vtrr_django.domain.job.batch_status import BATCH_OPTION
+from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.progress import STOPPED, Progress, has_stop_option
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import (
@@ -135,7 +136,8 @@ def status_of(job: Any, queue: str, status: Status, **others: Any) -> JobStatus:
 def new_job_status(job: NewJob, queue: str, status: Status, since: datetime | None) -> JobStatus:
     """Return the status of a job that no store has, because it is unsent or was pruned."""
     others = {"priority": job.priority, "timeouts": 0, "worker_id": None, "started_at": None}
-    return status_of(job, queue, status, enqueued_at=since, **others)
+    msg_id = given_msg_id(job.msg_id, job.payload)
+    return status_of(job, queue, status, msg_id=msg_id, enqueued_at=since, **others)
 
 
 def unfinished_status(job: JobInfo, earlier_attempts: tuple[Attempt, ...] = ()) -> JobStatus:

@@ -25,6 +25,12 @@ DRAFT: Final = PREFIX + "draft/"
 PREFIXES: Final = {"until_started": WAITING, "until_finished": LIVE}
 
 
+class ClientKey(str):
+    """A ``msg_id`` from an HTTP request. It may be a unique job's, as the client computes those."""
+
+    __slots__ = ()
+
+
 def is_unique(msg_id: str | None) -> bool:
     """Return whether a ``msg_id`` is the key of a unique job."""
     return msg_id is not None and msg_id.startswith(PREFIX)

@@ -20,6 +20,7 @@ from vtrr_django.domain.job import (
     Reclaimed,
     check_same_job,
 )
+from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.postponement import encode_postponement
 from vtrr_django.domain.leasing.request import LeaseRequest, assign_slots
 from vtrr_django.domain.payloads.payload import load_payload
@@ -285,7 +286,7 @@ def decode_leased(
                 enqueued_at=from_microseconds(created),
                 lease_expires_at=expires_at,
                 parent_id=parent,
-                msg_id=msg_id,
+                msg_id=msg_id and given_msg_id(msg_id, task.decode()),
                 ready_at=from_microseconds(ready_at) if ready_at else None,
                 metadata=body.get("metadata"),
                 options=body.get("options"),
@@ -381,7 +382,7 @@ class Match(NamedTuple):
         """Return the live job's id. Raise DuplicateJobError if ``job`` has that id but differs."""
         name, payload = split_task(self.value)
         if not (job.given_id and self.job_id == job.id):
-            return MatchedId.of(self.job_id, self.partition_key, name)
+            return MatchedId.of(self.job_id, name)
         if payload != job.payload and load_payload(payload) == load_payload(job.payload):
             payload = job.payload
         check_same_job(job, self.partition_key, name, payload)

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob, check_same_job
+from vtrr_django.domain.job.msg_ids import duplicate_keys, identity, with_free_key
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.bulk import MAX_ATTEMPTS, BulkEnqueuer
 from vtrr_django.engines.redis.commands import Commands
@@ -36,10 +37,14 @@ class Enqueuer:
         keyed = {i: job for i, job in enumerate(jobs) if job.given_id or job.msg_id is not None}
         if not keyed:
             return self._store(jobs, shares)
-        known = self.known(jobs, rerun=self._rerun)
+        known, taken = self._find(jobs, rerun=self._rerun)
         repeats = _repeats({i: job for i, job in keyed.items() if known[i] is None})
         ids = [job_id or job.id for job_id, job in zip(known, jobs, strict=True)]
-        new = {i: job for i, job in enumerate(jobs) if known[i] is None and i not in repeats}
+        new = {
+            i: with_free_key(job, taken)
+            for i, job in enumerate(jobs)
+            if known[i] is None and i not in repeats
+        }
         for i, job_id in zip(new, self._store(list(new.values()), shares), strict=True):
             ids[i] = job_id
         for i, first in _repeats(keyed).items():
@@ -48,28 +53,33 @@ class Enqueuer:
 
     def known(self, jobs: Sequence[NewJob], *, rerun: bool = False) -> list[str | None]:
         """Return each job's duplicate's id, or None. With ``rerun``, finished ids don't count."""
+        return self._find(jobs, rerun=rerun)[0]
+
+    def _find(self, jobs: Sequence[NewJob], *, rerun: bool) -> tuple[list[str | None], set[str]]:
+        """Like :meth:`known`, but also return the keys that other tenants' jobs have."""
         known: list[str | None] = [None] * len(jobs)  # Jobs leave Redis, so it is read first.
         lookups = []
         for i, job in enumerate(jobs):
             if job.given_id:
                 lookups.append((i, f"i{job.id}"))
-            if job.msg_id is not None:
-                lookups.append((i, f"m{job.msg_id}"))
-        ended = {}
+            lookups += [(i, f"m{key}") for key in duplicate_keys(job)]
+        ended, taken = {}, set()
         for chunk in chunked(lookups, codec.CHUNK_JOBS):
             reply = self._commands.run("find_jobs", *(key for _, key in chunk))
             for match in codec.decode_matches(reply):
                 i, key = chunk[match.position]
-                if match.live:
+                if match.live and key.startswith("m") and not _is_own(match, key[1:], jobs[i]):
+                    taken.add(key[1:])
+                elif match.live:
                     known[i] = known[i] or match.checked_id(jobs[i])
                 # After a rerun, an id and a msg_id can point to different outbox entries.
                 elif not rerun or key.startswith("m"):
                     ended[match.job_id] = match.value
         rest = {i: jobs[i] for i, _ in lookups if known[i] is None}
-        found = self._outbox.known(list(rest.values()), ended, rerun=rerun)
-        for i, job_id in zip(rest, found, strict=True):
-            known[i] = job_id
-        return known
+        existing = self._outbox.existing(list(rest.values()), ended, rerun=rerun)
+        for i, job in rest.items():
+            known[i] = existing.match(job)
+        return known, taken | existing.keys
 
     def _store(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         packable = codec.is_packable(jobs)
@@ -101,10 +111,10 @@ class Enqueuer:
                 else:
                     ended[i] = match
             times = {match.job_id: match.value for match in ended.values()}
-            found = self._outbox.known([jobs[i] for i in ended], times, rerun=self._rerun)
-            for i, job_id in zip(ended, found, strict=True):
-                if job_id is None:
-                    pruned.add(ended[i].job_id)
+            existing = self._outbox.existing([jobs[i] for i in ended], times, rerun=self._rerun)
+            for i, match in ended.items():
+                if (job_id := existing.match(jobs[i])) is None:
+                    pruned.add(match.job_id)
                 else:
                     known[i] = job_id
         raise StoreUnavailable(
@@ -153,6 +163,11 @@ class Enqueuer:
             # A later job that shared a msg_id with one of these gets it back in the next round.
             jobs = [job for job in jobs if job.id not in live]
         return jobs
+
+
+def _is_own(match: codec.Match, key: str, job: NewJob) -> bool:
+    """Return whether ``job`` repeats the live job that has one of its ``duplicate_keys()``."""
+    return identity(match.partition_key, key) == identity(job.partition_key, str(job.msg_id))
 
 
 def _repeats(jobs: Mapping[int, NewJob]) -> dict[int, int]:

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import read_attempts
+from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus, status_of, unfinished_status
 from vtrr_django.engines.redis.codec import text
@@ -56,6 +57,7 @@ class Finder:
             self.commands.queue,
             "failed" if job.failure else "completed",
             priority=-job.precedence,
+            msg_id=given_msg_id(job.msg_id, job.payload),
             enqueued_at=from_microseconds(job.created_at),
             worker_id=job.claimed_by,
             started_at=from_microseconds(job.claimed_at),

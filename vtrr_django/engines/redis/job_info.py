@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.states import State
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
@@ -66,7 +67,7 @@ def decode_job(
         priority=priority,
         delivery_count=deliveries,
         timeouts=int(timeouts) if timeouts.isdecimal() else 0,
-        msg_id=msg_id,
+        msg_id=given_msg_id(msg_id, payload),
         parent_id=parent_id,
         enqueued_at=_timestamp(created),
         ready_at=score if state is State.SCHEDULED else _timestamp(joined),

@@ -18,7 +18,7 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.shared.duplicates import find_existing
+from vtrr_django.engines.shared.duplicates import ExistingJobs, find_existing
 from vtrr_django.engines.shared.history import EndedJob, History
 from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.exceptions import DataRejected
@@ -113,23 +113,23 @@ class Outbox:
         ):
             pass
 
-    def known(
+    def existing(
         self, jobs: Sequence[NewJob], ended: Mapping[str, str], *, rerun: bool = False
-    ) -> list[str | None]:
-        """Return the id of the ended job that matches each job, or raise DuplicateJobError.
+    ) -> ExistingJobs:
+        """Return the ended jobs that have these jobs' ids or msg_ids.
 
         ``ended`` maps the ids of all matches that are still in Redis to the times of their stream
         entries. With ``rerun``, jobs match only by msg_id.
         """
         if not jobs or (rerun and all(job.msg_id is None for job in jobs)):
-            return [None] * len(jobs)
+            return ExistingJobs()
         unarchived = self.unarchived(ended)
         queue = self._commands.queue
         # Read without a transaction, which would need SQLite's write lock.
         known = self._store.call(lambda cursor: find_existing(cursor, queue, jobs, rerun, _TABLES))
         rows = [(j.id, j.msg_id, j.partition_key, j.task_name, j.payload) for j in unarchived]
         known.add(rows, msg_ids_only=rerun)
-        return [known.match(job) for job in jobs]
+        return known
 
     def kept(self, ended: Mapping[str, str]) -> set[str]:
         """Return the ids of those finished jobs that have not been pruned yet."""

@@ -8,6 +8,7 @@ from typing import Any
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
+from vtrr_django.domain.job.msg_ids import duplicate_keys, identity
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.engines.shared.lookups import Lookup, rows_of_all
 from vtrr_django.models.tables import COMPLETED, FAILED, JOB
@@ -17,11 +18,15 @@ _ALL_TABLES = (JOB, COMPLETED, FAILED)
 
 
 class ExistingJobs:
-    """Existing jobs, indexed by id and msg_id. If several share a key, the first one wins."""
+    """Existing jobs, indexed by id and msg_id. If several share a key, the first one wins.
+
+    ``keys`` has their stored msg_ids, whichever tenants they belong to.
+    """
 
     def __init__(self) -> None:
         self._by_id: dict[str, tuple[str, str, str]] = {}
         self._by_msg_id: dict[str, str] = {}
+        self.keys: set[str] = set()
 
     def add(self, rows: Sequence[Sequence[Any]], *, msg_ids_only: bool = False) -> None:
         """Add rows of existing jobs. With ``msg_ids_only``, they don't match by id."""
@@ -29,10 +34,13 @@ class ExistingJobs:
             if not msg_ids_only:
                 self._by_id.setdefault(job_id, (partition_key, task_name, payload))
             if msg_id is not None:
-                self._by_msg_id.setdefault(msg_id, MatchedId.of(job_id, partition_key, task_name))
+                self.keys.add(msg_id)
+                matched = MatchedId.of(job_id, task_name)
+                self._by_msg_id.setdefault(identity(partition_key, msg_id), matched)
 
-    def __bool__(self) -> bool:
-        return bool(self._by_id or self._by_msg_id)
+    def has_any(self, jobs: Iterable[NewJob]) -> bool:
+        """Return whether one of the jobs has an existing job's id or msg_id."""
+        return any(job.id in self._by_id or self._match_msg_id(job) for job in jobs)
 
     def match(self, job: NewJob) -> str | None:
         """Return the matching job's id. Raise DuplicateJobError if a different job has the id."""
@@ -40,7 +48,12 @@ class ExistingJobs:
         if found is not None:
             check_same_job(job, *found)
             return job.id
-        return None if job.msg_id is None else self._by_msg_id.get(job.msg_id)
+        return self._match_msg_id(job)
+
+    def _match_msg_id(self, job: NewJob) -> str | None:
+        if job.msg_id is None:
+            return None
+        return self._by_msg_id.get(identity(job.partition_key, job.msg_id))
 
 
 def find_existing(
@@ -52,10 +65,11 @@ def find_existing(
 ) -> ExistingJobs:
     """Find jobs with these jobs' ids or msg_ids. With ``rerun``, finished jobs' ids don't count."""
     columns = "id, msg_id, partition_key, task_name, payload"
+    msg_ids = [key for job in jobs for key in duplicate_keys(job)]
     lookups = [
         (Lookup(table, column, f"{number}, {columns}"), values)
         for number, table in enumerate(tables)
-        for column, values in keys_in(table, jobs, rerun).items()
+        for column, values in _keys_in(table, jobs, msg_ids, rerun).items()
     ]
     existing = ExistingJobs()
     for number, *row in sorted(rows_of_all(cursor, queue, lookups), key=itemgetter(0)):
@@ -64,9 +78,14 @@ def find_existing(
 
 
 def keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[str]]:
-    """Return the ids and msg_ids to look for in ``table``. ``rerun`` skips ids in the history."""
+    """Return the jobs' own keys to look for in ``table``. ``rerun`` skips ids in the history."""
+    return _keys_in(table, jobs, [job.msg_id for job in jobs if job.msg_id is not None], rerun)
+
+
+def _keys_in(
+    table: str, jobs: Sequence[NewJob], msg_ids: Sequence[str], rerun: bool
+) -> dict[str, list[str]]:
     is_live = table == JOB
-    msg_ids = [job.msg_id for job in jobs if job.msg_id is not None]
     return {
         "id": [job.id for job in jobs if job.given_id and (is_live or not rerun)],
         "msg_id": [msg_id for msg_id in msg_ids if is_live or not is_unique(msg_id)],

@@ -13,6 +13,7 @@ from django.utils import timezone
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.attempts import read_attempts
+from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.status import STORED_FIELDS, JobStatus
 from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.models.tables import COMPLETED, FAILED, JOB, LEASED, QUEUE, RESULT
@@ -80,6 +81,7 @@ def _live(fields: dict[str, Any]) -> JobStatus:
         status="running" if fields.pop("state") == LEASED else "waiting",
         earlier_attempts=read_attempts(fields.pop("attempts")),
         priority=-fields.pop("precedence"),
+        msg_id=given_msg_id(fields.pop("msg_id"), fields["payload"]),
         worker_id=fields.pop("claimed_by"),
         enqueued_at=from_microseconds(fields.pop("created_at")),
         started_at=None if claimed_at is None else from_microseconds(claimed_at),
@@ -99,6 +101,7 @@ def finished_status(store: Store, fields: dict[str, Any]) -> JobStatus:
     failed = "failed_at" in fields
     return JobStatus(
         status="failed" if failed else "completed",
+        msg_id=given_msg_id(fields.pop("msg_id"), fields["payload"]),
         enqueued_at=pop_time("created_at"),
         started_at=pop_time("claimed_at"),
         finished_at=pop_time("failed_at" if failed else "completed_at"),

@@ -25,6 +25,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob, OrphanedJobs
+from vtrr_django.domain.job.msg_ids import duplicate_keys
 from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.engines.shared.duplicates import ExistingJobs
@@ -115,7 +116,7 @@ class UnsentRows:
         existing = ExistingJobs()
         for page in chunked(jobs, MAX_KEYS):
             ids = Q(id__in=[job.id for job in page if job.given_id])
-            msg_ids = Q(msg_id__in=[job.msg_id for job in page if job.msg_id is not None])
+            msg_ids = Q(msg_id__in=[key for job in page for key in duplicate_keys(job)])
             columns = ("id", "msg_id", "partition_key", "task_name", "payload")
             existing.add(self._by_key((ids | msg_ids) & _IS_ORIGINAL, columns))
         return list(map(existing.match, jobs))

@@ -13,6 +13,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.job.cursor import bad_cursor, read_cursor, write_cursor
+from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.values import MAX_PRIORITY, MIN_PRIORITY
 from vtrr_django.engines.shared.lookups import Lookup
@@ -201,7 +202,7 @@ class Browser:
             priority=-job.precedence,
             delivery_count=job.delivery_count,
             timeouts=job.timeouts,
-            msg_id=job.msg_id,
+            msg_id=given_msg_id(job.msg_id, job.payload),
             parent_id=job.parent_id,
             enqueued_at=from_microseconds(job.created_at),
             ready_at=from_microseconds(job.scheduled_at),

@@ -27,6 +27,7 @@ from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.locks import HOLD_SECONDS, LOCK_MARK
+from vtrr_django.domain.job.msg_ids import with_free_key
 from vtrr_django.domain.job.stores import DATABASE_STORE
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.settings.config import QueueConfig
@@ -221,7 +222,9 @@ class Enqueuer:
         if not _has_keys(jobs):
             return [job.id for job in jobs], insert(cursor, jobs)
         existing = find_existing(cursor, self.name, jobs, self.config.rerun_finished_ids)
-        new = deduplicate([job for job in jobs if existing.match(job) is None])
+        new = deduplicate(
+            [with_free_key(job, existing.keys) for job in jobs if existing.match(job) is None]
+        )
         try:
             inserted = insert(cursor, new) if new else _Inserted(new)
         except IntegrityError as error:  # An INSERT can only skip the duplicates of one key.
@@ -244,7 +247,9 @@ class Enqueuer:
         rerun = self.config.rerun_finished_ids
         with self._free_keys(cursor, jobs):
             inserted = self._insert_all(cursor, jobs, new_only=True)
-            if inserted != len(jobs) or find_existing(cursor, self.name, jobs, rerun, _HISTORY):
+            if inserted != len(jobs):
+                raise Conflict(_CONFLICT.format(self.name))
+            if find_existing(cursor, self.name, jobs, rerun, _HISTORY).has_any(jobs):
                 raise Conflict(_CONFLICT.format(self.name))
 
     def _call(
@@ -276,7 +281,7 @@ class Enqueuer:
         connection = self.store.connection
         with key_locks.named_locks(cursor, f"{connection.settings_dict['NAME']}/{self.name}", jobs):
             key_locks.wait_for_inserts(cursor, connection, self.name, jobs)
-            if find_existing(cursor, self.name, jobs, self.config.rerun_finished_ids):
+            if find_existing(cursor, self.name, jobs, self.config.rerun_finished_ids).has_any(jobs):
                 raise Conflict(_CONFLICT.format(self.name))
             yield
 

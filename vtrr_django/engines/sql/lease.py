@@ -24,6 +24,7 @@ from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.attempts import read_attempts
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.leasing.fairness import FRONT_SIZE, UNCONTESTED
 from vtrr_django.domain.leasing.request import PREFETCH_BYTES, LeaseRequest, assign_slots
 from vtrr_django.domain.settings.config import QueueConfig
@@ -269,7 +270,7 @@ class Leaser:
             timeouts=job.timeouts,
             enqueued_at=enqueued_at,
             lease_expires_at=expires_at,
-            msg_id=job.msg_id,
+            msg_id=job.msg_id and given_msg_id(job.msg_id, job.payload),
             parent_id=job.parent_id,
             ready_at=ready_at,
             metadata=payload.get("metadata"),

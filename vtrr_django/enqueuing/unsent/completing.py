@@ -67,9 +67,9 @@ def already_stored(engine: Engine, ids: Sequence[str]) -> set[str]:
 
 
 def _replacement(job: NewJob, stored_id: str) -> str | None:
-    """Return the id of the job that does a duplicate's work, or None if it has another owner."""
-    own = (job.partition_key, job.task_name)
-    return None if isinstance(stored_id, MatchedId) and stored_id.owner != own else str(stored_id)
+    """Return the id of the job that does a duplicate's work, or None if it is another task's."""
+    is_foreign = isinstance(stored_id, MatchedId) and stored_id.task_name != job.task_name
+    return None if is_foreign else str(stored_id)
 
 
 def _join_batches(
