@@ -4,6 +4,8 @@ import json
 import sys
 import time
 
+from django.db import transaction
+
 from tests.upgrade.project import tasks
 from tests.upgrade.project.tasks import INVOICE, ITEMS, journal, queue
 from vtrr_django.models import LockRequest
@@ -18,8 +20,12 @@ def expect(label, steps=()):
     return label
 
 
-def enqueue_plain(label, tenant):
-    tasks.plain.enqueue(label, tenant, INVOICE, partition_key=tenant, msg_id=label)
+def enqueue_plain(label, tenant, msg_id=None):
+    tasks.plain.enqueue(label, tenant, INVOICE, partition_key=tenant, msg_id=msg_id or label)
+
+
+def enqueue_without_tenant(label):
+    queue.put_all([{"task": tasks.plain.name, "args": [label, None, INVOICE], "msg_id": label}])
 
 
 def enqueue_locked(name, lock, *, ordered, gate=None):
@@ -46,8 +52,10 @@ def enqueue_batch(name, gate=None):
 
 def wave(name):
     """Enqueue ordinary work of every kind. The waves of both releases share their locks."""
-    for number in range(8):
-        enqueue_plain(expect(f"{name}/plain/{number}"), f"tenant {number}")
+    with transaction.atomic():
+        for number in range(8):
+            msg_id = name if tasks.RELEASE == "new" else None  # Old workers run these jobs too.
+            enqueue_plain(expect(f"{name}/plain/{number}"), f"tenant {number}", msg_id)
     tasks.delayed.enqueue(expect(f"{name}/delayed"), time.time() + 0.9, partition_key=name, delay=1)
     tasks.retried.enqueue(expect(f"{name}/retried", ["first attempt"]), partition_key="acme")
     enqueue_locked(name, "plain", ordered=False)
@@ -60,6 +68,9 @@ def begin_handover(gate):
     """Enqueue work that stops halfway, until the gate opens."""
     queue.pause(partition_key=PAUSED)
     enqueue_plain(expect(f"{gate}/paused"), PAUSED)
+    enqueue_without_tenant(expect(f"{gate}/no tenant"))
+    queue.pause_task(tasks.paused)
+    tasks.paused.enqueue(expect(f"{gate}/paused task"), partition_key="acme")
     enqueue_locked(gate, "held", ordered=True, gate=gate)
     enqueue_resumable(gate, gate)
     enqueue_batch(gate, gate)
@@ -68,11 +79,15 @@ def begin_handover(gate):
 
 
 def continue_handover(gate):
-    """Rely on what the other release has stored: its pause, ``msg_id``, delay and lock."""
+    """Rely on what the other release has stored: its pauses, ``msg_id``, delay and lock."""
     ran = {label for _, label, _ in journal.said("ran")}
-    tasks.check("The paused tenant", ran & {f"{gate}/paused"}, set())
-    enqueue_plain(f"{gate}/paused", PAUSED)
+    tasks.check("The paused jobs", ran & {f"{gate}/paused", f"{gate}/paused task"}, set())
+    enqueue_without_tenant(f"{gate}/no tenant")
+    if tasks.RELEASE == "new":  # 0.6.0 doesn't recognize the key that a tenant's job has now.
+        enqueue_plain(f"{gate}/paused", PAUSED)
+        enqueue_plain(expect(f"{gate}/same msg_id"), "acme", f"{gate}/paused")
     queue.resume(partition_key=PAUSED)
+    queue.resume_task(tasks.paused)
     tasks.check("run_now()", queue.run_now(gate), True)
     enqueue_locked(f"{gate}/later", "held", ordered=True)
 

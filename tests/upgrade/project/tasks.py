@@ -61,6 +61,11 @@ def plain(self, label, tenant, invoice):
 
 
 @queue.task
+def paused(self, label):
+    record("job", label)
+
+
+@queue.task
 def delayed(self, label, earliest):
     if time.time() < earliest:
         journal.say("wrong", f"{label} ran early")
