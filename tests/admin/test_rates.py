@@ -14,6 +14,7 @@ from tests.admin.helpers import (
 )
 from tests.contract.jobs import put
 from vtrr_django import get_queue
+from vtrr_django.queues.all_tenants import or_all
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -95,7 +96,7 @@ def test_end_a_throttle(make_queue, root, key):
     queue = make_queue(PARTITION_RATE="1/d")
     url = queue_url(queue, "partition", key=key) if key else QUEUES
     put(queue.engine, "acme")
-    queue.throttle(3600, key)
+    queue.throttle(3600, or_all(key))
     page = get_page(root, url)
     assert page.select(".vtrr-note time")
 

@@ -16,7 +16,6 @@ DONE = (200, {"done": True})
     ("body", "unpaused"),
     [
         ({}, []),
-        ({"partition_key": None}, []),
         ({"partition_key": "acme"}, [""]),
         ({"partition_key": ""}, ["acme"]),
     ],
@@ -28,6 +27,30 @@ def test_a_queue_or_tenant_is_paused_and_resumed(api, body, unpaused):
     assert [job["partition_key"] for job in api.claim(5)] == unpaused
     assert api.post("resume", body).told == DONE
     assert len(api.claim(5)) == 2 - len(unpaused)
+
+
+@pytest.mark.parametrize(
+    ("verb", "body"), [("pause", {}), ("resume", {}), ("throttle", {"seconds": 7200})]
+)
+def test_a_null_tenant_changes_nothing(api, queue, verb, body):
+    def limits():
+        depth = queue.depth()
+        return depth.paused, depth.throttled_until
+
+    queue.throttle(3600)
+    before = limits()
+    answer = api.post(verb, body | {"partition_key": None})
+    assert (answer.status, answer.body["path"]) == (400, "partition_key")
+    assert limits() == before
+    assert api.post(verb, body).told == DONE
+    assert limits() != before
+
+
+@pytest.mark.parametrize(("version", "status"), [("0.6.0", 200), ("0.7.0", 400), ("0.10.0", 400)])
+def test_an_older_worker_can_still_throttle_its_queue(api, queue, version, status):
+    body, agent = b'{"seconds":60,"partition_key":null}', f"vtrr-django/{version}"
+    assert api.send("POST", f"/{queue.name}/throttle", body, HTTP_USER_AGENT=agent).status == status
+    assert bool(queue.depth().throttled_until) == (status == 200)
 
 
 @pytest.mark.parametrize(

@@ -254,6 +254,10 @@ def test_a_remote_queue_can_be_throttled(connect):
     for key in ("7", "b", "b"):
         pair.remote.publish(Note(), partition_key=key)
     pair.remote.throttle("3600", partition_key=7)
+    with pytest.raises(ValidationError, match="partition_key"):
+        pair.remote.throttle(3600, partition_key=None)
+    with pytest.raises(ValidationError, match="partition_key"):
+        asyncio.run(pair.remote.athrottle(3600, partition_key=None))
     [job] = pair.remote.lease()
     assert job.partition_key == "b"
     asyncio.run(pair.remote.athrottle(timedelta(hours=1)))

@@ -8,6 +8,7 @@ from tests.health.test_workers import watched
 from vtrr_django import StoreUnavailable, get_queue
 from vtrr_django.health.probe import Probe, ProbeSession, overviews
 from vtrr_django.health.status import queue_state
+from vtrr_django.queues.all_tenants import or_all
 
 pytestmark = pytest.mark.stores("sqlite")  # advance() does not age the ready jobs in Redis.
 
@@ -55,7 +56,7 @@ def test_a_backlog_behind_a_rate_only_counts_as_ready_jobs(store, make_queue, se
 def test_waits_start_when_a_throttle_ends(store, make_queue, config, key, expected):
     queue = make_queue(**config)
     put(queue.engine, "acme")
-    queue.throttle(HOURS, key)
+    queue.throttle(HOURS, or_all(key))
     store.advance(queue.name, HOURS - 10)
     assert problems(queue) == {}
     store.advance(queue.name, 20)
@@ -67,10 +68,10 @@ def test_waits_start_when_a_throttle_ends(store, make_queue, config, key, expect
 @pytest.mark.parametrize("key", [None, "acme"])
 def test_ending_a_throttle_restarts_the_grace_period(store, queue, key):
     put(queue.engine, "acme")
-    queue.throttle(2 * HOURS, key)
+    queue.throttle(2 * HOURS, or_all(key))
     store.advance(queue.name, HOURS)
     watched(queue)
-    queue.resume(key)
+    queue.resume(or_all(key))
     assert status(queue, "workers") == "ok"
 
 

@@ -93,13 +93,13 @@ def test_resuming_restarts_the_grace_period(store, make_queue, what, worker):
         queue.set_partition("acme", limit=1)
         assert len(queue.lease(2, "another")) == 1
     else:
-        queue.pause("acme" if what == "tenant" else None)
+        queue.pause(*(["acme"] if what == "tenant" else []))
     if worker:
         watched(queue)
     if what == "limit":
         queue.set_partition("acme", limit=2)
     else:
-        queue.resume("acme" if what == "tenant" else None)
+        queue.resume(*(["acme"] if what == "tenant" else []))
     found = findings(queue)
     assert found["workers"].status == ("ok" if worker else "warning")
     assert found["reclaim"].status == "ok"

@@ -18,6 +18,7 @@ from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.limits.rate_buckets import BucketRow
+from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.testing import run_jobs
 
 pytestmark = one_sql_store
@@ -146,7 +147,7 @@ def test_a_throttle_survives_the_rollback_of_its_job(make_queue, key):
 
     @queue.task(atomic=True, name="call")
     def call(self):
-        queue.throttle(60, key)
+        queue.throttle(60, or_all(key))
         raise Snooze(0)
 
     call.queue("a", [{}] * 3)

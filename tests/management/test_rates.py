@@ -8,6 +8,7 @@ from tests.contract.jobs import put
 from tests.management.manage import call
 from tests.management.output import error_of, line_with
 from vtrr_django import get_queue
+from vtrr_django.queues.all_tenants import or_all
 
 
 @pytest.fixture
@@ -54,7 +55,7 @@ def test_vtrr_resume_reports_the_throttles_that_remain(ocr):
     put(ocr.engine, "acme", "globex")
     ocr.set_partition("acme", rate="1/m")
     for key in (None, "acme", "globex"):
-        ocr.throttle(3600, key)
+        ocr.throttle(3600, or_all(key))
     out = call("vtrr_resume", "--queue=ocr", "--partition=acme")
     assert "ocr" in line_with(out, "throttled until")
     assert "1/m" in out

@@ -1,4 +1,4 @@
-"""``queue.for_tenant()``, and the warning about an explicit None."""
+"""``queue.for_tenant()``, and the rejection of None as a tenant."""
 
 import base64
 from datetime import timedelta
@@ -7,7 +7,8 @@ from uuid import uuid4
 
 import pytest
 from asgiref.sync import async_to_sync
-from django.core.management import call_command
+from django.contrib.auth.models import AnonymousUser
+from django.core.management import CommandError, call_command
 from django.db import transaction
 from django.utils.timezone import now
 
@@ -221,29 +222,44 @@ def test_invalid_arguments(queue):
     assert mine.jobs("failed", after="").jobs == []  # As in request.GET.get("after", "").
 
 
+CHANGES = {
+    "purge": lambda queue, work, **tenant: queue.purge(**tenant),
+    "purge_task": lambda queue, work, **tenant: queue.purge_task(work.task, **tenant),
+    "pause": lambda queue, work, **tenant: queue.pause(**tenant),
+    "resume": lambda queue, work, **tenant: queue.resume(**tenant),
+    "throttle": lambda queue, work, **tenant: queue.throttle(7200, **tenant),
+    "athrottle": lambda queue, work, **tenant: async_to_sync(queue.athrottle)(7200, **tenant),
+    "requeue": lambda queue, work, **tenant: queue.requeue(restart=True, **tenant),
+    "requeue ids": lambda queue, work, **tenant: queue.requeue(work.all, **tenant),
+}
+
+
+@both_engines
+@pytest.mark.parametrize("method", CHANGES)
+def test_an_explicit_none_changes_nothing(queue, work, method):
+    work.task = queue.find(work.ready).task_name
+    queue.throttle(3600)
+    before = state(queue, work)
+    with invalid("partition_key"):
+        CHANGES[method](queue, work, partition_key=AnonymousUser().pk)
+    assert state(queue, work) == before
+    CHANGES[method](queue, work)
+    assert state(queue, work) != before
+
+
 @sqlite
+@pytest.mark.parametrize("keyword", ["tenant", "partition"])
 @pytest.mark.parametrize(
-    ("method", "args"),
-    [("purge", ()), ("pause", ()), ("resume", ()), ("throttle", (5,)), ("requeue", ())],
+    "command",
+    [["vtrr_pause"], ["vtrr_resume"], ["vtrr_purge", "--noinput"], ["vtrr_requeue", "--all"]],
+    ids=lambda command: command[0],
 )
-def test_an_explicit_none_is_logged(queue, method, args, caplog):
-    call = getattr(queue, method)
-    call(*args)
-    call(*args, partition_key="a")
-    queue.requeue(["unknown"], partition_key=None)
-    queue.jobs(partition_key=None)
-    assert caplog.records == []
-    call(*args, partition_key=None)
-    [record] = caplog.records
-    assert (record.levelname, record.pathname) == ("WARNING", __file__)
-    assert f"for_tenant(key).{method}()" in record.message
-
-
-@sqlite
-def test_an_explicit_none_still_means_every_tenant(queue, caplog):
-    put(queue.engine, "a", "b")
-    assert queue.purge(None) == 2
-    caplog.clear()
-    for command in (["vtrr_pause"], ["vtrr_resume"], ["vtrr_purge", "--noinput"]):
-        call_command(*command, f"--queue={queue.name}")
-    assert "for_tenant" not in caplog.text
+def test_a_command_with_an_explicit_none_changes_nothing(queue, work, command, keyword):
+    queue.throttle(3600)
+    before = state(queue, work)
+    with pytest.raises(CommandError, match="--tenant"):
+        call_command(*command, queue=queue.name, **{keyword: None})
+    call_command(*command, queue=queue.name, **{keyword: ""})  # As from an unset shell variable.
+    assert state(queue, work) == before
+    call_command(*command, queue=queue.name)
+    assert state(queue, work) != before

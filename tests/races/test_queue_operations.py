@@ -28,7 +28,7 @@ def test_purging_what_is_being_leased(store, make_queue, make_process_group, siz
     for turn in range(size(2, 40)):
         for key in PARTITIONS:
             total += len(enqueue_notes(queue, key, size(300, 5000)))
-        removed += queue.purge("a") + queue.purge(None if turn % 2 else "b")
+        removed += queue.purge("a") + (queue.purge() if turn % 2 else queue.purge("b"))
     assert removed
     group.flag("drain")
     group.join()

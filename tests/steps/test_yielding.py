@@ -9,6 +9,7 @@ from tests.contract.stores import every_store
 from tests.races.waiting import until
 from tests.steps.helpers import working
 from vtrr_django import current_job
+from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.signals import job_retried
 from vtrr_django.steps.saving import MIN_INTERVAL, Slices
 from vtrr_django.testing import run_jobs
@@ -115,7 +116,7 @@ def test_a_pause_frees_the_slot_without_repeating_an_item(make_long, key):
         queue.engine.pause(key)  # As another process would.
         until(lambda: queue.find(job_id).status == "waiting", "the yield")
         long.ends.set()
-        queue.resume(key)
+        queue.resume(or_all(key))
         completes(queue, job_id)
     assert (long.starts, long.items) == (["large"] * 2, list(range(len(long.items))))
 

@@ -297,7 +297,7 @@ def test_wakeups_that_find_nothing_are_spaced_out():
 def test_a_worker_wakes_when_a_rate_or_throttle_lets_a_job_start(make_queue, setting):
     queue = make_queue(RECLAIM_INTERVAL=HOUR, **({setting: "20/s burst 1"} if setting else {}))
     with idle_worker(queue) as (ran, _):
-        queue.throttle(0.1, None if setting == "RATE" else "")
+        queue.throttle(0.1, *([] if setting == "RATE" else [""]))
         queue.put_all([{"task": "Note", "args": [{}]}] * 3)
         wait_until(lambda: len(ran) == 3)
 

@@ -37,14 +37,23 @@ class Field:
         self.clean = clean
 
 
+class NotNull(Field):
+    """An optional field for which ``null`` is invalid. An :class:`Object` passes it on as None."""
+
+
 class Object(Field):
     """An object that rejects unknown keys. Optional fields that are ``null`` are left out."""
 
     def __init__(self, required: Collection[str] = (), /, **fields: Field) -> None:
         self.fields = fields
         self.required = required
+        self._nullable = {
+            name
+            for name, field in fields.items()
+            if name not in required and not isinstance(field, NotNull)
+        }
         properties = {
-            name: field.schema if name in required else nullable(field.schema)
+            name: nullable(field.schema) if name in self._nullable else field.schema
             for name, field in fields.items()
         }
         schema = {"type": "object", "required": list(required), "properties": properties}
@@ -60,7 +69,7 @@ class Object(Field):
             if name not in data:
                 if name in self.required:
                     raise ValidationError(prefix + name, "This field is required.")
-            elif data[name] is not None or name in self.required:
+            elif data[name] is not None or name not in self._nullable:
                 cleaned[name] = field.clean(data[name], prefix + name)
         return cleaned
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
+import re
+from typing import Any, Final
 
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.domain.payloads.payload import restore_arguments
@@ -11,9 +12,12 @@ from vtrr_django.domain.values import child_path, describe
 from vtrr_django.enqueuing.enqueue import enqueue
 from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues.all_tenants import or_all
+from vtrr_django.queues.all_tenants import ALL_TENANTS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.discovery import load_tasks
+
+_SENDS_NULL: Final = re.compile(r"vtrr-django/0\.[1-6]\.")
+"""These clients send null for an omitted tenant. Their jobs must not fail during a deployment."""
 
 
 def publish(call: ApiCall) -> dict[str, Any]:
@@ -69,17 +73,20 @@ def requeue(call: ApiCall) -> dict[str, Any]:
 
 def pause(call: ApiCall) -> dict[str, Any]:
     """Pause the queue or one tenant."""
-    call.queue.pause(or_all(call.data.get("partition_key")))
+    call.queue.pause(call.data.get("partition_key", ALL_TENANTS))
     return {"done": True}
 
 
 def throttle(call: ApiCall) -> dict[str, Any]:
     """Throttle the queue or one tenant."""
-    call.queue.throttle(call.data["seconds"], or_all(call.data.get("partition_key")))
+    key = call.data.get("partition_key", ALL_TENANTS)
+    if key is None and _SENDS_NULL.match(call.request.headers.get("User-Agent", "")):
+        key = ALL_TENANTS
+    call.queue.throttle(call.data["seconds"], key)
     return {"done": True}
 
 
 def resume(call: ApiCall) -> dict[str, Any]:
     """Resume the queue or one tenant."""
-    call.queue.resume(or_all(call.data.get("partition_key")))
+    call.queue.resume(call.data.get("partition_key", ALL_TENANTS))
     return {"done": True}

@@ -300,7 +300,9 @@ CHANGE = _component("Change", fields.one_of(*_ACTIONS.values(), select=_select_a
 # Managing and inspecting queues.
 
 _clean_tenant = partial(values.check_partition_key, required=False)
-_TENANT = _key(schema.PARTITION_KEY, "The tenant's key. Default: the whole queue.", _clean_tenant)
+_TENANT = fields.NotNull(  # The queue's methods validate it.
+    _key(schema.PARTITION_KEY).schema, description="The tenant's key. Omit it for the whole queue."
+)
 PARTITION = _component("Partition", Object(partition_key=_TENANT))
 THROTTLE = _component(
     "Throttle",

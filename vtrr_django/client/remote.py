@@ -25,7 +25,6 @@ from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import (
     Duration,
     Key,
-    check_partition_key,
     check_queue_name,
     check_seconds,
     describe,
@@ -33,6 +32,7 @@ from vtrr_django.domain.values import (
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, ValidationError
 from vtrr_django.limits.successors import is_successor
 from vtrr_django.limits.throttles import check_throttle
+from vtrr_django.queues.all_tenants import ALL_TENANTS, changed_tenant
 from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.task import Task
@@ -214,18 +214,18 @@ class RemoteQueue(RemoteLeases):
         except ValidationError:
             raise refusal from None  # The server is older.
 
-    def throttle(self, seconds: Duration | str, partition_key: Key | None = None) -> None:
+    def throttle(self, seconds: Duration | str, partition_key: Key = ALL_TENANTS) -> None:
         """Start no jobs for a while. See :meth:`Queue.throttle`."""
         self._transport.run(self._throttle(seconds, partition_key))
 
-    async def athrottle(self, seconds: Duration | str, partition_key: Key | None = None) -> None:
+    async def athrottle(self, seconds: Duration | str, partition_key: Key = ALL_TENANTS) -> None:
         """Asynchronous version of :meth:`throttle`."""
         await self._transport.arun(self._throttle(seconds, partition_key))
 
-    def _throttle(self, seconds: Duration | str, key: Key | None) -> Flow[object]:
-        if key is not None:
-            key = check_partition_key(key, "partition_key", required=False)
-        content = dump({"seconds": check_throttle(seconds), "partition_key": key})
+    def _throttle(self, seconds: Duration | str, partition_key: Key) -> Flow[object]:
+        key = changed_tenant(partition_key)
+        tenant = {} if key is None else {"partition_key": key}
+        content = dump({"seconds": check_throttle(seconds), **tenant})
         return self._transport.request("throttle", content)
 
     def stats(self) -> dict[str, Any]:

@@ -51,15 +51,15 @@ class ControlMixin(BatchMixin):
 
     # Limits
 
-    def pause(self, partition_key: Key | None = ALL_TENANTS) -> None:
+    def pause(self, partition_key: Key = ALL_TENANTS) -> None:
         """Pause the queue, or one tenant. No new jobs will start, and resumable jobs yield."""
-        self.limits.pause(changed_tenant(partition_key, self.name, "pause"))
+        self.limits.pause(changed_tenant(partition_key))
         for listener in set(LISTENERS.copy().values()):
             listener.on_pause()
 
-    def resume(self, partition_key: Key | None = ALL_TENANTS) -> None:
+    def resume(self, partition_key: Key = ALL_TENANTS) -> None:
         """Resume the queue, or one tenant, after :meth:`pause` or :meth:`throttle`."""
-        key = changed_tenant(partition_key, self.name, "resume")
+        key = changed_tenant(partition_key)
         self.require_celery()
         self.limits.resume(key)
         self._dispatch_waiting()
@@ -88,7 +88,7 @@ class ControlMixin(BatchMixin):
         """Return the names of the paused tasks."""
         return list(self.engine.task_pauses().names)
 
-    def throttle(self, seconds: Duration | str, partition_key: Key | None = ALL_TENANTS) -> None:
+    def throttle(self, seconds: Duration | str, partition_key: Key = ALL_TENANTS) -> None:
         """Start no jobs for a while, such as after an outside service has answered 429.
 
         This never shortens an earlier throttle. Call :meth:`resume` to end one.
@@ -99,11 +99,9 @@ class ControlMixin(BatchMixin):
                 applies to this queue and to those that share its ``RATE``.
         """
         seconds = check_throttle(seconds)
-        self.limits.throttle(changed_tenant(partition_key, self.name, "throttle"), seconds)
+        self.limits.throttle(changed_tenant(partition_key), seconds)
 
-    async def athrottle(
-        self, seconds: Duration | str, partition_key: Key | None = ALL_TENANTS
-    ) -> None:
+    async def athrottle(self, seconds: Duration | str, partition_key: Key = ALL_TENANTS) -> None:
         """Asynchronous version of :meth:`throttle`."""
         await sync_to_async(self.throttle)(seconds, partition_key)
 
@@ -165,9 +163,9 @@ class ControlMixin(BatchMixin):
         self._finish_changed_batches()
         return [job_id for job_id in wanted if job_id in cancelled]
 
-    def purge(self, partition_key: Key | None = ALL_TENANTS) -> int:
+    def purge(self, partition_key: Key = ALL_TENANTS) -> int:
         """Delete all waiting jobs of the queue, or of one tenant, and return their number."""
-        key = changed_tenant(partition_key, self.name, "purge")
+        key = changed_tenant(partition_key)
         count = unsent.purge(self, key)
         with count_progress(lambda: count):
             count += self.engine.purge(key)
@@ -180,9 +178,7 @@ class ControlMixin(BatchMixin):
 
         See :meth:`pause_task` for ``task``.
         """
-        key = None
-        if partition_key is not ALL_TENANTS:
-            key = checks.check_partition_key(partition_key, "partition_key", required=False)
+        key = changed_tenant(partition_key)
         name, count = find_task(self, task), 0
         with count_progress(lambda: count):
             for deleted in task_purging.purge(self, name, key):
@@ -271,7 +267,7 @@ class ControlMixin(BatchMixin):
         ids: Key | Iterable[Key] | None = None,
         *,
         limit: int = 1000,
-        partition_key: Key | None = ALL_TENANTS,
+        partition_key: Key = ALL_TENANTS,
         restart: bool = False,
     ) -> list[str]:
         """Requeue failed jobs with their retry counts reset, and return their ids.
@@ -294,9 +290,9 @@ class ControlMixin(BatchMixin):
                 the number of jobs already requeued.
         """
         checks.check_integer(limit, "limit", 1, MAX_PER_REQUEUE)
-        if ids is not None and partition_key not in (None, ALL_TENANTS):
+        key = changed_tenant(partition_key)
+        if ids is not None and key is not None:
             raise ValidationError("partition_key", "Specify either ids or partition_key, not both.")
-        key = changed_tenant(partition_key, self.name, "requeue") if ids is None else None
         wanted = None if ids is None else checked_ids(ids)
         if restart:
             wanted, key = failed_ids(self, wanted, limit, key), None

@@ -11,7 +11,7 @@ const STATS = {
 };
 
 const setPaused = async (name, verb, key = null) => {
-  await api.send(name, verb, { partition_key: key });
+  await api.send(name, verb, key === null ? {} : { partition_key: key });
   const what = key === null ? `Queue ${name}` : `Tenant ${quoted(tenantLabel(key))}`;
   return `${what} was ${verb}d.`;
 };

@@ -38,8 +38,10 @@ from vtrr_django.management.commands._options import (
     select_queues,
     select_some_queues,
     select_tenants,
+    tenant_option,
 )
 from vtrr_django.models import Job, JobResult
+from vtrr_django.queues.all_tenants import ALL_TENANTS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
 from vtrr_django.reports.tenant_lookup import check_tenant
@@ -51,10 +53,13 @@ class QueueCommand(BaseCommand):
     Attributes:
         progress: The noun and verb that describe partial progress, such as ``("job", "deleted")``.
         durations: The options in seconds. ``call_command()`` doesn't parse keyword arguments.
+        changes_all_tenants: Whether the command changes every tenant if ``--tenant`` is omitted.
+            ``call_command()`` then can't pass None, which may come from a user without a tenant.
     """
 
     progress = ("", "done")
     durations: tuple[str, ...] = ()
+    changes_all_tenants = False
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         """Return a parser whose ``int`` and ``float`` options accept any locale's format."""
@@ -62,6 +67,8 @@ class QueueCommand(BaseCommand):
         parser = super().create_parser(prog_name, subcommand, **kwargs)
         parser.register("type", int, partial(_number, int))
         parser.register("type", float, partial(_number, float))
+        if self.changes_all_tenants and parser.get_default("partition") is None:
+            parser.set_defaults(partition=ALL_TENANTS)
         return parser
 
     def execute(self, *args: Any, **options: Any) -> str | None:
@@ -69,6 +76,8 @@ class QueueCommand(BaseCommand):
             if isinstance(stream, io.TextIOWrapper):
                 # The terminal may not be able to encode a tenant's key.
                 stream.reconfigure(errors="backslashreplace")
+        if self.changes_all_tenants:
+            options["partition"] = tenant_option(options.get("partition", ALL_TENANTS))
         try:
             for name in options.keys() & self.durations:
                 options[name] = seconds_option(options[name], name)
@@ -179,7 +188,7 @@ class TenantCommand(QueueCommand):
 class PauseCommand(TenantCommand):
     """A command that pauses or resumes queues, or tenants in them."""
 
-    accepts_several = True
+    accepts_several = changes_all_tenants = True
 
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)

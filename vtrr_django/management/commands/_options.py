@@ -13,6 +13,7 @@ from vtrr_django.conf.numbers import (
     parse_seconds,
 )
 from vtrr_django.domain.values import check_partition_key
+from vtrr_django.queues.all_tenants import ALL_TENANTS
 from vtrr_django.queues.declared import declared_queues, is_placeholder
 from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.queues.registry import all_queues
@@ -94,6 +95,15 @@ def add_tenant_argument(parser: CommandParser, help_text: str, *, alias: bool = 
         )
     # --tenant would make this abbreviation of --traceback ambiguous.
     parser.add_argument("--t", dest="traceback", action="store_true", help=SUPPRESS)
+
+
+def tenant_option(option: Any) -> Any:
+    """Return the value of ``--tenant``, or None if it was omitted. Reject an explicit None."""
+    if option is None:
+        raise CommandError(
+            "--tenant: Must be a tenant's key, not None. To apply this to all tenants, omit it."
+        )
+    return None if option is ALL_TENANTS else option
 
 
 def require_tenant(options: dict[str, Any]) -> None:

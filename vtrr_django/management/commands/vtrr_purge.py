@@ -21,6 +21,7 @@ class Command(TenantCommand):
     """Delete the waiting jobs of a queue, a tenant or a task."""
 
     progress = ("job", "deleted")
+    changes_all_tenants = True
     help = (
         "Permanently deletes all waiting (ready or scheduled) jobs of a queue, a tenant or a "
         "task. Running jobs will finish. Completed and failed jobs are kept."

@@ -35,6 +35,7 @@ class Command(QueueCommand):
     """Requeue failed jobs by id, tenant, task or error, or for a whole queue."""
 
     progress = ("job", "requeued")
+    changes_all_tenants = True
     help = "Requeues failed jobs and resets their retry counts."
 
     def add_arguments(self, parser: CommandParser) -> None:

@@ -23,6 +23,7 @@ from vtrr_django import Queue, current_tenant, get_queue, tenant
 from vtrr_django.contrib.celery import make_fair
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.queues.all_tenants import or_all
 
 QUEUES = ("main", "mail", "plain")
 COMPLETED = "completed"
@@ -175,12 +176,12 @@ class Site:
         keys = keys or (current_tenant(),)
         # A lease that is in progress doesn't see the queue's pause, but does see a tenant's.
         for key in (None, *keys):
-            self.queue.pause(key)
+            self.queue.pause(or_all(key))
         try:
             yield
         finally:
             for key in (*keys, None):
-                self.queue.resume(key)
+                self.queue.resume(or_all(key))
 
     def serialize_attempts(self) -> None:
         """Keep an attempt's RETRY state from overwriting the result of an immediate retry."""

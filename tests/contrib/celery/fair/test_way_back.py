@@ -95,11 +95,12 @@ def test_paused_messages_stay_until_they_are_resumed(site, key, whole_queue):
     paused = {add.delay(1, 2).id, add.apply_async((1, 2), countdown=3600).id}
     with tenant("other"):
         other = {add.delay(1, 2).id}
-    site.queue.pause(None if whole_queue else key)
+    scope = [] if whole_queue else [key]
+    site.queue.pause(*scope)
     with pytest.raises(CommandError, match=f"{2 + whole_queue} messages in queue"):
         send_to_celery(site)
     assert set(published_ids(site)) == (set() if whole_queue else other)
-    site.queue.resume(None if whole_queue else key)
+    site.queue.resume(*scope)
     send_to_celery(site)
     assert set(published_ids(site)) == (paused | other if whole_queue else paused)
 
