@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.api.api_client import Api
 from tests.api.instrumentation import CRASHING_WORKER, LIMITS
 from tests.api.server import (
     FOREVER,
@@ -80,9 +81,8 @@ def test_a_connection_serves_many_requests(server):
             assert connection.sock is not None, "the server closed the connection"
 
 
-def test_without_a_secret_only_direct_loopback_requests_are_accepted(serve):
-    server = serve("--workers", "2", vtrr={})
-    assert "SECRET" in server.process.err
+def test_allow_loopback_only_accepts_direct_loopback_requests(serve):
+    server = serve("--workers", "2", vtrr={"ALLOW_LOOPBACK": True})
     for _ in range(4):  # whichever process gets it
         assert server.ask("POST", "/default/jobs", JOB, JSON).status == 201
     assert server.ask("GET", "/queues", None, {"X-Forwarded-For": "192.0.2.1"}).status == 401
@@ -92,7 +92,7 @@ def test_without_a_secret_only_direct_loopback_requests_are_accepted(serve):
 
 @pytest.mark.slow
 def test_it_listens_on_ipv6(serve):
-    server = serve("--host", "::1", vtrr={})
+    server = serve("--host", "::1", vtrr={"ALLOW_LOOPBACK": True})
     assert server.address == f"http://[::1]:{server.port}"
     assert server.ask("GET", "/queues").status == 200
 
@@ -294,10 +294,22 @@ def no_resolver(monkeypatch, started):
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::", "192.0.2.1", "jobs.example", ""])  # noqa: S104
 def test_only_a_server_with_a_secret_tries_to_listen_beyond_loopback(settings, no_resolver, host):
-    settings.VTRR = {}
+    settings.VTRR, settings.DEBUG = {"ALLOW_LOOPBACK": True}, True
     assert "SECRET" in error_of("vtrr_serve", "--host", host)
     settings.VTRR = VTRR
     assert "unknown host" in error_of("vtrr_serve", "--host", host)
+
+
+def test_without_a_secret_it_only_starts_with_debug(site, settings, started, machine):
+    machine.clear()
+    settings.VTRR = {}
+    error = error_of("vtrr_serve", "--port=0")
+    assert "SECRET" in error
+    assert "ALLOW_LOOPBACK" in error
+    assert (started, Api("default").get("stats").status) == ([], 401)
+    settings.DEBUG = True
+    call("vtrr_serve", "--port=0")
+    assert (started, Api("default").get("stats").status) == (["127.0.0.1:0"], 200)
 
 
 def test_without_gunicorn_it_names_what_to_install(monkeypatch, no_resolver):
@@ -325,7 +337,8 @@ def test_invalid_options_are_refused(settings, no_resolver, option, value):
     assert "unknown host" not in error
 
 
-def test_a_port_in_use_is_retried_and_then_reported(monkeypatch, started):
+def test_a_port_in_use_is_retried_and_then_reported(settings, monkeypatch, started):
+    settings.VTRR = VTRR
     port = claim_port()
     with socket.create_server(("127.0.0.1", port)) as holder:
         with monkeypatch.context() as patch:

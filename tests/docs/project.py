@@ -15,10 +15,16 @@ from tests.docs.pages import CODE_BLOCK, ROOT, blocks, read
 IMPORTS = """
 from django.conf import settings
 from django.contrib.auth.models import User
-from django.test import Client
+from django.test import Client, override_settings
 from uploads.tasks import *
 from vtrr_django.testing import fire_schedule, run_jobs
 client = Client(headers={"host": "localhost"})
+
+def scrape():
+    from base64 import b64encode
+    header = "Basic " + b64encode(b"vtrr:a secret").decode()
+    with override_settings(VTRR={**getattr(settings, "VTRR", {}), "SECRET": "a secret"}):
+        return client.get("/metrics/", headers={"authorization": header}).text
 """
 
 

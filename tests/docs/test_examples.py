@@ -79,7 +79,7 @@ EXPECTED = {
     "monitoring": (
         (
             "print(client.get('/health/').json(), end=' ')\n"
-            "print('vtrr_store_up' in client.get('/metrics/').text)\n"
+            "print('vtrr_store_up' in scrape())\n"
             "from unittest import mock\n"
             "queue.task(name='broken')(lambda self: 1 / 0).queue('acme', [{}, {}])\n"
             "with mock.patch('uploads.tasks.mail_admins') as sent:\n"

@@ -154,7 +154,7 @@ check_failures()
 for key in ("acme", "globex"):
     process_upload.enqueue("a.pdf", partition_key=key)
 queue.pause("acme")
-print(client.get("/metrics/").text)
+print(scrape())
 """,
     )
     assert "Attempts [False, True]" in output

@@ -12,7 +12,7 @@ from tests.contract.jobs import put
 from tests.contract.rows_read import work_of
 from tests.races.threads import together
 from vtrr_django import StoreUnavailable
-from vtrr_django.contrib.prometheus import metrics
+from vtrr_django.contrib.prometheus import public_metrics
 from vtrr_django.health import check_health, health, recent
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -29,13 +29,13 @@ def get(view):
 
 
 def sample(queue, name):
-    return float(get(metrics).partition(f'\n{name}{{queue="{queue.name}"}} ')[2].split()[0])
+    return float(get(public_metrics).partition(f'\n{name}{{queue="{queue.name}"}} ')[2].split()[0])
 
 
 @pytest.mark.extended
 @pytest.mark.disrupts_store
 @pytest.mark.stores("postgres", "redis")
-@pytest.mark.parametrize("view", [health, metrics])
+@pytest.mark.parametrize("view", [health, public_metrics])
 def test_a_repeated_request_does_not_read_the_tenants(store, queue, view):
     put(queue.engine, *map(str, range(recent.LARGE_JOBS)))
     costs = []

@@ -6,12 +6,9 @@ whichever headers a request has.
 
 from __future__ import annotations
 
-import base64
-import binascii
 import ipaddress
 import logging
 import re
-import secrets
 import threading
 import time
 from collections.abc import Sequence
@@ -24,9 +21,8 @@ from django.middleware.csrf import CsrfViewMiddleware
 from vtrr_django.api import nonces
 from vtrr_django.api.responses import ApiError
 from vtrr_django.conf import get_settings
-from vtrr_django.domain.http import signature
+from vtrr_django.domain.http import basic, signature
 
-_COMPARISON_KEY = secrets.token_hex(32)
 _LOCAL_HOST = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)
 _PROXY_HEADER_PREFIXES = (
     *("HTTP_FORWARDED", "HTTP_VIA", "HTTP_X_FORWARDED", "HTTP_X_REAL_IP", "HTTP_X_CLIENT_IP"),
@@ -36,7 +32,7 @@ _PROXY_HEADER_PREFIXES = (
 )
 
 loopback_allowed = threading.Event()
-"""Has the effect of ``ALLOW_LOOPBACK``. ``vtrr_serve`` sets it if there is no secret."""
+"""Has the effect of ``ALLOW_LOOPBACK``. ``vtrr_serve`` sets it, so that ``DEBUG`` is enough."""
 
 _loopback_warned = threading.Event()
 
@@ -108,10 +104,9 @@ def may_read(request: HttpRequest, permission: str) -> bool:
 
 def _identify(request: HttpRequest, body: bytes) -> Caller | None:
     config = get_settings()
-    if config.secret:
-        accepted = (config.secret,) if isinstance(config.secret, str) else config.secret
+    if accepted := config.secrets:
         # Always run both checks, so that the timing doesn't depend on the headers.
-        has_password = _check_password(request, accepted)
+        has_password = basic.has_password(_raw_header(request, "authorization"), accepted)
         is_signed = _check_signature(request, body, accepted)
         if "HTTP_X_SIGNATURE" in request.META:
             return Caller(name="vtrr") if is_signed else None
@@ -157,27 +152,6 @@ def _raw_query(request: HttpRequest) -> str:
         return query.encode("latin-1").decode("utf-8", "surrogateescape")
     except UnicodeEncodeError:  # ASGI has already decoded it.
         return query
-
-
-def _check_password(request: HttpRequest, accepted: Sequence[str]) -> bool:
-    """Return whether the Basic authentication password is a secret. Any username is accepted."""
-    password = _basic_password(_raw_header(request, "authorization"))
-    valid = False
-    for secret in accepted:
-        # Compare digests, because comparing the values would reveal the secret's length.
-        digest = signature.sign(_COMPARISON_KEY, password).encode()
-        valid |= signature.verify(digest, (_COMPARISON_KEY,), secret.encode())
-    return valid
-
-
-def _basic_password(header: bytes) -> bytes:
-    scheme, _, credentials = header.partition(b" ")
-    if scheme.lower() != b"basic":
-        return b""
-    try:
-        return base64.b64decode(credentials.strip(), validate=True).partition(b":")[2]
-    except binascii.Error:
-        return b""
 
 
 def _is_local(request: HttpRequest) -> bool:

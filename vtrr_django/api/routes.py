@@ -14,7 +14,7 @@ from vtrr_django.domain.http.protocol import QUOTA_STATUS
 from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.health.views import health_response
 
-METRICS: Final = "vtrr_django.contrib.prometheus.metrics"
+METRICS: Final = "vtrr_django.contrib.prometheus.public_metrics"
 VIEW: Final = "vtrr_django.view_queuestate"
 
 

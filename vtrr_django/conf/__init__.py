@@ -56,6 +56,11 @@ class Settings:
     metrics_tasks: int = 50
     django_tasks: bool = False
 
+    @property
+    def secrets(self) -> tuple[str, ...]:
+        """The accepted secrets. There are two during a rotation."""
+        return (self.secret,) if isinstance(self.secret, str) else self.secret or ()
+
 
 QueueSource = Callable[[Mapping[str, QueueConfig]], Mapping[str, QueueConfig]]
 

@@ -1,4 +1,4 @@
-"""A Prometheus collector and view.
+"""A Prometheus collector and views.
 
 Counters and histograms come from totals that are never pruned, so they never decrease. Gauges are
 read from the store on each scrape, except that those of a large queue are reused for a few seconds.
@@ -14,7 +14,7 @@ from itertools import accumulate
 from typing import Final
 
 from django.contrib.auth.decorators import login_not_required
-from django.http import HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse, HttpResponseForbidden
 from django.views.decorators.cache import never_cache
 from django.views.decorators.http import require_safe
 from prometheus_client.core import (
@@ -29,10 +29,12 @@ from prometheus_client.utils import floatToGoString
 
 from vtrr_django.conf import MAX_METRICS_TENANTS, get_settings
 from vtrr_django.connections import outside_transactions
+from vtrr_django.domain.http import basic
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.startable import startable_jobs
 from vtrr_django.health.status import QUEUE_STATES, queue_state
+from vtrr_django.health.views import VIEW_QUEUES, is_permitted_user
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
 from vtrr_django.stats.counts import OTHER_TASKS, TaskCounts
@@ -302,7 +304,24 @@ def _escape_reserved(label: str) -> str:
 def metrics(request: HttpRequest) -> HttpResponse:
     """Return the metrics of all queues in the format that the scraper accepts.
 
-    This view has no authentication, so only expose it to Prometheus.
+    A request needs ``VTRR["SECRET"]`` as its Basic authentication password, or a staff user with
+    the view_queuestate permission. Other requests get HTTP 403.
     """
+    header = request.headers.get("Authorization", "").encode("latin-1", "replace")
+    if basic.has_password(header, get_settings().secrets) or is_permitted_user(request):
+        return public_metrics(request)
+    return HttpResponseForbidden(
+        "Send VTRR['SECRET'] as the Basic authentication password, or log in as a staff user with "
+        f"the {VIEW_QUEUES} permission.\n",
+        content_type="text/plain",
+    )
+
+
+@login_not_required
+@outside_transactions
+@never_cache
+@require_safe
+def public_metrics(request: HttpRequest) -> HttpResponse:
+    """Return the same metrics as :func:`metrics`, without authentication."""
     encode, content_type = choose_encoder(request.headers.get("Accept", ""))
     return HttpResponse(encode(VTRRCollector()), content_type=content_type)

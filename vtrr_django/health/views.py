@@ -29,7 +29,7 @@ def health(request: HttpRequest) -> JsonResponse:
 
     The overall status is public. Only staff with the view_queuestate permission see the findings.
     """
-    return health_response(detailed=_can_view_findings(request))
+    return health_response(detailed=is_permitted_user(request))
 
 
 def health_response(*, detailed: bool) -> JsonResponse:
@@ -39,7 +39,8 @@ def health_response(*, detailed: bool) -> JsonResponse:
     return JsonResponse(data, status=503 if report.status == "critical" else 200)
 
 
-def _can_view_findings(request: HttpRequest) -> bool:
+def is_permitted_user(request: HttpRequest) -> bool:
+    """Return whether the request's user is staff with ``VIEW_QUEUES``."""
     user: Any = getattr(request, "user", None)
     try:
         return bool(user and user.is_active and user.is_staff and user.has_perm(VIEW_QUEUES))

@@ -40,9 +40,10 @@ def use_directory(
 ) -> QueueDirectory:
     """Set up Django so that the files in a directory are this process's configured queues."""
     queues = QueueDirectory(data_dir, QueueConfig(completed_retention=completed_retention))
+    parsed = conf.parse({"SECRET": secret, "ALLOW_LOOPBACK": True})  # A secret overrides it.
     files.setup_django(
         DATABASES={DEFAULT_DB_ALIAS: files.database_settings(data_dir / NONCE_FILE)},
-        VTRR=replace(conf.parse({"SECRET": secret}), queues=queues, standalone=True),
+        VTRR=replace(parsed, queues=queues, standalone=True),
     )
     return queues
 
@@ -79,13 +80,14 @@ class Server:
         for name, error in queues.scan()[1].items():
             sys.stderr.write(f"WARNING: Not serving {name}. {error}\n")
         host = self.host or "0.0.0.0"  # noqa: S104
-        if self.secret is None and not vtrr_serve.is_loopback(host):
-            host = "127.0.0.1"
+        if self.secret is None:
+            host = host if vtrr_serve.is_loopback(host) else "127.0.0.1"
+            sys.stderr.write(
+                "WARNING: No secret is set, so the server listens on loopback only and any process "
+                "on this machine has full access. Set a secret to serve other machines or to use a "
+                "proxy.\n"
+            )
         command = vtrr_serve.Command()
-        command.no_secret_warning = (
-            "WARNING: No secret is set, so the server listens on loopback only and any process on "
-            "this machine has full access. Set a secret to serve other machines or to use a proxy."
-        )
         command.stdout.write(f"Queues are stored in {data_dir}")
         command.stdout.flush()
         call_command(command, host=host, port=self.port, verbosity=verbosity)

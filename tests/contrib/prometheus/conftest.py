@@ -13,7 +13,7 @@ from prometheus_client.openmetrics.parser import (
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 from prometheus_client.samples import Sample
 
-from vtrr_django.contrib.prometheus import metrics
+from vtrr_django.contrib.prometheus import public_metrics
 
 OPENMETRICS = "application/openmetrics-text; version=1.0.0"
 
@@ -63,6 +63,6 @@ def _key(sample: Sample) -> tuple[str, tuple[tuple[str, str], ...]]:
 
 
 def _get(accept: str) -> str:
-    response = metrics(RequestFactory().get("/metrics/", headers={"accept": accept}))
+    response = public_metrics(RequestFactory().get("/metrics/", headers={"accept": accept}))
     assert response.status_code == 200
     return response.content.decode()

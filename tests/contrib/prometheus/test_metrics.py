@@ -1,13 +1,16 @@
 """The Prometheus metrics, view and collector."""
 
+from base64 import b64encode
 from typing import Any
 
 import pytest
+from django.contrib.auth.models import Permission, User
 from django.test import Client, RequestFactory
 from django.urls import path
 from prometheus_client import CollectorRegistry, generate_latest
 
 import vtrr_django.contrib.prometheus
+from tests.api.signing import SECRET
 from tests.contract.jobs import put
 from tests.contrib.prometheus.conftest import OPENMETRICS, scrape
 from tests.races.waiting import until
@@ -17,7 +20,10 @@ from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
 
-urlpatterns = [path("metrics/", vtrr_django.contrib.prometheus.metrics)]
+urlpatterns = [
+    path("metrics/", vtrr_django.contrib.prometheus.metrics),
+    path("public/", vtrr_django.contrib.prometheus.public_metrics),
+]
 
 
 @pytest.mark.stores("redis")
@@ -140,19 +146,55 @@ def test_queues_of_a_database_are_counted_at_once(settings, django_assert_max_nu
     ],
 )
 def test_the_scraper_chooses_the_format(client, accept, kind):
-    response = client.get("/metrics/", headers={"accept": accept})
+    response = client.get("/public/", headers={"accept": accept})
     assert response.headers["content-type"].startswith(kind)
     assert response.text.endswith("# EOF\n") == ("openmetrics" in kind)
     assert "no-store" in response.headers["cache-control"]
 
 
-def test_the_view_is_read_only_and_needs_no_login(client, settings):
+@pytest.fixture
+def login_required(settings):
     settings.MIDDLEWARE = [
         *settings.MIDDLEWARE,
         "django.contrib.auth.middleware.LoginRequiredMiddleware",
     ]
-    assert client.head("/metrics/").status_code == 200
-    assert client.post("/metrics/").status_code == 405
+
+
+def test_the_public_view_is_read_only_and_needs_no_login(client, login_required):
+    assert client.head("/public/").status_code == 200
+    assert client.post("/public/").status_code == 405
+
+
+@pytest.mark.parametrize(
+    ("secret", "password", "status"),
+    [
+        (None, None, 403),
+        (None, "", 403),
+        (SECRET, None, 403),
+        (SECRET, SECRET[:-1], 403),
+        (SECRET, SECRET, 200),
+        (["new", SECRET], SECRET, 200),
+    ],
+)
+def test_a_scraper_needs_the_secret(client, settings, login_required, secret, password, status):
+    settings.VTRR = {"SECRET": secret}
+    credentials = b64encode(f"vtrr:{password}".encode()).decode()
+    headers = {} if password is None else {"authorization": f"Basic {credentials}"}
+    response = client.get("/metrics/", headers=headers)
+    assert (response.status_code, "vtrr_jobs_ready" in response.text) == (status, status == 200)
+
+
+@pytest.mark.parametrize(
+    ("is_staff", "has_permission", "status"),
+    [(True, True, 200), (True, False, 403), (False, True, 403)],
+)
+def test_a_user_needs_the_permission(client, is_staff, has_permission, status):
+    user = User.objects.create(username="ann", is_staff=is_staff)
+    if has_permission:
+        user.user_permissions.add(Permission.objects.get(codename="view_queuestate"))
+    client.force_login(user)
+    response = client.get("/metrics/")
+    assert (response.status_code, "vtrr_jobs_ready" in response.text) == (status, status == 200)
 
 
 # -- the collector ---------------------------------------------------------------------------

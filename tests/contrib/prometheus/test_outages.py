@@ -55,7 +55,7 @@ def test_an_outage_of_a_database_with_atomic_requests(settings, tmp_path):
     settings.ROOT_URLCONF = "tests.contrib.prometheus.test_metrics"
     settings.VTRR = {"QUEUES": {"down": {"DATABASE": "postgres"}, "up": {}}}
     with atomic_database_down("postgres", tmp_path):
-        response = Client().get("/metrics/")
+        response = Client().get("/public/")
     assert response.status_code == 200
     assert 'vtrr_store_up{queue="down"} 0.0' in response.text
     assert 'vtrr_store_up{queue="up"} 1.0' in response.text

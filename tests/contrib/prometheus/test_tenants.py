@@ -9,7 +9,12 @@ from tests.contract.jobs import put
 from tests.contrib.prometheus.conftest import scrape
 from vtrr_django import ConfigurationError
 from vtrr_django.conf import parse
-from vtrr_django.contrib.prometheus import MAX_LABEL_LENGTH, VTRRCollector, metrics, tenant_label
+from vtrr_django.contrib.prometheus import (
+    MAX_LABEL_LENGTH,
+    VTRRCollector,
+    public_metrics,
+    tenant_label,
+)
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -79,7 +84,7 @@ def test_response_size_is_bounded(queue, settings):
     put(queue.engine, *[f"{number:05}" + "\U0001f600" * 250 for number in range(MANY)])
     for tenants in (0, 100):
         ask_for(settings, tenants)
-        assert len(metrics(RequestFactory().get("/")).content) < MOST_BYTES
+        assert len(public_metrics(RequestFactory().get("/")).content) < MOST_BYTES
         found = scrape()
         assert found.value("vtrr_partitions_waiting", queue=queue.name) == MANY
         ready = found.by("partition", "vtrr_partition_ready")

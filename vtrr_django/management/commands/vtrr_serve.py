@@ -7,6 +7,7 @@ import sys
 from importlib.util import find_spec
 from typing import Any
 
+from django.conf import settings
 from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.api.auth import loopback_allowed
@@ -21,13 +22,9 @@ class Command(QueueCommand):
 
     help = (
         "Serves the HTTP API and the dashboard with gunicorn. The API is described at "
-        "/openapi.json. On SIGTERM or Ctrl-C, requests in progress have 30 seconds to finish. To "
-        "serve other machines, set VTRR['SECRET'] and use a reverse proxy for TLS. Use --verbosity "
-        "2 to log requests."
-    )
-    no_secret_warning = (
-        "WARNING: VTRR['SECRET'] is not set, so any process on this machine has full access "
-        "to the API. Set a secret before you put a proxy or tunnel in front of this server."
+        "/openapi.json. On SIGTERM or Ctrl-C, requests in progress have 30 seconds to finish. "
+        "Unless DEBUG is on, it requires VTRR['SECRET'] or VTRR['ALLOW_LOOPBACK']. Use a reverse "
+        "proxy for TLS. Use --verbosity 2 to log requests."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -70,18 +67,14 @@ class Command(QueueCommand):
                 raise CommandError(
                     f"--{name} must be an integer from {low} to {high}, not {options[name]}."
                 )
-        if get_settings().secret is None and not is_loopback(options["host"]):
-            raise CommandError(
-                f"Listening on {options['host']!r} requires VTRR['SECRET']. Set it to a long "
-                "random string, or omit --host to listen on loopback only."
-            )
         require_gunicorn()
+        if get_settings().secret is None:
+            _check_access_without_secret(options["host"])
         from vtrr_django.api.server import ApiServer  # noqa: PLC0415 - optional
 
         require_tables(all_queues())
         if get_settings().secret is None:
             loopback_allowed.set()
-            self.stderr.write(self.no_secret_warning)
         server = ApiServer(
             host=options["host"],
             port=options["port"],
@@ -103,6 +96,20 @@ class Command(QueueCommand):
     def _announce(self, address: str) -> None:
         self.stdout.write(f"The server is listening on {address}")
         self.stdout.flush()
+
+
+def _check_access_without_secret(host: str) -> None:
+    if not is_loopback(host):
+        raise CommandError(
+            f"Listening on {host!r} requires VTRR['SECRET']. Set it to a long random string."
+        )
+    if not (settings.DEBUG or get_settings().allow_loopback):
+        raise CommandError(
+            "VTRR['SECRET'] is required when DEBUG is off, because a proxy on this machine could "
+            'give anyone access to your jobs. Set it to the output of "openssl rand -hex 32". If '
+            "no proxy or tunnel can reach this server, and every process on this machine may have "
+            "full access, set VTRR['ALLOW_LOOPBACK'] = True instead."
+        )
 
 
 def require_gunicorn() -> None:
