@@ -10,7 +10,7 @@ from typing import Any
 from django.conf import settings
 from django.core.management.base import CommandError, CommandParser
 
-from vtrr_django.api.auth import loopback_allowed
+from vtrr_django.api import auth
 from vtrr_django.conf import get_settings
 from vtrr_django.management.commands._base import QueueCommand, require_tables
 from vtrr_django.management.commands._logging import crashes_to_stderr, log_to_stderr
@@ -74,7 +74,7 @@ class Command(QueueCommand):
 
         require_tables(all_queues())
         if get_settings().secret is None:
-            loopback_allowed.set()
+            auth.loopback_allowed.set()
         server = ApiServer(
             host=options["host"],
             port=options["port"],
