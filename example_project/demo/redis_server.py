@@ -66,8 +66,12 @@ def _responds(client: redis.Redis, pid: int) -> bool:
 def claim(url: str, data_dir: Path) -> None:
     """Reserve a database for this data folder. Refuse one that holds other data."""
     # The messages leave out the URL, because it may contain a password.
-    if not re.fullmatch(r"redis://([^/]*@)?([\w.-]+|\[[\w:]+\])(:\d{1,5})?(/\d*)?", url):
-        raise DemoFailed(f"{REDIS_VARIABLE} must look like redis://[:password@]host:port/number.")
+    form = r"redis://([^/?#\[\]]*@)?([\w.-]+|\[[\w:]+\])(:\d{1,5})?(/\d*)?"
+    if not (url.isascii() and re.fullmatch(form, url)):
+        raise DemoFailed(
+            f"{REDIS_VARIABLE} must look like redis://[:password@]host:port/number. "
+            "Percent-encode special characters in the password."
+        )
     try:
         with _client(url) as client:
             if not client.dbsize():

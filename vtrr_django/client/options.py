@@ -12,37 +12,39 @@ from urllib.parse import unquote
 import httpx
 
 import vtrr_django
-from vtrr_django.domain.values import describe
+from vtrr_django.domain.passwords import has_credentials
+from vtrr_django.domain.values import describe, describe_kind
 from vtrr_django.exceptions import ConfigurationError
 
 KEEPALIVE_SECONDS: Final = 1.5
 """Less than gunicorn's default of 2, so that servers don't close a connection as it is reused."""
 
+_NO_CREDENTIALS: Final = (
+    "base_url: Must not contain a username or password. Pass the secret as secret= instead, and "
+    "write an @ in the path as %40."
+)
+
 
 def check_base_url(value: object) -> str:
-    """Return the URL without a trailing slash. Errors don't show one that may have a password."""
-    expected = "Must be a URL such as https://jobs.example.com"
+    """Return the URL without a trailing slash. Errors don't show it, as it may have a password."""
+    expected = "base_url: Must have the form http(s)://host[:port][/path]"
     if not isinstance(value, str):
-        raise ConfigurationError(f"base_url: {expected}, not {describe(value)}.")
+        raise ConfigurationError(f"{expected}, not {describe(value)}.")
+    if has_credentials(value.strip().removeprefix("http://").removeprefix("https://")):
+        raise ConfigurationError(_NO_CREDENTIALS)
     try:
         url = httpx.URL(value.strip())
     except httpx.InvalidURL:
-        raise ConfigurationError(f"base_url: {expected}.") from None
+        raise ConfigurationError(f"{expected}.") from None
     if url.userinfo:
-        raise ConfigurationError(
-            "base_url: Must not contain a username or password. Pass the secret as secret= instead."
-        )
+        raise ConfigurationError(_NO_CREDENTIALS)
     has_origin = url.scheme in {"http", "https"} and url.host and (url.port or 1) <= 65_535
     if not has_origin or url.query or url.fragment:
-        raise ConfigurationError(
-            f"base_url: Must have the form http(s)://host[:port][/path], not {describe(value)}."
-        )
+        raise ConfigurationError(f"{expected}.")
     try:
         unquote(url.raw_path, errors="strict")
     except UnicodeDecodeError:
-        raise ConfigurationError(
-            f"base_url: The path of {describe(value)} is not valid UTF-8."
-        ) from None
+        raise ConfigurationError("base_url: The path is not valid UTF-8.") from None
     return str(url).rstrip("/?#")
 
 
@@ -58,7 +60,7 @@ def check_http_options(value: object) -> dict[str, Any]:
     """Add our defaults to ``http_options``. Reject what httpx would ignore or only reject later."""
     options = {} if value is None else value
     if not isinstance(options, Mapping):
-        raise ConfigurationError(f"http_options: Must be a mapping, not {describe(options)}.")
+        raise ConfigurationError(f"http_options: Must be a mapping, not {describe_kind(options)}.")
     valid = inspect.signature(httpx.Client).parameters
     for name in options:
         if name in {"base_url", "timeout"}:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from django.conf import settings
@@ -16,6 +16,7 @@ from vtrr_django.conf.parsers import Parser
 from vtrr_django.conf.task_backends import declared_queues, fair_backends
 from vtrr_django.conf.unknown_keys import describe_unknown
 from vtrr_django.domain.context.propagation import Propagator, check_propagators
+from vtrr_django.domain.passwords import safe_repr
 from vtrr_django.domain.settings.config import MIN_RETENTION_SECONDS, QueueConfig
 from vtrr_django.domain.values import MAX_INT32, check_queue_name
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
@@ -43,7 +44,7 @@ class Settings:
     """
 
     queues: Mapping[str, QueueConfig]
-    secret: str | tuple[str, ...] | None
+    secret: str | tuple[str, ...] | None = field(repr=False)
     allow_loopback: bool
     redact: Callable[..., Any] | None
     metrics_tenants: int
@@ -217,7 +218,7 @@ _QUEUE_KEYS: Mapping[str, Parser] = {
 
 _ENGINE_OPTIONS: Mapping[str, Parser] = {
     "CACHE": parsers.text(optional=True),
-    "URL": parsers.text(optional=True),
+    "URL": parsers.url,
     "HASH_TAG": parsers.boolean,
     "MIN_REPLICAS": parsers.integer(0, MAX_INT32),
     "DRAIN_SECONDS": parsers.seconds(0),
@@ -253,7 +254,7 @@ def parse(value: Any) -> Settings:
         ConfigurationError: It is invalid. The message has one line for each error.
     """
     if not isinstance(value, Mapping):
-        raise ConfigurationError(f"VTRR: Must be a dictionary, not {value!r}.")
+        raise ConfigurationError(f"VTRR: Must be a dictionary, not {safe_repr(value)}.")
     errors = Errors()
     top = _parse_keys(value, {**_TOP_KEYS, "QUEUES": lambda *_: _queues(value)}, "VTRR", errors)
     common = {key: top[key] for key in COMMON if key in top}
@@ -287,7 +288,7 @@ def queue_names(value: Any) -> list[Any]:
         ConfigurationError: ``VTRR`` or its ``QUEUES`` is not a valid dictionary.
     """
     if not isinstance(value, Mapping):
-        raise ConfigurationError(f"VTRR: Must be a dictionary, not {value!r}.")
+        raise ConfigurationError(f"VTRR: Must be a dictionary, not {safe_repr(value)}.")
     return list(_queues(_with_task_queues(value)))
 
 
@@ -295,7 +296,8 @@ def _queues(value: Mapping[Any, Any]) -> Mapping[Any, Any]:
     queues = value.get("QUEUES", {DEFAULT_QUEUE: {}})
     if not isinstance(queues, Mapping) or not queues:
         raise ConfigurationError(
-            f"VTRR['QUEUES']: Must be a dictionary with at least one queue, not {queues!r}."
+            f"VTRR['QUEUES']: Must be a dictionary with at least one queue, not "
+            f"{safe_repr(queues)}."
         )
     return queues
 
@@ -306,7 +308,7 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Error
     with errors.collect():
         check_queue_name(name, path)
     if not isinstance(value, Mapping):
-        errors.add(f"{path}: Must be a dictionary, not {value!r}.")
+        errors.add(f"{path}: Must be a dictionary, not {safe_repr(value)}.")
         return QueueConfig()
     parsed = {**common, **_parse_keys(value, {**_QUEUE_KEYS, **_ENGINE_OPTIONS}, path, errors)}
     fields = {key.lower(): one for key, one in parsed.items() if key in _QUEUE_KEYS}

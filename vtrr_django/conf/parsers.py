@@ -15,6 +15,7 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.conf.errors import Errors, did_you_mean
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
+from vtrr_django.domain.passwords import has_credentials, safe_repr
 from vtrr_django.domain.settings.per_tenant import varies
 from vtrr_django.domain.settings.rates import Rate, check_queue_rate, check_rate
 from vtrr_django.domain.settings.retry import BACKOFFS, RetryPolicy
@@ -25,6 +26,7 @@ from vtrr_django.domain.values import (
     check_partition_key,
     check_share,
     child_path,
+    describe_kind,
 )
 from vtrr_django.exceptions import ConfigurationError
 
@@ -69,7 +71,7 @@ def boolean(value: Any, path: str) -> bool:
         return True
     if value is False or _word(value) in {"false", "no", "off", "0"}:
         return False
-    raise ConfigurationError(f"{path}: Must be True or False, not {value!r}.")
+    raise ConfigurationError(f"{path}: Must be True or False, not {safe_repr(value)}.")
 
 
 def notify(value: Any, path: str) -> bool | str:
@@ -78,7 +80,7 @@ def notify(value: Any, path: str) -> bool | str:
         return "always" if _word(value) == "always" else boolean(value, path)
     except ConfigurationError:
         raise ConfigurationError(
-            f"{path}: Must be True, False or 'always', not {value!r}."
+            f"{path}: Must be True, False or 'always', not {safe_repr(value)}."
         ) from None
 
 
@@ -96,7 +98,7 @@ def integer(
         if not whole or not minimum <= value <= maximum:
             none_or = "None or " if optional else ""
             raise ConfigurationError(
-                f"{path}: Must be {none_or}an integer {bounds}, not {value!r}."
+                f"{path}: Must be {none_or}an integer {bounds}, not {safe_repr(value)}."
             )
         return value  # type: ignore[no-any-return]
 
@@ -115,7 +117,7 @@ def seconds(minimum: float, *, optional: bool = False) -> Callable[[Any, str], f
             none_or = "None or " if optional else ""
             raise ConfigurationError(
                 f"{path}: Must be {none_or}a number of seconds from {minimum:g} to "
-                f"{_MOST_SECONDS:,}, not {value!r}."
+                f"{_MOST_SECONDS:,}, not {safe_repr(value)}."
             )
         return float(given)
 
@@ -123,17 +125,36 @@ def seconds(minimum: float, *, optional: bool = False) -> Callable[[Any, str], f
 
 
 def text(*, optional: bool = False) -> Callable[[Any, str], str | None]:
-    """Return a parser for non-empty strings."""
+    """Return a parser for names, which other messages show."""
 
     def parse_text(value: Any, path: str) -> str | None:
         if value is None and optional:
             return None
         if not isinstance(value, str) or not value:
             none_or = "None or " if optional else ""
-            raise ConfigurationError(f"{path}: Must be {none_or}a non-empty string, not {value!r}.")
+            raise ConfigurationError(
+                f"{path}: Must be {none_or}a non-empty string, not {safe_repr(value)}."
+            )
+        _refuse_credentials(value, path)
         return value
 
     return parse_text
+
+
+def _refuse_credentials(name: str, path: str) -> None:
+    if has_credentials(name):
+        raise ConfigurationError(
+            f"{path}: Must be a name, not an address. Set a Redis server's address in the queue's "
+            "URL, and a database's in DATABASES."
+        )
+
+
+def url(value: Any, path: str) -> str | None:
+    """Parse a URL or None. The error doesn't show the value, which may contain a password."""
+    if value is None or (isinstance(value, str) and value):
+        return value
+    given = "an empty one" if value == "" else describe_kind(value)
+    raise ConfigurationError(f"{path}: Must be None or a non-empty string, not {given}.")
 
 
 def choice(*choices: str) -> Parser:
@@ -142,7 +163,7 @@ def choice(*choices: str) -> Parser:
 
     def parse_choice(value: Any, path: str) -> str | None:
         if _word(value) not in choices:
-            raise ConfigurationError(f"{path}: Must be {expected}, not {value!r}.")
+            raise ConfigurationError(f"{path}: Must be {expected}, not {safe_repr(value)}.")
         return _word(value)
 
     return parse_choice
@@ -158,8 +179,9 @@ def engine(value: Any, path: str) -> str:
     if not isinstance(value, str) or "." not in value:
         raise ConfigurationError(
             f"{path}: Must be {', '.join(map(repr, sorted(ENGINES)))} or the dotted path of an "
-            f"Engine subclass, not {value!r}.{did_you_mean(str(value), ENGINES)}"
+            f"Engine subclass, not {safe_repr(value)}.{did_you_mean(str(value), ENGINES)}"
         )
+    _refuse_credentials(value, path)
     return value.strip()
 
 
@@ -170,7 +192,8 @@ def mapping_or_callable(value: Any, path: str) -> Any:
     if value is None or callable(value) or isinstance(value, Mapping):
         return value
     raise ConfigurationError(
-        f"{path}: Must be a dictionary, a callable or the dotted path of either, not {value!r}."
+        f"{path}: Must be a dictionary, a callable or the dotted path of either, not "
+        f"{safe_repr(value)}."
     )
 
 
@@ -240,7 +263,7 @@ def retry(value: Any, path: str) -> RetryPolicy | None:
         return value
     if not isinstance(value, Mapping):
         raise ConfigurationError(
-            f"{path}: Must be a dictionary, a RetryPolicy or None, not {value!r}."
+            f"{path}: Must be a dictionary, a RetryPolicy or None, not {safe_repr(value)}."
         )
     errors, parsed = Errors(), {}
     for key, given in value.items():
@@ -258,7 +281,7 @@ def function(value: Any, path: str) -> Callable[..., Any] | None:
         value = _import(value, path)
     if value is not None and not callable(value):
         raise ConfigurationError(
-            f"{path}: Must be a callable, its dotted path or None, not {value!r}."
+            f"{path}: Must be a callable, its dotted path or None, not {safe_repr(value)}."
         )
     return value  # type: ignore[no-any-return]
 
@@ -279,6 +302,7 @@ def secret(value: Any, path: str) -> str | tuple[str, ...] | None:
 
 
 def _import(path: str, where: str) -> Any:
+    _refuse_credentials(path, where)
     try:
         return import_string(path.strip())
     except ImportError as error:

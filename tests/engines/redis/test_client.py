@@ -62,10 +62,10 @@ def test_exactly_one_of_cache_and_url_is_required(options):
     ("url", "got"),
     [
         ("localhost:6379", "redis://"),
-        ("http://u:secret@localhost", "http://"),
+        ("http://u:secret@localhost", "redis://"),
         ("redis+sentinel://u:secret@localhost", "CACHE"),
-        ("redis://u:secret@localhost:many/0", "many"),
-        ("redis://localhost?socket_timeout=long", "'socket_timeout'"),
+        ("redis://u:secret@localhost:many/0", "host:port"),
+        ("redis://localhost?socket_timeout=long", "query string"),
     ],
 )
 def test_a_url_that_leads_nowhere(url, got):

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import difflib
+import re
 import socket
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final, NoReturn, TypeAlias, cast
-from urllib.parse import urlsplit
 
 import redis
 from django.conf import settings
@@ -21,6 +21,7 @@ from redis.cluster import REDIS_ALLOWED_KEYS
 from redis.exceptions import RedisClusterException
 from redis.retry import Retry
 
+from vtrr_django.domain.passwords import MALFORMED, is_malformed
 from vtrr_django.domain.values import type_name
 from vtrr_django.exceptions import ConfigurationError
 
@@ -30,6 +31,11 @@ REDIS_ERRORS: Final = (redis.RedisError, RedisClusterException)
 
 _INSTALL_HINT: Final = (
     'Install django-redis with "pip install django-redis" (the vtrr-django[redis] extra).'
+)
+
+_INVALID_OPTION: Final = (
+    "The URL's query string has an unknown option or an invalid value. It is not shown, because it "
+    'may contain a password. Encode a password with urllib.parse.quote(password, safe="").'
 )
 
 SCHEMES: Final = ("redis", "rediss", "unix")
@@ -136,12 +142,12 @@ def connect_cluster(node: redis.Redis) -> redis.RedisCluster:
 def _from_url(url: str, path: str) -> redis.Redis:
     scheme = url.partition("://")[0] if "://" in url else ""
     if scheme not in SCHEMES:
-        # The value is not shown: it may hold a password.
-        found = f", not {scheme}://" if scheme else ""
         raise ConfigurationError(
-            f"{path}: Must start with redis://, rediss:// or unix://{found}. For Sentinel, use "
-            "CACHE instead."
+            f"{path}: Must start with redis://, rediss:// or unix://. For Sentinel, use CACHE "
+            "instead."
         )
+    if is_malformed(url):
+        raise ConfigurationError(f"{path}: {MALFORMED}")
     # redis-py 8 limits a pool to 100 connections by default.
     limits: dict[str, Any] = {"socket_timeout": SOCKET_TIMEOUT, "max_connections": 2**31}
     if scheme != "unix":
@@ -155,14 +161,55 @@ def _from_url(url: str, path: str) -> redis.Redis:
             },
         }
     try:
-        urlsplit(url).port  # noqa: B018 - gives a clearer error than redis-py's
         # Options in the URL's query string take precedence.
-        return redis.Redis.from_url(url, retry=Retry(NoBackoff(), 0), **limits)
-    except ValueError as error:
-        raise ConfigurationError(f"{path}: Invalid Redis URL: {error}") from error
+        client = redis.Redis.from_url(url, retry=Retry(NoBackoff(), 0), **limits)
+        _try_options(client, url)
+    except (TypeError, ValueError):
+        raise ConfigurationError(f"{path}: {_INVALID_OPTION}") from None
+    return client
+
+
+def _try_options(client: Client, url: str) -> None:
+    """Raise TypeError now if an ``&`` has turned the rest of a password into an unknown option."""
+    if "password=" in url and isinstance(client, redis.Redis):
+        pool = client.connection_pool
+        pool.connection_class(**pool.connection_kwargs)  # This doesn't connect.
 
 
 def _from_cache(alias: str, path: str) -> Client:
+    where = f"{path}: CACHES[{alias!r}]"
+    config: Mapping[str, Any] = settings.CACHES.get(alias, {})
+    location = _primary_location(config, where)
+    if re.search("@|://", str(config.get("OPTIONS", {}).get("SENTINELS"))):
+        raise ConfigurationError(
+            f"{where}['OPTIONS']['SENTINELS']: Must be a list of (host, port) pairs, not of URLs. "
+            "Set their password in SENTINEL_KWARGS."
+        )
+    try:
+        client = _client_of_cache(alias, path)
+        _try_options(client, location)
+    except (TypeError, ValueError) as error:
+        if "?" in location:  # The error may quote the query string.
+            raise ConfigurationError(f"{where}: {_INVALID_OPTION} Also check OPTIONS.") from None
+        raise ConfigurationError(f"{where} provides no usable Redis connection: {error}") from error
+    return client
+
+
+def _primary_location(config: Mapping[str, Any], where: str) -> str:
+    """Return the address that a cache writes to, or raise ConfigurationError if it is malformed."""
+    location = config.get("LOCATION") or ""
+    if isinstance(location, list | tuple | set):
+        first, rest = str(next(iter(location))), []
+    else:
+        # The backends split a string into several addresses, even in the middle of a password.
+        is_builtin = str(config.get("BACKEND")).startswith("django.core.")
+        first, *rest = re.split("[;,]" if is_builtin else ",", str(location))
+    if is_malformed(first) or any(is_malformed(one) for one in rest if "://" not in one):
+        raise ConfigurationError(f"{where}['LOCATION']: {MALFORMED}")
+    return first
+
+
+def _client_of_cache(alias: str, path: str) -> Client:
     try:
         cache: Any = caches[alias]
     except InvalidCacheBackendError as error:
@@ -174,7 +221,7 @@ def _from_cache(alias: str, path: str) -> Client:
         from django_redis import get_redis_connection  # noqa: PLC0415 - URL does not need it
 
         client = get_redis_connection(alias, write=True)
-    except (ImportError, ImproperlyConfigured, NotImplementedError, TypeError) as error:
+    except (ImportError, ImproperlyConfigured, NotImplementedError) as error:
         _raise_bad_backend(alias, path, str(error) or "its client does not use a single server")
     if not isinstance(client, Client):
         _raise_bad_backend(alias, path, f"its client is a {type_name(client)}")

@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar
 import redis
 from redis import exceptions as errors
 
+from vtrr_django.domain.passwords import remove_passwords
 from vtrr_django.engines.redis import client as clients
 from vtrr_django.engines.redis.client import REDIS_ERRORS, Client
 from vtrr_django.engines.redis.keys import key_prefix
@@ -61,6 +62,7 @@ class Router:
             try:
                 return self._attempt(operation)
             except REDIS_ERRORS as error:
+                remove_passwords(error)
                 if _is_redirect(error) and not self.hash_tag:
                     raise missing_hash_tag(self._queue) from error
                 pool_is_full = "Too many connections" in str(error)
@@ -104,6 +106,7 @@ class Router:
         try:
             return self._join_cluster(client)
         except REDIS_ERRORS as error:
+            remove_passwords(error)
             # Behind NAT, the configured node may be the only one that can be reached.
             logger.warning(
                 "Queue %r is using only its configured Redis node, because the rest of the "
