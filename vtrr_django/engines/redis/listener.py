@@ -8,6 +8,7 @@ from typing import Any
 
 import redis
 
+from vtrr_django.domain.passwords import remove_passwords
 from vtrr_django.engines.redis.client import SOCKET_TIMEOUT
 from vtrr_django.engines.redis.codec import text
 
@@ -28,7 +29,11 @@ class RedisListener:
 
     def read(self) -> set[str]:
         messages = iter(self._pubsub.get_message, None)
-        names = {self._channels[text(message["channel"])] for message in messages}
+        try:
+            names = {self._channels[text(message["channel"])] for message in messages}
+        except redis.RedisError as error:
+            remove_passwords(error)
+            raise
         if self._pubsub.connection._sock is not self._socket:  # The client retries by itself.
             raise redis.ConnectionError("The connection was closed.")
         return names
