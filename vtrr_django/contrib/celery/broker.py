@@ -12,8 +12,10 @@ from typing import Any, Final
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu.exceptions import ChannelError
 
+from vtrr_django.contrib.celery.addresses import check_addresses
 from vtrr_django.contrib.celery.hangs import BrokerHung, raise_if_hung
 from vtrr_django.contrib.celery.internals import is_redis_channel, priority_list
+from vtrr_django.domain.passwords import remove_passwords
 
 logger = logging.getLogger("vtrr_django.celery")
 
@@ -69,6 +71,7 @@ MAX_EXAMINED: Final = 200
 @contextmanager
 def acquire_producer(app: Any) -> Iterator[Any]:
     """Borrow a connected producer from the app's pool."""
+    check_addresses(app)
     with app.producer_pool.acquire(block=True) as producer:
         try:
             if not producer.connection.connected:
@@ -77,6 +80,9 @@ def acquire_producer(app: Any) -> Iterator[Any]:
             yield producer
         except BrokerHung:
             producer.connection.collect()  # Its next user must not wait for it again.
+            raise
+        except Exception as error:
+            remove_passwords(error)
             raise
 
 

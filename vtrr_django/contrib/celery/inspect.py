@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from vtrr_django.contrib.celery.addresses import check_addresses
 from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
 from vtrr_django.tasks.task import BaseTask
@@ -28,6 +29,7 @@ class AppInfo:
 def app_info() -> AppInfo:
     """Describe the current app without connecting to the broker."""
     app = current_app()
+    check_addresses(app)
     return AppInfo(
         fallback=is_fallback_app(app),
         default_queue=app.conf.task_default_queue,
