@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any, Final
 
-from kombu import Connection
+from kombu.connection import Connection
 
 from vtrr_django.domain.passwords import MALFORMED, is_malformed
 from vtrr_django.exceptions import ConfigurationError
