@@ -36,7 +36,9 @@ def test_only_an_empty_database_can_be_claimed(own_redis, tmp_path):
         assert client.keys() == [b"unrelated"]
 
 
-@pytest.mark.parametrize("url", ["localhost:6379", "redis://", "redis://a:b", "redis://a/b"])
+@pytest.mark.parametrize(
+    "url", ["localhost:6379", "redis://", "redis://a:b", "redis://a/b", "redis://:pass#@127.0.0.1"]
+)
 def test_a_malformed_url_is_rejected(url, tmp_path):
     with pytest.raises(DemoFailed, match="must look like"):
         redis_server.claim(url, tmp_path)

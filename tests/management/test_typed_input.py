@@ -109,9 +109,10 @@ def test_stats_lists_one_tenant_or_all(shop, capsys):
 @pytest.mark.parametrize("tenant", [None, "acme"])
 def test_all_queues_reports_which_ones_changed(shop, tenant):
     put(shop)
+    scope = {"tenant": tenant} if tenant else {}
     for command, paused in (("vtrr_pause", True), ("vtrr_resume", False)):
-        call(command, queue="mails", tenant=tenant)
-        assert "mails" in line_with(call(command, "--all-queues", tenant=tenant), "Nothing changed")
+        call(command, queue="mails", **scope)
+        assert "mails" in line_with(call(command, "--all-queues", **scope), "Nothing changed")
         found = shop.uploads.partitions(tenant) if tenant else [shop.uploads.depth()]
         assert any(one.paused for one in found) == paused
 
@@ -151,5 +152,7 @@ def test_a_subclass_keeps_its_own_tenant_option():
             super().add_arguments(parser)
             parser.add_argument("--tenant")
 
-    options = Command().create_parser("manage.py", "own").parse_args(["--tenant=a"])
-    assert (options.tenant, options.partition) == ("a", None)
+        def handle(self, *args, **options):
+            self.stdout.write(f"{options['tenant']} {options['partition']}")
+
+    assert call(Command(), "--tenant=a") == "a None\n"
