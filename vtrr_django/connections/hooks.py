@@ -162,7 +162,7 @@ def prepare_thread() -> None:
     _thread.has_connected |= bool(
         connections.all(initialized_only=True)
     )  # Before this was imported.
-    _create_caches()
+    create_caches()
     if isinstance(threading.current_thread(), StoreThread):
         return_pooled_connections()  # A log handler or another hook may have taken one.
         for alias, unpooled in create_unpooled().items():
@@ -202,7 +202,7 @@ def _expire_if_read_only(
         raise
 
 
-def _create_caches() -> None:
+def create_caches() -> None:
     """Create the thread's caches outside a job's context, so their connections are reused."""
     for alias in caches:
         with suppress(Exception):  # Code that uses a broken cache gets the error then.
