@@ -94,7 +94,10 @@ def submit(target: Any, run: Run, pool: Any, tracer: Any, *, args: Any, **option
 
 
 def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any:
-    """Call Celery's tracer, which also runs the task's hooks and sends the next tasks."""
+    """Call Celery's tracer, which also runs the task's hooks and sends the next tasks.
+
+    The pool calls this in a copy of the context. See ``isolation``.
+    """
     if run.job is not None and not _claim(run, run.job):
         return NOT_STARTED
     logging.getLogger("celery.app.trace").addFilter(omit_discard_traceback)
@@ -103,7 +106,8 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
         task = internals.current_app().tasks[name]
         _add_scope(task, args[1].get("hostname"))
         unscoped = (task, run.key)
-    tokens = CURRENT_JOB.set(run.job), _UNSCOPED.set(unscoped)
+    CURRENT_JOB.set(run.job)
+    _UNSCOPED.set(unscoped)
     try:
         with tenant(run.key):
             if run.job is not None:
@@ -121,8 +125,6 @@ def run_task(run: Run, tracer: Callable[..., Any], name: str, *args: Any) -> Any
             raise
         return 1, ExceptionInfo(), None  # Other pools would never report the end of the task.
     finally:
-        CURRENT_JOB.reset(tokens[0])
-        _UNSCOPED.reset(tokens[1])
         if run.job is not None:
             LISTENERS.pop(run.job.token, None)
             RESUMABLE.pop(run.job.token, None)

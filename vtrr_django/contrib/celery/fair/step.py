@@ -14,6 +14,7 @@ from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.fair.coverage import log_coverage
 from vtrr_django.contrib.celery.fair.feeder import Feeder
+from vtrr_django.contrib.celery.fair.isolation import isolate_tasks
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE
 from vtrr_django.contrib.celery.fair.order import QueueOrder, has_strict_order
 from vtrr_django.contrib.celery.fair.requests import on_request
@@ -37,6 +38,7 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
         self._fair = fair
         self._feeder = Feeder(fair, self._wake_loop)
         internals.intercept_requests(consumer, partial(on_request, self._feeder))
+        isolate_tasks(consumer.pool)
         register_scheduled()
         self._deliver: partial[None] | None = None
         self._reader, self._writer = socket.socketpair()
