@@ -15,6 +15,7 @@ from billiard.exceptions import Terminated, TimeLimitExceeded, WorkerLostError
 from celery.exceptions import Ignore, NotRegistered, Reject, Retry, TaskRevokedError
 
 from vtrr_django.contrib.celery import internals
+from vtrr_django.contrib.celery.fair.hiding import is_hidden, without_arguments
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import FairOptions
 from vtrr_django.contrib.celery.fair.running import NOT_STARTED, Run, run_task, submit
@@ -255,6 +256,9 @@ class Delivery:
         if lease.outcome is None:
             lease.runtime = lease.started_at and time.monotonic() - lease.started_at
             details.setdefault("delivery_count", lease.job.delivery_count)
+            if is_hidden(lease.job):
+                for name in details.keys() & {"reason", "traceback"}:
+                    details[name] = without_arguments(details[name])
             lease.outcome = replace(make_outcome(kind, lease), **details)
         self._end()
 

@@ -20,6 +20,7 @@ from kombu.exceptions import OperationalError
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.broker import KIND, TRIGGER, logger
+from vtrr_django.contrib.celery.fair.hiding import PLACEHOLDER, keep_hidden, must_hide
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.tenants import take_tenant
@@ -45,9 +46,6 @@ T = TypeVar("T")
 RETRY_SECONDS: Final = 0.2
 """The pause before trying the store again. Only a task tries more than twice."""
 
-_READABLE_SERIALIZERS: Final = {"json", "msgpack", "pickle", "yaml"}
-"""Another serializer may encrypt the arguments."""
-
 _POSITIONAL: Final = tuple(inspect.signature(Celery.send_task).parameters)[2:]
 
 
@@ -55,6 +53,7 @@ def send_task(fair: FairOptions, name: str, *positional: Any, **options: Any) ->
     """Replace ``Celery.send_task()``, which every way to send a task calls."""
     app = fair.app
     options.update(zip(_POSITIONAL, positional, strict=False))
+    keep_hidden(app, name, options)
     given = options.pop("producer", None) or options.pop("publisher", None)
     if connection := options.pop("connection", None):
         given = app.amqp.Producer(connection, auto_declare=False)
@@ -122,9 +121,8 @@ class _Holder:
     def _job(self, queue: Queue, key: str, body: Any, options: dict[str, Any]) -> NewJob:
         fields = body if isinstance(body, dict) else options["headers"]  # Protocol 1 or 2.
         args, kwargs = self.args, self.kwargs
-        has_repr = options.get("argsrepr") or options.get("kwargsrepr")
-        if has_repr or options["serializer"] not in _READABLE_SERIALIZERS:
-            args, kwargs = ["<hidden>"], {}
+        if must_hide(options):
+            args, kwargs = [PLACEHOLDER], {}
         message = HeldMessage.from_publish(body, options)
         priority = min(int(options.get("priority") or 0), checks.MAX_PRIORITY)
         if priority and self.producer.connection.transport.driver_type == "redis":

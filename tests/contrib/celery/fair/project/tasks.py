@@ -199,3 +199,22 @@ def read_request(self, *names):
 def on_error(request, exc, traceback):
     """Celery calls an errback with these parameters directly, instead of sending it."""
     record("errback", current_tenant(), request.id, type(exc).__name__)
+
+
+@shared_task(bind=True, autoretry_for=[ConnectionError], max_retries=2, default_retry_delay=0)
+def log_in_to(self, how, password):
+    """Retry twice in the given way, and then succeed or give up."""
+    if self.request.retries == 2 and not how.startswith("give up"):
+        return "logged in"
+    if how == "autoretry":
+        raise ConnectionError
+    if how == "new arguments":
+        raise self.retry(args=[how, f"{password}!"], kwargs={})
+    if how == "own argsrepr":
+        raise self.retry(argsrepr="()")
+    try:
+        raise self.retry()
+    except self.MaxRetriesExceededError as error:
+        if how == "give up with another error":
+            raise PermissionError from error
+        raise
