@@ -41,7 +41,7 @@ class TaskOptions:
     """The options of a task. Durations are stored in seconds.
 
     Attributes:
-        base: The Celery task class to extend. Only Celery uses it.
+        base: The Celery task class to extend. Other runners refuse a task with a custom one.
         max_retries: The limit for ``self.retry()`` and ``autoretry_for``, or None for no limit. An
             explicit number also limits the queue's ``RETRY`` policy.
         default_retry_delay: The delay of ``self.retry()``, and of ``autoretry_for`` without
