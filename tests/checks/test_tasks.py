@@ -1,18 +1,12 @@
-"""The checks that import tasks, and the warning about ``base`` that workers also log."""
+"""The checks that import tasks."""
 
 import sys
 import uuid
 
-import celery
 import pytest
 from django.core.checks import ERROR, WARNING, run_checks
 
 from tests.management.manage import run
-from vtrr_django import get_queue
-
-
-class TenantTask(celery.Task):
-    pass
 
 
 def write_app(folder, source):
@@ -89,27 +83,3 @@ def test_a_task_on_a_queue_that_is_not_configured(install, settings):
     for vtrr in ({"QUEUES": {"typo": {}}}, {"INVALID": 1}):
         settings.VTRR = vtrr
         assert not any(app in message.msg for message in found("vtrr.W023"))
-
-
-@pytest.mark.stores("sqlite")
-def test_a_base_class_is_reported_unless_it_is_celerys(make_queue, caplog):
-    queue = make_queue()
-    app_task = celery.Celery(set_as_current=False).Task
-    for name, base in {"a": TenantTask, "b": celery.Task, "c": app_task, "d": TenantTask}.items():
-        queue.task(base=base, name=name)(lambda self: None)
-    [message] = found("vtrr.W024")
-    assert "TenantTask" in message.msg
-    assert message.msg.endswith(": a, d.")
-    assert "TENANT_SCOPE" in message.hint
-
-    worker = queue.worker(poll_interval=0.005)
-    worker.run_burst()
-    worker.run_burst()
-    assert caplog.text.count(message.msg) == 1
-
-
-def test_a_base_class_is_not_reported_on_a_celery_queue(settings):
-    name = f"celery-{uuid.uuid4().hex}"
-    get_queue(name).task(base=TenantTask)(lambda self: None)
-    settings.VTRR = {"QUEUES": {name: {"CELERY_QUEUE": name}}}
-    assert found("vtrr.W024") == []

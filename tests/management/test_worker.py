@@ -66,20 +66,6 @@ def test_a_burst_runs_the_waiting_jobs_and_reports_them(tmp_path, files):
     assert ended.err.count("vtrr.W005") == 1, "System checks run once."
 
 
-@pytest.mark.extended
-def test_a_skipped_base_class_is_logged_once(tmp_path, files):
-    source = """
-        class TenantTask: ...
-
-        @get_queue().task(base=TenantTask)
-        def report(self): ...
-    """
-    with call_worker("--burst", "--processes=2", env=install(tmp_path, tasks=source)) as worker:
-        ended = worker.end()
-    assert ended.status == 0, ended.err
-    assert logged(ended.err, "WARNING").count("base=own_app.tasks.TenantTask") == 1
-
-
 # -- signals --------------------------------------------------------------------------------
 
 

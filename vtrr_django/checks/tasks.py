@@ -25,10 +25,8 @@ from vtrr_django.checks.utils import configured_queues
 from vtrr_django.conf import get_config
 from vtrr_django.conf.task_backends import fair_backends, outdated_backport
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
-from vtrr_django.queues.queue import get_queue
 from vtrr_django.queues.registry import known_queues
 from vtrr_django.tasks.discovery import import_tasks, is_unrelated
-from vtrr_django.worker import celery_bases
 
 
 def check_tasks(
@@ -43,7 +41,6 @@ def check_tasks(
         yield from _check_queues()
     yield from check_fair_celery()
     yield from check_schedules()
-    yield from _check_bases()
     yield from _check_backport()
     yield from check_time_limits()
     yield from check_loops()
@@ -99,16 +96,6 @@ def _check_queues() -> Iterator[CheckMessage]:
                 message = f"These tasks cannot be enqueued: {', '.join(queue.runnables)}."
                 path = "settings.VTRR['QUEUES']"
                 yield checks.Warning(message, hint=str(error), obj=path, id="vtrr.W023")
-
-
-def _check_bases() -> Iterator[CheckMessage]:
-    """W024: A task has a Celery base class, but Celery doesn't run its queue."""
-    for name, config in configured_queues():
-        if config.celery_queue is None:
-            hint = f"{celery_bases.HINT} Then remove base."
-            path = f"settings.VTRR['QUEUES'][{name!r}]"
-            for message in celery_bases.skipped_bases(get_queue(name).source):
-                yield checks.Warning(message, hint=hint, obj=path, id="vtrr.W024")
 
 
 def _check_backport() -> Iterator[CheckMessage]:

@@ -18,6 +18,7 @@ from vtrr_django.domain.context.idle_loop import hide_idle_loop
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.progress import LISTENERS
+from vtrr_django.domain.job.refusals import SKIPPED_BASE
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import dump_result
@@ -104,7 +105,18 @@ class Runner:
     def _find_task(self, lease: Lease) -> Runnable | None:
         if (runnable := self.resolve(lease)) is None:
             lease.outcome = postpone(lease, UNKNOWN_TASK, Cause.UNKNOWN_TASK)
+        elif reason := self.refusal(runnable):
+            if self._should_log(lease.tracker.name, lease.job.task_name):
+                _log_refusal(lease, runnable, reason)
+            lease.outcome = postpone(lease, reason, Cause.UNKNOWN_TASK)
+            return None
         return runnable
+
+    def refusal(self, runnable: Runnable) -> str | None:
+        """Return one of ``REFUSALS`` if running a task here could harm other tenants."""
+        base = runnable.options.base
+        is_custom = isinstance(base, type) and not base.__module__.startswith("celery.")
+        return SKIPPED_BASE if is_custom else None
 
     def run_as_current(self, lease: Lease, context: TaskContext) -> Outcome | None:
         job, tracker, runnable = lease.job, lease.tracker, context.runnable
@@ -331,6 +343,21 @@ def _log_unknown_task(lease: Lease) -> None:
         lease.tracker.name,
         UNKNOWN_TASK_DELAY,
         advice,
+        extra=lease.log_extra,
+    )
+
+
+def _log_refusal(lease: Lease, runnable: Runnable, reason: str) -> None:
+    task, base = repr(lease.job.task_name), runnable.options.base
+    if reason == SKIPPED_BASE:
+        task += f" with base={base.__module__}.{base.__qualname__}"
+    logger.error(
+        "This worker refuses task %s on queue %s. Its jobs are postponed by %d s at a time without "
+        "using a retry. %s",
+        task,
+        lease.tracker.name,
+        UNKNOWN_TASK_DELAY,
+        reason,
         extra=lease.log_extra,
     )
 

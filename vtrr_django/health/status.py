@@ -166,9 +166,10 @@ def queue_notes(probe: Probe) -> list[str]:
     if is_recent(activity.unknown_task_at, activity.now):
         notes.append(
             gettext(
-                "Workers are postponing jobs whose task is not registered. The worker log names "
-                "the task and what to do. Unless it has moved to another queue, check that workers "
-                "run the latest code, and that the tasks.py of an installed app imports it."
+                "Workers are postponing jobs whose task is not registered, or is refused. The "
+                "worker log names the task and what to do. Unless it is refused or has moved to "
+                "another queue, check that workers run the latest code, and that the tasks.py of "
+                "an installed app imports it."
             )
         )
     if not activity.workers:

@@ -77,7 +77,7 @@ def _evaluate(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status, 
 
 
 def _unknown_task(probe: Probe, totals: Totals) -> tuple[Status, str]:
-    """Report workers that postpone unregistered tasks.
+    """Report workers that postpone unregistered or refused tasks.
 
     This is expected during a deployment, so it is only critical if no other jobs finish.
     """
@@ -86,9 +86,10 @@ def _unknown_task(probe: Probe, totals: Totals) -> tuple[Status, str]:
     )
     runs = any(minute.completed or minute.failed for minute in minutes or ())
     return "warning" if runs else "critical", (
-        f"Workers are receiving jobs for an unregistered task.{_last_lease(totals)} The worker "
-        "log names the task and what to do. Unless it has moved to another queue, check that the "
-        "workers run the latest code, and that the tasks.py of an installed app imports it."
+        "Workers are receiving jobs for an unregistered task, or for one that they refuse."
+        f"{_last_lease(totals)} The worker log names the task and what to do. Unless it is refused "
+        "or has moved to another queue, check that the workers run the latest code, and that the "
+        "tasks.py of an installed app imports it."
     )
 
 

@@ -32,7 +32,6 @@ from vtrr_django.execution.suspects import ALONE, group_of, is_last_attempt, is_
 from vtrr_django.execution.threads import StoreThread
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.execution.worker_id import new_worker_id
-from vtrr_django.worker.celery_bases import log_skipped_bases
 from vtrr_django.worker.channel import Assignment, Channel, Death
 from vtrr_django.worker.ledger import Ledger
 from vtrr_django.worker.main_thread import MainThread, why_jobs_need_another_thread
@@ -101,8 +100,6 @@ class ParentLink:
         """Run the worker, or the assigned job. Return only if no job is still running."""
         self._worker, self._recovery, self._max_memory = worker, recovery, max_memory
         worker.parent, worker.replace, assignment = self, None, self.assignment
-        if assignment.first:
-            log_skipped_bases(worker.sources)
         worker.max_jobs = assignment.max_jobs or worker.max_jobs
         worker.worker_id = worker.worker_id or new_worker_id(assignment.place)
         if assignment.job is not None:

@@ -21,7 +21,6 @@ from vtrr_django.execution.logs import logger
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import WorkerSummary, summarize
 from vtrr_django.execution.worker_id import new_worker_id
-from vtrr_django.worker.celery_bases import log_skipped_bases
 from vtrr_django.worker.executor import WatchingParent
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
@@ -101,7 +100,6 @@ class Worker:
         self.on_first_signal: Callable[[], None] = lambda: None
         self._supervisor: Supervisor | None = None
         self._stopped = False
-        self._has_run = False
         self._signals = 0
         self._exit_status: int | None = None
 
@@ -171,9 +169,6 @@ class Worker:
         if self._supervisor is not None:
             raise WorkerError("This worker is already running.")
         self.hooks.before_run()
-        if self.parent is None and not self._has_run:  # With a parent, only one process logs this.
-            log_skipped_bases(self.sources)
-        self._has_run = True
         worker_id = self.worker_id or new_worker_id()
         heartbeat = None
         if self.heartbeat_file is not None:

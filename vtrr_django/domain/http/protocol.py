@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from vtrr_django.domain.job import UNKNOWN_TASK, Cause, LeasedJob, Outcome
+from vtrr_django.domain.job.refusals import REFUSALS
 from vtrr_django.domain.payloads.payload import load_result
 
 # The limits of one request.
@@ -86,7 +87,7 @@ def inferred_fields(item: Mapping[str, Any]) -> dict[str, Any]:
     A run time of 0 alone doesn't show that a job never started, because a client may round it.
     """
     is_early = item.get("runtime") == 0 and item.get("error_class") in _FAILURES_BEFORE_START
-    is_unknown = item["kind"] == "snooze" and item.get("reason") == UNKNOWN_TASK
+    is_unknown = item["kind"] == "snooze" and item.get("reason") in (UNKNOWN_TASK, *REFUSALS)
     return {"before_start": is_early, "cause": Cause.UNKNOWN_TASK if is_unknown else None}
 
 

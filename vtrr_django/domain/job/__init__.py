@@ -179,7 +179,10 @@ class OutcomeKind(enum.Enum):
 
 
 class Cause(enum.Enum):
-    """Why a lease ended: an unknown or paused task, a stop, or a unique job that must be merged."""
+    """Why a lease ended: an unknown or paused task, a stop, or a unique job that must be merged.
+
+    ``UNKNOWN_TASK`` includes a task that the worker has, but refuses.
+    """
 
     UNKNOWN_TASK = enum.auto()
     PAUSED_TASK = enum.auto()

@@ -6,6 +6,7 @@ import json
 from typing import Final, NamedTuple
 
 from vtrr_django.domain.job import CELERY_MESSAGE, Cause, JobInfo, Outcome, OutcomeKind
+from vtrr_django.domain.job.refusals import REFUSALS
 from vtrr_django.domain.payloads.payload import load_options
 
 MAX_TEXT_LENGTH: Final = 200
@@ -25,6 +26,8 @@ def encode_postponement(outcome: Outcome) -> str | None:
         return None
     if outcome.kind is OutcomeKind.RETRY:
         code = "retry"
+    elif outcome.reason in REFUSALS:
+        code = "refused"
     elif outcome.cause is Cause.UNKNOWN_TASK:
         code = "unknown_task"
     else:

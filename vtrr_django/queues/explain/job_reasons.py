@@ -13,6 +13,7 @@ from vtrr_django.domain.job.explanation import Reason, RelatedJob
 from vtrr_django.domain.job.locks import Stage, stored_lock
 from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.postponement import postponement_of
+from vtrr_django.domain.job.refusals import SKIPPED_BASE
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import read_metadata
 from vtrr_django.queues.by_task.names import is_paused
@@ -44,6 +45,8 @@ def obstacles(snapshot: Snapshot, job: JobInfo) -> list[Reason]:
         return []  # Its due time means nothing either.
     if code == "unknown_task":
         return [_unknown_task(snapshot, job)]
+    if code == "refused":
+        return [_refused(snapshot, job)]
     is_due = snapshot.is_due(job)
     if (is_due or code == "postponed") and (reason := _identical_job(snapshot, job)):
         return [reason]
@@ -125,6 +128,25 @@ def _unknown_task(snapshot: Snapshot, job: JobInfo) -> Reason:
         code="unknown_task",
         message=gettext("The job's task is not registered in the last worker that got it."),
         blocking=not snapshot.is_due(job),  # The next worker may have newer code.
+        hint=hint,
+    )
+
+
+def _refused(snapshot: Snapshot, job: JobInfo) -> Reason:
+    if postponement_of(job).text == SKIPPED_BASE:
+        hint = gettext(
+            "Only Celery applies the task's base class. Run a Celery worker for the queue's "
+            "CELERY_QUEUE, or move the class's code into the task or TENANT_SCOPE, and remove base."
+        )
+    else:
+        hint = gettext(
+            "Async tasks cannot run in a gevent or eventlet pool. Run a worker with the prefork or "
+            "threads pool, or vtrr_worker."
+        )
+    return Reason(
+        code="refused",
+        message=gettext("The last worker that got the job cannot run its task safely."),
+        blocking=not snapshot.is_due(job),  # The next worker may be of another kind.
         hint=hint,
     )
 

@@ -24,6 +24,7 @@ from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import Cause, LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.forced_stop import failure, forced_stop_of
 from vtrr_django.domain.job.progress import Report
+from vtrr_django.domain.job.refusals import SKIPPED_BASE
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
@@ -46,6 +47,7 @@ from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.by_task.pausing import TaskPauser
 from vtrr_django.queues.leasing import lost_replies, scope
 from vtrr_django.queues.leasing.atomic import Call
+from vtrr_django.queues.leasing.handover import Handover
 from vtrr_django.queues.leasing.starting import start
 from vtrr_django.stats.recorder import EndedLeases
 from vtrr_django.tasks.task import BaseTask
@@ -71,6 +73,7 @@ class LocalSource(JobSource):
         self.contact = Contact(self._grant_grace, lambda: last_expiry(self.config.database))
         self.reserve = Reserve()
         self.pauser = TaskPauser(queue)
+        self._handover = Handover(queue)
         self._database_wait: tuple[QueueConfig, DatabaseWait | None] | None = None
 
     def _grant_grace(self, seconds: float, gap: float) -> None:
@@ -270,6 +273,8 @@ class LocalSource(JobSource):
                 limiter.refund({one.token: recorder.age_and_weight(one.token) for one in unstarted})
             with self._report_errors():
                 settle_postponed(self.queue.engine, unstarted)
+            for delay in {one.delay for one in unstarted if one.reason == SKIPPED_BASE}:
+                self._handover.send_triggers_in(delay)
         return recorder.finished(outcomes, done)
 
     @contextmanager

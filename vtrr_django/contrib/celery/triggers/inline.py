@@ -14,7 +14,7 @@ from vtrr_django.contrib.celery.triggers.runner import TASK, CeleryAttempt, Cele
 from vtrr_django.contrib.celery.triggers.shared import switch_task
 from vtrr_django.enqueuing.dispatch import Dispatcher
 from vtrr_django.exceptions import Retry
-from vtrr_django.execution.context import seconds_until
+from vtrr_django.execution.context import Runnable, seconds_until
 from vtrr_django.execution.leases import Lease
 
 
@@ -40,6 +40,9 @@ class InlineRunner(CeleryRunner):
             if (own := self._dispatcher.task_of(job, task.app)) not in (None, task):
                 stack.enter_context(switch_task(task, own, job))
             copy_context().run(super().run, lease)
+
+    def refusal(self, runnable: Runnable) -> None:
+        """Accept every task, because there is no pool."""
 
     def _send_retry(self, attempt: CeleryAttempt) -> BaseException | None:
         if isinstance(retry := attempt.pending_retry, CeleryRetry):

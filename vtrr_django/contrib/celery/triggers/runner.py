@@ -20,7 +20,9 @@ from vtrr_django.contrib.celery.pool import (
     is_shutting_down,
     soft_limit,
 )
+from vtrr_django.contrib.celery.triggers import greenlets
 from vtrr_django.domain.job import Cause, LeasedJob, Outcome, OutcomeKind
+from vtrr_django.domain.job.refusals import ASYNC_IN_GREENLET
 from vtrr_django.exceptions import JobStopped, Retry
 from vtrr_django.execution.causes import drop_tracebacks
 from vtrr_django.execution.context import Runnable, TaskContext
@@ -138,6 +140,9 @@ class CeleryRunner(Runner):
         if adapter is None or adapter.runnable is not runnable:
             adapter = self._runnables[task] = CeleryRunnable(runnable, task)
         return adapter
+
+    def refusal(self, runnable: Runnable) -> str | None:
+        return ASYNC_IN_GREENLET if greenlets.is_refused(runnable, TASK.get().request) else None
 
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
         attempt, job = CeleryAttempt(runnable, lease, TASK.get()), lease.job

@@ -12,6 +12,7 @@ from celery.exceptions import Ignore
 from vtrr_django.contrib.celery.broker import CALL, KIND, RETRIED
 from vtrr_django.contrib.celery.internals import reset_call_guard
 from vtrr_django.contrib.celery.triggers.calls import UNQUEUED, convert, is_call
+from vtrr_django.contrib.celery.triggers.greenlets import postpone_call_if_refused
 from vtrr_django.contrib.celery.triggers.request import TriggerRequest
 from vtrr_django.contrib.celery.triggers.retry import RetryMixin
 from vtrr_django.contrib.celery.triggers.runner import RUNNING
@@ -108,6 +109,8 @@ class TriggerTask(RetryMixin):
 
     def call_function(self, job: LeasedJob) -> object:
         """Call the project's function, through its base class's ``__call__`` if there is one."""
+        if UNQUEUED.get() is job:
+            postpone_call_if_refused(self)
         call = _custom_call(type(self))
         if call is None:
             return self.run(*job.args, **job.kwargs)

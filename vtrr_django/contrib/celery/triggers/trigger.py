@@ -18,6 +18,7 @@ from vtrr_django.contrib.celery.failures import safe_exception, short_exception,
 from vtrr_django.contrib.celery.gate import Gate, Slot, gate, longest_wait
 from vtrr_django.contrib.celery.internals import is_terminating
 from vtrr_django.contrib.celery.prefork_gate import PreforkGate
+from vtrr_django.contrib.celery.triggers import greenlets
 from vtrr_django.contrib.celery.triggers.consumer import Consumer, get_consumer
 from vtrr_django.contrib.celery.triggers.crashes import (
     crashed_prefix,
@@ -31,6 +32,7 @@ from vtrr_django.contrib.celery.triggers.shared import call_hooks, switch_task
 from vtrr_django.contrib.celery.triggers.wakeups import wakeup_of
 from vtrr_django.domain import integrations
 from vtrr_django.domain.job import Outcome, OutcomeKind
+from vtrr_django.domain.job.refusals import ASYNC_IN_GREENLET
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution import error_text
 from vtrr_django.execution.database_wait import DatabaseDown
@@ -276,6 +278,8 @@ class _Trigger:
         if outcome.kind is OutcomeKind.RETRY and attempt is not None and attempt.retry_in_queue:
             # Unlike wake(), this also covers long delays, so the retry doesn't depend on beat.
             self._sender.send_later(outcome.delay + 0.01)  # The store may round the due time up.
+        elif outcome.reason == ASYNC_IN_GREENLET:
+            greenlets.send_triggers(self._sender, outcome.delay)
         elif outcome.kind in (OutcomeKind.SNOOZE, OutcomeKind.RETRY):
             self._sender.wake(outcome.delay)
         return self._prepare_request(leases)
