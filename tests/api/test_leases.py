@@ -11,6 +11,7 @@ from django.utils import timezone
 from tests.api.api_client import Answer, Api
 from tests.limits.test_rates import advance_rate
 from vtrr_django import get_queue
+from vtrr_django.domain.job.refusals import SKIPPED_BASE
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -327,6 +328,16 @@ def test_only_a_failure_before_the_start_returns_its_rate(make_queue, error, run
     assert api.post("finish", {"outcomes": [failure]}).body["done"] == [True]
     advance_rate(get_queue(api.name), 60)
     assert len(api.claim()) == refunded
+
+
+def test_a_clients_refusal_is_explained(api, queue):
+    api.publish({})
+    [job] = api.claim()
+    snooze = {"kind": "snooze", "id": job["id"], "token": job["token"], "delay": 5}
+    api.post("finish", {"outcomes": [snooze | {"reason": SKIPPED_BASE}]})
+    assert "refused" in queue.explain(job["id"]).codes
+    queue.measure()
+    assert queue.figures.totals().unknown_at is not None
 
 
 @pytest.mark.parametrize(("reason", "is_unknown"), [("unknown task name", True), ("busy", False)])

@@ -35,6 +35,18 @@ def publish(queue: RemoteQueue, *whats: str) -> list[str]:
 # -- how jobs end ----------------------------------------------------------------------
 
 
+def test_a_task_with_a_base_class_is_postponed(queue, caplog):
+    class TenantTask: ...
+
+    @queue.task(base=TenantTask)
+    def export(self): ...
+
+    export.enqueue(partition_key="acme")
+    summary = queue.worker(max_jobs=1, **FAST).run_burst()
+    assert (summary.succeeded, summary.snoozed) == (0, 1)
+    assert "TenantTask" in caplog.text
+
+
 @pytest.mark.extended
 def test_leases_are_renewed_while_a_job_runs(api):
     queue = api.queue(visibility_timeout=1)
