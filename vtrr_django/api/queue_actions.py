@@ -16,8 +16,8 @@ from vtrr_django.queues.all_tenants import ALL_TENANTS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.discovery import load_tasks
 
-_SENDS_NULL: Final = re.compile(r"vtrr-django/0\.[1-6]\.")
-"""These clients send null for an omitted tenant. Their jobs must not fail during a deployment."""
+_SENDS_NULL: Final = re.compile(r"vtrr-django/0\.6\.")
+"""0.6.0's clients send null for an omitted tenant. Their jobs must not fail during a deployment."""
 
 
 def publish(call: ApiCall) -> dict[str, Any]:
