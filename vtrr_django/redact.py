@@ -17,6 +17,12 @@ logger = logging.getLogger("vtrr_django.redact")
 
 HIDDEN: Final = "(Hidden because VTRR['REDACT'] failed for this job. See the log.)"
 
+PLACEHOLDER: Final = "<hidden>"
+"""Stands for the arguments that the sender of a Celery message has hidden."""
+
+HIDDEN_OPTION: Final = "hidden"
+"""Marks a payload that has such arguments."""
+
 MAX_STEP_LENGTH: Final = 2000
 
 
@@ -28,7 +34,7 @@ def arguments_for_people(task_name: str, payload: str) -> str:
     kwargs)``. If it fails, all arguments are hidden. Values such as UUIDs stay strings, so that a
     function that masks strings also masks them.
     """
-    if get_settings().redact is not None:
+    if get_settings().redact is not None or _is_hidden(payload):
         if (arguments := visible_arguments(task_name, payload)) is None:
             return HIDDEN
         return _indented({"args": arguments[0], "kwargs": arguments[1]})
@@ -46,6 +52,8 @@ def visible_arguments(
     task_name: str, payload: str, *, log: bool = True
 ) -> tuple[list[Any], dict[str, Any]] | None:
     """Return a job's redacted args and kwargs as JSON values, or None if they must be hidden."""
+    if _is_hidden(payload):
+        return [PLACEHOLDER], {}
     redact = get_settings().redact
     try:
         args, kwargs = load_payload(payload)
@@ -57,6 +65,10 @@ def visible_arguments(
             _hidden(error, task_name, "arguments are")
         return None
     return args, kwargs
+
+
+def _is_hidden(payload: str) -> bool:
+    return f'"{HIDDEN_OPTION}":' in payload and HIDDEN_OPTION in load_options(payload)
 
 
 def redact_result(task_name: str, result: Any) -> Any:

@@ -8,6 +8,7 @@ from celery import Celery
 from celery.beat import ScheduleEntry, Scheduler
 
 from vtrr_django.domain.payloads.payload import load_options
+from vtrr_django.redact import arguments_for_people, visible_arguments
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.django_db(transaction=True, databases="__all__")
@@ -66,6 +67,17 @@ def test_message_becomes_one_job(site, send, label, args, options):
     send("plain", *args, task_id=message_id, **options)
     site.idle("plain")
     assert site.starts(label) == [(options.get("retries", 0), 0)]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("options", [{}, {"kwargsrepr": "{'label': '***'}"}])
+def test_a_job_only_shows_the_arguments_that_its_sender_has_not_hidden(site, send, options):
+    label = f"password {len(options)}"
+    message_id = send("plain", kwargs={"label": label}, **options)
+    assert (finish(site, "plain", message_id), site.starts(label)) == ("completed", [(0, 0)])
+    job = site.queue("plain").find(site.heard("converted", message_id)[0][1])
+    for show in (arguments_for_people, visible_arguments):
+        assert (label in str(show(job.task_name, job.payload))) == (not options)
 
 
 def test_wrong_arguments_become_a_failed_job(site, send):

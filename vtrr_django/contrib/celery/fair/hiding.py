@@ -6,13 +6,10 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
+from vtrr_django.contrib.celery.reprs import REPRS, has_own_reprs
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import LeasedJob
-
-PLACEHOLDER: Final = "<hidden>"
-"""The only argument of a job whose message has hidden arguments."""
-
-_REPRS: Final = ("argsrepr", "kwargsrepr")
+from vtrr_django.redact import PLACEHOLDER
 
 _READABLE_SERIALIZERS: Final = {"json", "msgpack", "pickle", "yaml"}
 """Another serializer may encrypt the arguments."""
@@ -26,7 +23,7 @@ _NO_RETRIES_LEFT: Final = re.compile(
 
 def must_hide(options: Mapping[str, Any]) -> bool:
     """Return whether a message with these options of ``publish()`` has hidden arguments."""
-    has_repr = any(options.get(name) is not None for name in _REPRS)
+    has_repr = any(options.get(name) is not None for name in REPRS)
     return has_repr or options["serializer"] not in _READABLE_SERIALIZERS
 
 
@@ -41,23 +38,10 @@ def keep_hidden(app: Any, name: str, options: dict[str, Any]) -> None:
     if task is None or (name, options.get("task_id")) != (task.name, task.request.id):
         return
     job = current_job()
-    if _has_own_reprs(app, task) if job is None else is_hidden(job):
-        for option in _REPRS:
+    if has_own_reprs(task) if job is None else is_hidden(job):
+        for option in REPRS:
             if options.get(option) is None:
                 options[option] = task.request.get(option) or PLACEHOLDER
-
-
-def _has_own_reprs(app: Any, task: Any) -> bool:
-    """Return whether a message from the broker has other reprs than Celery would give it."""
-    request = task.request
-    defaults = [
-        app.amqp.as_task_v2(request.id, task.name, kind(request.args or ()), request.kwargs).headers
-        for kind in (tuple, list)  # The serializer may have changed the type.
-    ]
-    return any(
-        request.get(option) not in (None, *(headers[option] for headers in defaults))
-        for option in _REPRS
-    )
 
 
 def without_arguments(error_text: str) -> str:

@@ -20,7 +20,7 @@ from kombu.exceptions import OperationalError
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.broker import KIND, TRIGGER, logger
-from vtrr_django.contrib.celery.fair.hiding import PLACEHOLDER, keep_hidden, must_hide
+from vtrr_django.contrib.celery.fair.hiding import keep_hidden, must_hide
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.tenants import take_tenant
@@ -39,6 +39,7 @@ from vtrr_django.limits.backlog import compare_backlogs, read_limits
 from vtrr_django.limits.plans import Declared, read_declared
 from vtrr_django.limits.throttles import apply_deferred_throttles, has_deferred_throttles
 from vtrr_django.queues.queue import Queue
+from vtrr_django.redact import PLACEHOLDER
 from vtrr_django.signals import job_enqueued
 
 T = TypeVar("T")

@@ -12,13 +12,16 @@ from celery.utils.time import maybe_iso8601, maybe_make_aware
 
 from vtrr_django.connections import DjangoHooks, schemas
 from vtrr_django.contrib.celery.broker import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED, logger
+from vtrr_django.contrib.celery.reprs import REPRS, has_own_reprs
 from vtrr_django.contrib.celery.triggers.runner import RUNNING
-from vtrr_django.domain.job import LeasedJob
+from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.celery_ids import converted_job_id, converted_msg_id
+from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.enqueuing.enqueue import enqueue
 from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution import error_text
+from vtrr_django.redact import HIDDEN_OPTION
 from vtrr_django.tasks.task import Task, unqueued_job
 from vtrr_django.tasks.unique import is_unique_call
 
@@ -116,6 +119,12 @@ def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[
         item["id"] = converted_job_id(request.id)
     else:
         item["msg_id"] = converted_msg_id(request.id)
+    reprs = {option: request.get(option) for option in REPRS} if has_own_reprs(task) else {}
+
+    def adjust(job: NewJob) -> NewJob:
+        payload = change_options(job.payload, {HIDDEN_OPTION: True}) if reprs else job.payload
+        return job._replace(payload=payload, delivery_count=retries)
+
     if not request.is_eager:
         DjangoHooks().before_store()
     try:
@@ -123,14 +132,14 @@ def _store_or_resend(task: Any, name: str, args: Sequence[Any], kwargs: Mapping[
             queue,
             [item],
             on_commit=False,
-            adjust=lambda job: job._replace(delivery_count=retries),
+            adjust=adjust,
             exempt=Exempt.CONTEXT | Exempt.BACKLOG | Exempt.RERUN | Exempt.SETTINGS,
         )
     except StoreUnavailable as error:
         if request.is_eager:
             raise
         pause = task.vtrr_outage.failed(error)
-        task.signature_from_request(countdown=pause, expires=None).apply_async()
+        task.signature_from_request(countdown=pause, expires=None, **reprs).apply_async()
         return
     task.vtrr_outage.recovered()
     logger.warning(
