@@ -26,7 +26,7 @@ class NoHooks:
         """Run first, in the thread that calls ``run()``. An exception stops the worker."""
 
     def before_job(self) -> None:
-        """Run in the job's thread before each job."""
+        """Run in the job's thread before each job, which ``current_job()`` returns."""
 
     def after_job(self) -> None:
         """Run in the job's thread after each job, whatever its outcome."""

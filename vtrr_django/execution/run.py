@@ -120,9 +120,9 @@ class Runner:
 
     def run_as_current(self, lease: Lease, context: TaskContext) -> Outcome | None:
         job, tracker, runnable = lease.job, lease.tracker, context.runnable
+        CURRENT_JOB.set(job)
         call_hook(tracker.hooks.before_job, tracker.worker_id, job)
         set_job_tenant(job.partition_key)
-        CURRENT_JOB.set(job)
         LISTENERS[job.token] = monitor = tracker.monitor
         RESUMABLE[job.token] = partial(open_steps, lease, runnable)
         start_recording(runnable.function)
