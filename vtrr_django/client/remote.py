@@ -248,8 +248,7 @@ class RemoteQueue(RemoteLeases):
     ) -> RemoteWorker:
         """Return a :class:`~vtrr_django.worker.Worker` for this queue, with these arguments.
 
-        It long-polls for ``wait`` seconds, from 0 to 20, and finishes its poll before it stops. If
-        jobs use Django's ORM, pass ``hooks=vtrr_django.connections.DjangoHooks()``.
+        It long-polls for ``wait`` seconds, from 0 to 20, and finishes its poll before it stops.
 
         Raises:
             ConfigurationError: An argument is invalid.

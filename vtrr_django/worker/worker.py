@@ -7,6 +7,9 @@ import os
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
+from django.conf import settings
+
+from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.domain.values import (
     Duration,
     Key,
@@ -33,6 +36,11 @@ class _HasSource(Protocol):
     def source(self) -> JobSource: ...
 
 
+class _DefaultHooks(DjangoHooks):
+    def before_run(self) -> None:
+        """Allow an open transaction, which has none of a remote queue's jobs."""
+
+
 class Worker:
     """Leases jobs and runs them in threads. It can run repeatedly until ``stop()`` is called.
 
@@ -45,7 +53,8 @@ class Worker:
         max_empty: The number of empty polls before the worker slows down.
         burst: Whether to stop when no job is ready or running.
         max_jobs: The number of jobs after which to stop.
-        hooks: Callbacks that manage connections, such as ``DjangoHooks()``.
+        hooks: Callbacks that manage connections. By default, Django's are managed as by
+            ``DjangoHooks()``, if its settings are configured.
         replace: Restarts the process after a job has exceeded its hard time limit and the other
             outcomes are saved, as :func:`~vtrr_django.worker.replace_process` does. By default,
             ``run()`` returns a summary that counts the job as ``stuck``.
@@ -89,7 +98,8 @@ class Worker:
         self.max_empty = _integer("max_empty", max_empty, 1)
         self.burst = burst
         self.max_jobs = None if max_jobs is None else _integer("max_jobs", max_jobs, 1)
-        self.hooks: WorkerHooks = NoHooks() if hooks is None else hooks
+        default_hooks = _DefaultHooks if settings.configured else NoHooks
+        self.hooks: WorkerHooks = default_hooks() if hooks is None else hooks
         self.replace = replace
         self.replace_grace = _seconds("replace_grace", replace_grace)
         self.heartbeat_file = heartbeat_file
