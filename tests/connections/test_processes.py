@@ -8,9 +8,10 @@ import pytest
 import redis
 
 from tests import launcher, services
-from tests.connections import jobs
+from tests.connections import jobs, sessions
 from tests.management.manage import call_worker, environment
 from tests.races.waiting import until
+from tests.relay import Relay
 from vtrr_django.models import CompletedJob, FailedJob
 
 pytestmark = [pytest.mark.extended, pytest.mark.stores("postgres")]
@@ -39,9 +40,9 @@ class Site:
         env = self._environment(**options) | (env or {})
         self.process = self._stack.enter_context(call_worker(*arguments, env=env))
 
-    def celery_worker(self, **options):
+    def celery_worker(self, env=None, **options):
         command = ("-m", "celery", "-A", "tests.connections.project.celery", "worker", "-P", "solo")
-        process = launcher.start(*command, env=self._environment(**options))
+        process = launcher.start(*command, env=self._environment(**options) | (env or {}))
         self.process = self._stack.enter_context(process)
 
     def _environment(self, **options):
@@ -156,6 +157,36 @@ def test_an_exhausted_pool_times_out_jobs_but_not_the_worker(make_site):
     completed = CompletedJob.objects.using("postgres").values_list("timeouts", flat=True)
     until(lambda: completed.count() == 2, lambda: site.process.err)
     assert list(completed) == [0, 0]
+
+
+@pytest.mark.stores("postgres", "mariadb")
+@pytest.mark.service("postgres")
+@pytest.mark.parametrize("runner", ["vtrr_worker", "celery"])
+def test_a_job_does_not_see_another_tenants_session(store, make_site, runner):
+    env = {"VTRR_TEST_IMPORTS": json.dumps([store.alias])}
+    with sessions.stored_function(store.alias):
+        if runner == "celery":
+            site = make_site(CELERY_QUEUE="celery", DRAIN_SECONDS=30)
+            site.celery_worker(env=env)
+        else:
+            site = make_site()
+            task = site.queue.task(sessions.import_rows)
+            for tenant in ("acme", "globex"):
+                task.queue(tenant, [{"args": [store.alias]}] * 10)
+            site.worker(env=env)
+        assert site.finish(20) == []
+
+
+@pytest.mark.stores("postgres", "mariadb")
+@pytest.mark.service("postgres")
+def test_a_trigger_keeps_its_session_for_jobs_that_make_no_query(store, make_site):
+    site = make_site(CELERY_QUEUE="celery", DRAIN_SECONDS=30)
+    with Relay.to_service(store.name) as relay:
+        was_reset = relay.trap("DISCARD ALL", action=lambda link: None)
+        site.celery_worker(env={"VTRR_TEST_IMPORTS": "[]", **relay.environment})
+        assert site.finish(20) == []
+        assert not was_reset.is_set()
+        assert relay.connections < 15  # Starting up and the background threads need some.
 
 
 def test_the_query_log_is_cleared_after_each_job(site):

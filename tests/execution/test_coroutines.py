@@ -9,7 +9,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from types import FrameType
 from typing import Any
 
@@ -37,7 +37,7 @@ Job = Callable[[TaskContext], Coroutine[Any, Any, object]]
 
 
 def declare(source: MemorySource, job: Job, **options: Any) -> None:
-    source.task(functools.partial(coroutines.run, job), **options)
+    source.task(functools.partial(coroutines.run_in, nullcontext(), job), **options)
 
 
 async def for_ever() -> None:
@@ -151,7 +151,7 @@ def test_no_coroutine_goes_on_and_no_exception_reaches_the_worker(call):
                 began = time.monotonic()
                 while time.monotonic() < began + rng.uniform(0, limit):
                     pass
-                coroutines.run(work, number, began + limit + rng.gauss(0, 0.001))
+                coroutines.run_in(nullcontext(), work, number, began + limit + rng.gauss(0, 0.001))
 
             try:
                 call(job, soft_time_limit=limit)
@@ -189,14 +189,14 @@ def test_a_coroutine_within_another_is_interrupted_alone(call):
 
     def inner() -> None:
         with pytest.raises(SoftTimeLimitExceeded):
-            call(lambda context: coroutines.run(for_ever), soft_time_limit=0.02)
+            call(lambda context: coroutines.run_in(nullcontext(), for_ever), soft_time_limit=0.02)
         told.append("inner")
 
     async def outer() -> None:
         await sync_to_async(inner)()
         told.append("outer")
 
-    call(lambda context: coroutines.run(outer), soft_time_limit=60.0)
+    call(lambda context: coroutines.run_in(nullcontext(), outer), soft_time_limit=60.0)
     assert told == ["inner", "outer"]
 
 
@@ -220,7 +220,7 @@ def test_a_coroutine_whose_thread_is_called_away_is_cancelled():
     before = signal.signal(signal.SIGUSR2, handler)
     try:
         with pytest.raises(Away):
-            coroutines.run(job)
+            coroutines.run_in(nullcontext(), job)
     finally:
         signal.signal(signal.SIGUSR2, before)
     wait_until(ended.is_set, "the coroutine to end")

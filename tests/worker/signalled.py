@@ -13,6 +13,7 @@ import os
 import signal
 import sys
 import threading
+from contextlib import nullcontext
 from pathlib import Path
 
 from tests.worker.fakes import MemorySource, wait_until
@@ -70,7 +71,7 @@ def main() -> None:
     source.task(long, name="long")
     source.task(deaf, name="deaf")
     source.task(deaf, name="stuck", time_limit=0.05)
-    coroutine = functools.partial(coroutines.run, adeaf)
+    coroutine = functools.partial(coroutines.run_in, nullcontext(), adeaf)
     source.task(coroutine, name="adeaf")
     source.task(coroutine, name="astuck", time_limit=0.05)
     options = set(sys.argv[1:])

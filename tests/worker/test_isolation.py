@@ -12,10 +12,9 @@ import pytest
 from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.cache import caches
-from django.db import connection
+from django.db import connection, connections
 from django.utils import timezone, translation
 
-from tests.docs.pages import example
 from tests.worker.fakes import MemorySource, burst
 from vtrr_django import get_queue
 from vtrr_django.connections import DjangoHooks
@@ -117,25 +116,25 @@ def test_caches_are_kept_between_jobs_even_if_one_is_broken(settings):
 
 
 @pytest.mark.django_db(transaction=True)
-@pytest.mark.parametrize("anew", [False, True])
-def test_a_connection_is_kept_unless_each_job_begins_with_a_new_one(anew, settings):
-    code = example("reference/tenants", "def reconnect")
-    made: dict[str, Any] = {}
-    if anew:
-        exec(code, made)  # noqa: S102 - ours
-    seen: list[int] = []
+def test_a_receiver_can_give_each_job_a_new_connection(settings):
+    def reconnect(**kwargs):
+        connections["default"].close()
+        del connections["default"]
+
+    drivers: list[Any] = []
     settings.VTRR = {"QUEUES": {"kept": {}}}
     queue = get_queue("kept")
 
     @queue.task
     def job(self: Any) -> None:
-        seen.append(len(connection.execute_wrappers))
-        connection.execute_wrappers.append(lambda execute, *args: execute(*args))
+        connection.ensure_connection()
+        drivers.append(connection.connection)
 
+    for key in ("a", "b"):
+        job.queue(partition_key=key, tasks=[{}, {}])
+    job_started.connect(reconnect)
     try:
-        job.queue(partition_key="a", tasks=[{}, {}, {}])
-        assert queue.worker(burst=True, concurrency=1, poll_interval=0.01).run().succeeded == 3
+        assert queue.worker(burst=True, concurrency=1, poll_interval=0.01).run().succeeded == 4
     finally:
-        if anew:
-            job_started.disconnect(made["reconnect"])
-    assert seen == ([0, 0, 0] if anew else [0, 1, 2])
+        job_started.disconnect(reconnect)
+    assert len(set(drivers)) == 4

@@ -20,8 +20,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
 from vtrr_django.connections.hooks import clean_up, in_worker_job
+from vtrr_django.connections.multitenant import tenant_in_coroutines, with_current_tenant
 from vtrr_django.connections.pools import queue_for_pools, return_pooled_connections
 from vtrr_django.db.sqlite_greenlets import is_green
+from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution import coroutines, shared_loop
 
@@ -54,17 +56,18 @@ class _JobExecutor(ThreadPoolExecutor):
         super().__init__(thread_name_prefix="asyncio")
         self.opened: set[BaseDatabaseWrapper] = set()
         self.has_job_ended = False
+        self._job = CURRENT_JOB.get()
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         def call() -> T:
             _thread.opened = self.opened
-            queue_for_pools()
+            queue_for_pools(self._job)
             try:
                 return fn(*args, **kwargs)
             finally:
                 return_pooled_connections()  # There may be more threads than connections.
 
-        return super().submit(call)
+        return super().submit(with_current_tenant(call))
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         super().shutdown(wait, cancel_futures=cancel_futures)
@@ -109,7 +112,7 @@ def run_on_shared_loop(
 
     @contextmanager
     def scope() -> Iterator[None]:
-        with shared_loop.selected(), executor:
+        with tenant_in_coroutines(), shared_loop.selected(), executor:
             yield
 
     async def run() -> object:
@@ -130,7 +133,9 @@ def run_on_own_loop(
     function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any
 ) -> object:
     """Run an async task on a new event loop, and return its result."""
-    return coroutines.run(_closing_connections(function), *args, **kwargs)
+    return coroutines.run_in(
+        tenant_in_coroutines(), _closing_connections(function), *args, **kwargs
+    )
 
 
 def _closing_connections(function: Callable[..., Awaitable[T]]) -> Callable[..., Awaitable[T]]:

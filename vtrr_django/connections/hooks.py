@@ -2,7 +2,7 @@
 
 With Django's default ``CONN_MAX_AGE = 0``, ``close_old_connections()`` would reconnect for every
 job, which more than doubles the cost of a short one. A few threads keep their connections open
-instead, and check them when a job first uses them.
+instead, and check them when a job first uses them. See ``tenant_sessions`` for a change of tenant.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from django.db import DatabaseError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
+from vtrr_django.connections import tenant_sessions
 from vtrr_django.connections.pools import (
     create_unpooled,
     pool_size,
@@ -29,6 +30,7 @@ from vtrr_django.connections.pools import (
 from vtrr_django.connections.running_queries import cancel_query, end_queries, track_query
 from vtrr_django.db import deadlines, failover, sessions
 from vtrr_django.db.transactions import take_callbacks
+from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.interruptions import raise_if_due
@@ -93,7 +95,7 @@ class DjangoHooks(NoHooks):
                 )
 
     def before_job(self) -> None:
-        """Make sure that the job's first query gets a working connection, however late it is."""
+        """Make sure that the job gets a working connection without another tenant's state."""
         if _thread.borrowed:
             return
         in_worker_job.set(True)
@@ -101,17 +103,22 @@ class DjangoHooks(NoHooks):
         if not last_job_at or _thread.has_connected:
             queue_for_pools()
         for connection in _own_connections():
-            if connection.connection is None or connection.in_atomic_block:
+            is_open = connection.connection is not None or tenant_sessions.is_set_aside(connection)
+            if not is_open or connection.in_atomic_block:
                 continue
             may_be_read_only = 0 < last_job_at < failover.last_expiry(connection.alias)
             if may_be_read_only or pool_size(connection) is not None:
                 connection.close()
             else:
                 _refresh(connection)
+            if (job := CURRENT_JOB.get()) is not None:
+                tenant_sessions.reserve_for(connection, job.partition_key)
 
     def after_job(self) -> None:
         """Clean up the job's connections, and close those that this thread may not keep."""
         for connection in _own_connections():
+            if (job := CURRENT_JOB.get()) is not None:
+                tenant_sessions.record_use(connection, job.partition_key)
             clean_up(connection)
             if connection.connection is not None and not self._keeps(connection):
                 connection.close()
@@ -185,6 +192,8 @@ def _watch_connection(connection: BaseDatabaseWrapper) -> None:
 
 def _on_connection_created(connection: BaseDatabaseWrapper, **_: Any) -> None:
     _thread.has_connected = True
+    if _thread.prepared:
+        tenant_sessions.record_connect(connection)
     _watch_connection(connection)
 
 

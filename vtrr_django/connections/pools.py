@@ -9,17 +9,23 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
+from weakref import WeakKeyDictionary
 
 from django.core.cache import caches
 from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.db import deadlines, failover
-from vtrr_django.domain.context.repeatable import repeatable
+from vtrr_django.db.session_reset import reset_session
+from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.forks import at_fork
+from vtrr_django.domain.job import LeasedJob
 
 RECHECK_SECONDS: Final = 1.0
 """How often a waiting job wakes up, which also lets a soft time limit interrupt it."""
+
+_owners: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
+"""For each pooled connection, the tenant whose job used it last."""
 
 
 def pool_size(connection: BaseDatabaseWrapper) -> int | None:
@@ -67,16 +73,21 @@ def create_unpooled() -> dict[str, BaseDatabaseWrapper]:
     return created
 
 
-def queue_for_pools() -> None:
-    """Make this thread wait for PostgreSQL's pooled connections in a :class:`_PoolQueue`."""
+def queue_for_pools(only_job: LeasedJob | None = None) -> None:
+    """Make this thread wait for PostgreSQL's pooled connections in a :class:`_PoolQueue`.
+
+    Pass ``only_job`` if the thread belongs to one job, but may run outside that job's context.
+    """
     for alias in _pooled_aliases():
         connection: Any = connections[alias]
         if connection.vendor == "postgresql" and "get_new_connection" not in vars(connection):
-            connection.get_new_connection = partial(_get_pooled_connection, connection)
+            connection.get_new_connection = partial(_get_pooled_connection, connection, only_job)
 
 
-def _get_pooled_connection(connection: Any, params: dict[str, Any]) -> Any:
-    """Wait for a connection, and skip those that the server closed while they were in the pool."""
+def _get_pooled_connection(
+    connection: Any, only_job: LeasedJob | None, params: dict[str, Any]
+) -> Any:
+    """Wait for a connection that works, and that doesn't have another tenant's session."""
     get = partial(type(connection).get_new_connection, connection, params)
     pool = connection.pool
     if pool is None:
@@ -84,31 +95,55 @@ def _get_pooled_connection(connection: Any, params: dict[str, Any]) -> Any:
     if getattr(pool, "_check", None) is pool.check_connection:  # From CONN_HEALTH_CHECKS.
         pool._check = partial(_check, connection.alias, pool)
     raw = _queues[connection.alias].get(connection.alias, pool, get)
-    if connection.settings_dict["CONN_HEALTH_CHECKS"]:  # The pool has checked it.
-        return raw
-    for _ in range(pool.max_size):
+    job = only_job or CURRENT_JOB.get()
+    # With CONN_HEALTH_CHECKS, the pool checks them itself.
+    checks = 0 if connection.settings_dict["CONN_HEALTH_CHECKS"] else pool.max_size
+    while True:
         try:
-            _check(connection.alias, pool, raw)
-        except Error:
-            raw.close()
-            pool.putconn(raw)
-            raw = get()
-        except BaseException:  # Such as a soft time limit.
-            pool.putconn(raw)
+            if job is not None and _owners.get(raw, job.partition_key) != job.partition_key:
+                is_ready = _reset(connection, pool, raw)
+            else:
+                is_ready = checks <= 0 or _is_usable(connection.alias, pool, raw)
+        except BaseException:  # After a soft time limit, for example, its state is unknown.
+            _replace(pool, raw)
             raise
-        else:
+        if is_ready:
             break
+        _replace(pool, raw)
+        raw, checks = get(), checks - 1
+    if job is not None:
+        _owners[raw] = job.partition_key
     return raw
 
 
-def _check(alias: str, pool: Any, raw: Any) -> None:
-    watch = deadlines.watch(connections[alias])
-    watch.candidate = raw
+def _reset(connection: Any, pool: Any, raw: Any) -> bool:
+    """Make a session like one that the pool has just opened. Return False if that fails."""
+    if not reset_session(connection, raw):
+        return False
     try:
-        with repeatable(), deadlines.own_calls(connections[alias]), watch:
-            pool.check_connection(raw)
-    finally:
-        watch.candidate = None
+        with deadlines.checking(connection, raw):
+            pool._configure(raw)
+    except Error:
+        return False
+    return True
+
+
+def _is_usable(alias: str, pool: Any, raw: Any) -> bool:
+    try:
+        _check(alias, pool, raw)
+    except Error:
+        return False
+    return True
+
+
+def _check(alias: str, pool: Any, raw: Any) -> None:
+    with deadlines.checking(connections[alias], raw):
+        pool.check_connection(raw)
+
+
+def _replace(pool: Any, raw: Any) -> None:
+    raw.close()
+    pool.putconn(raw)
 
 
 class _PoolQueue:

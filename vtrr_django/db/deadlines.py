@@ -82,7 +82,7 @@ class ConnectionWatch(DatabaseErrorWrapper):
     Attributes:
         own: Whether the current calls are ours, and not the project's.
         allowance: Extra seconds for the current or next call.
-        candidate: A pool's connection that is being checked, before Django gets it.
+        candidate: A connection that is being checked or reset, before Django gets it.
         after_call: Runs after each successful call, including those that fetch more rows.
     """
 
@@ -258,6 +258,18 @@ def own_calls(connection: Any) -> Iterator[None]:
         yield
     finally:
         found.own = before
+
+
+@contextmanager
+def checking(connection: Any, driver: Any) -> Iterator[None]:
+    """Give a deadline to the block's calls on a driver's connection that Django may not have."""
+    found = watch(connection)
+    found.candidate = driver
+    try:
+        with repeatable(), own_calls(connection), found:
+            yield
+    finally:
+        found.candidate = None
 
 
 def allow_for(connection: Any, characters: int) -> None:

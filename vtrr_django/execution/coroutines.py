@@ -16,7 +16,7 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, suppress
 from operator import itemgetter
 from typing import Any, cast
 
@@ -137,11 +137,6 @@ _interrupting = fork_safe_lock()
 """Only the worker's own threads take this lock, and they are never interrupted."""
 
 
-def run(function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any) -> object:
-    """Run a coroutine function in a new event loop and return its result."""
-    return run_in(nullcontext(), function, *args, **kwargs)
-
-
 def run_in(
     scope: AbstractContextManager[object],
     function: Callable[..., Awaitable[object]],
@@ -149,7 +144,10 @@ def run_in(
     *args: Any,
     **kwargs: Any,
 ) -> object:
-    """Like :func:`run`, inside a ``scope`` that may select the loop, and is never interrupted."""
+    """Run a coroutine function and return its result.
+
+    It gets a new event loop, unless ``scope`` selects one. The scope is never interrupted.
+    """
     thread, coroutine = _threads.setdefault(threading.get_ident(), _CoroutineState()), _Coroutine()
     try:
         thread.stack.append(coroutine)  # Interrupts now go to the coroutine.

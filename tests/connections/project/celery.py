@@ -1,5 +1,8 @@
 """The Celery app. Its broker is in the worker's memory, so it sends the first trigger itself."""
 
+import json
+import os
+
 from celery import Celery, signals
 from django.conf import settings
 
@@ -11,8 +14,13 @@ app.autodiscover_tasks()
 
 @signals.worker_ready.connect
 def enqueue(**_):
-    from tests.connections import jobs
+    from tests.connections import jobs, sessions
 
     [name] = settings.VTRR["QUEUES"]
+    if aliases := os.environ.get("VTRR_TEST_IMPORTS"):
+        task = get_queue(name).runnables[f"{sessions.__name__}.import_rows"]
+        for tenant in ("acme", "globex"):
+            task.queue(tenant, [{"args": json.loads(aliases)}] * 10)  # type: ignore[attr-defined]
+        return
     task = get_queue(name).runnables[f"{jobs.__name__}.sleep_then_query"]
     task.enqueue(0.8, partition_key="a")  # type: ignore[attr-defined]

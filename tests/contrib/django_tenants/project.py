@@ -8,6 +8,7 @@ from functools import partial
 import django
 from django.core.management import call_command
 from django.db import connection, transaction
+from django.test import override_settings
 from django_tenants.utils import get_tenant_domain_model, get_tenant_model, schema_context
 
 from tests.contrib.django_tenants.celery import app, fan_out, triggered, work
@@ -67,6 +68,15 @@ def scopes():
         name: get_queue(result.task.queue_name).find(result.id) for name, result in results.items()
     }
     json.dump({name: job.reason or job.result for name, job in jobs.items()}, sys.stdout)
+
+
+def search_paths():
+    from tests.contrib.django_tenants.customers.tasks import search_path
+
+    results = [search_path.using(partition_key=key).enqueue() for key in ("a", "b", "c")]
+    with override_settings(TENANT_LIMIT_SET_CALLS=True):
+        run_worker()
+    json.dump([get_queue().find(result.id).result for result in results], sys.stdout)
 
 
 def switch_schemas(send):

@@ -76,6 +76,10 @@ def test_jobs_run_in_their_tenants_schema(env):
     assert results == {"acme": ["follow-up", "view"], "globex": ["atomic"], "public": "public"}
 
 
+def test_a_cached_search_path_is_set_again_after_a_change_of_tenant(env):
+    assert json.loads(run(env | {"TENANTS_RECIPE": ""}, "search_paths")) == ["public"] * 3
+
+
 @pytest.mark.parametrize("task", ["django_task", "queue_task"])
 def test_the_innermost_schema_or_tenant_block_decides(env, task):
     others = ["block in a view", "nested", "from a job", "from a job without a tenant"]

@@ -30,6 +30,13 @@ def schema():
 
 
 @DEFAULT.base.task
+def search_path():
+    with connection.cursor() as cursor:
+        cursor.execute("SHOW search_path")
+        return cursor.fetchone()[0]
+
+
+@DEFAULT.base.task
 def hang():
     while True:
         time.sleep(0.001)
