@@ -1,6 +1,6 @@
 # The steps of .ci/run. Each is a function named step_NAME, which prepares everything that it needs.
 
-STEPS=(install lint docs selection wheel compat oldest beat newest unsent)
+STEPS=(install lint docs selection wheel compat compat-metrics oldest beat newest unsent)
 FULL_STEPS=(
     upgrade browser liteworks reliable-enqueue fresh all-stores standalone windows
     django-slack documents
@@ -88,14 +88,31 @@ step_wheel() {
     "$python" -I -W error .ci/smoke.py "$url"
 }
 
-step_compat() {
+prepare_compat() {
     [[ -d ../shared/compat ]] || skip_step 'no ../shared/compat'
     # The checker has its own addresses and logins.
     [[ -z ${VTRR_TEST_POSTGRES:-}${VTRR_TEST_MARIADB:-} ]] || skip_step 'it needs the default servers'
     use_environment newest
     need_servers "$python"
     need_programs redis-server
+}
+
+step_compat() {
+    prepare_compat
     ../shared/compat/run "$python"
+}
+
+# The checker reads the metrics view without credentials, so accepting that break also accepts
+# whatever it would have compared next. This runs a copy that has followed the upgrade step.
+step_compat-metrics() {
+    local copy=$scratch/compat
+    prepare_compat
+    mkdir -p "$copy/.ci"
+    cp -r ../shared/compat CHANGELOG.md "$copy"
+    chmod -R u+w "$copy"
+    sed -i 's/prometheus\.metrics)/prometheus.public_metrics)/' "$copy/compat/kit/urls.py"
+    grep -vF 'The `metrics` view' .ci/accepted-breaks.txt >"$copy/.ci/accepted-breaks.txt" || true
+    (cd "$copy" && compat/run "$python")
 }
 
 step_oldest() {
