@@ -29,6 +29,7 @@ from benchmarks import (
     pause,
     rates,
     replay,
+    sessions,
     shares,
     simulate,
     snapshot,
@@ -41,6 +42,7 @@ from benchmarks.results import BenchmarkFailed, Result, table
 
 BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]] = {
     "throughput": (workers.throughput, list(workers.PEERS)),
+    "sessions": (sessions.measure, SQL_STORES),
     "latency": (latency.measure, ["postgres", "mariadb"]),
     "pickup": (workers.pickup, STORES),
     "idle": (idle.measure, ["postgres", "mariadb"]),
@@ -163,8 +165,8 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--baseline",
         type=Path,
-        help="another checkout to compare with in throughput, latency, locks, overlap, fleet, "
-        "idle, pickup and simulate",
+        help="another checkout to compare with in throughput, sessions, latency, locks, overlap, "
+        "fleet, idle, pickup and simulate",
     )
     parser.add_argument(
         "--chart",

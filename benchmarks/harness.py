@@ -41,6 +41,7 @@ class Library:
         settings: The rest of ``VTRR``.
         checkout: The folder with another version of vtrr-django to use.
         only_history: Whether its queues are in the broker's Redis, and the store has their history.
+        database: Settings to change in its entries of ``DATABASES``.
     """
 
     name: str
@@ -51,6 +52,7 @@ class Library:
     settings: Mapping[str, Any] = field(default_factory=dict)
     checkout: str = ""
     only_history: bool = False
+    database: Mapping[str, Any] = field(default_factory=dict)
 
 
 class Deployment:
@@ -71,7 +73,8 @@ class Deployment:
         config = {
             "module": library.module,
             "databases": {
-                name: stack.enter_context(databases.create(store, server)) for name in aliases
+                name: {**stack.enter_context(databases.create(store, server)), **library.database}
+                for name in aliases
             },
             "queues": {name: engine | queue for name, queue in library.queues.items()},
             "settings": library.settings,

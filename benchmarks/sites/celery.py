@@ -18,6 +18,7 @@ app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True
 no_op, timed, sleep = app.task(jobs.no_op), app.task(jobs.timed), app.task(jobs.sleep)
 stamp, short, bad = app.task(jobs.stamp), app.task(jobs.short), app.task(jobs.bad)
 played, render, query = app.task(jobs.played), app.task(jobs.render), app.task(jobs.query)
+single_query = app.task(jobs.single_query)
 
 _FAILURES = Path(settings.LOGS, "failures")
 
@@ -75,6 +76,11 @@ def send_render(page_seconds: float) -> None:
 
 def send_queries(count: int) -> None:
     query.delay(count, time.time())
+
+
+def send_single_queries(n: int) -> None:
+    for _ in range(n):
+        single_query.delay()
 
 
 def live_jobs() -> int:

@@ -102,6 +102,13 @@ def query(count: int, sent_at: float) -> None:
     report(time.time() - sent_at)
 
 
+def single_query() -> None:
+    """Run one trivial query, and then do the same as ``no_op()``."""
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT 1")
+    no_op()
+
+
 def record(event: str, value: int = 0) -> None:
     """Append an event for ``benchmarks.crashes``."""
     os.write(_log("events"), f"{json.dumps([event, time.time(), os.getpid(), value])}\n".encode())

@@ -44,7 +44,7 @@ def gather_statistics() -> None:
     """Update the query planner's statistics."""
     for database in connections.all():
         with database.cursor() as cursor:
-            if database.vendor == "mysql":
+            if database.vendor == "mysql" and _tables():
                 cursor.execute(f"ANALYZE TABLE {', '.join(_tables())}")
                 cursor.fetchall()
             elif database.vendor == "postgresql":

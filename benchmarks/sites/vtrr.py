@@ -19,6 +19,11 @@ def no_op(self: Any) -> None:
 
 
 @queue.task
+def single_query(self: Any) -> None:
+    jobs.single_query()
+
+
+@queue.task
 def timed(self: Any, tenant: str, sent_at: float, seconds: float) -> None:
     jobs.timed(tenant, sent_at, seconds)
 
@@ -74,6 +79,11 @@ def flood(n: int, seconds: float) -> None:
 def send_no_ops(n: int, tenants: int = 10) -> None:
     for tenant in range(tenants):
         no_op.queue(f"tenant {tenant}", [{}] * (n // tenants))
+
+
+def send_single_queries(n: int) -> None:
+    for tenant in range(10):
+        single_query.queue(f"tenant {tenant}", [{}] * (n // 10))
 
 
 def send_blocked(n: int) -> None:
