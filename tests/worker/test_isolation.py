@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import decimal
 from collections.abc import Callable
 from contextvars import ContextVar, Token
 from functools import partial
@@ -21,6 +22,7 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.async_jobs import run_on_own_loop
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.signals import job_started
+from vtrr_django.testing import run_jobs
 from vtrr_django.worker import NoHooks
 
 tenant = ContextVar("tenant", default="nobody")
@@ -73,6 +75,21 @@ def test_context_of_one_job_is_not_that_of_the_next(kind, limits):
     assert burst(source).succeeded == 5
     assert seen == [CLEAN] * 5
     assert look() == CLEAN
+
+
+@pytest.mark.stores("sqlite")
+def test_a_job_does_not_change_the_next_ones_decimal_context(make_queue):
+    queue, seen = make_queue(), []
+
+    @queue.task
+    def round_down(self):
+        seen.append(decimal.getcontext().prec)
+        decimal.getcontext().prec = 3
+
+    round_down.queue("acme", [{}, {}])
+    with decimal.localcontext(prec=10):
+        run_jobs(queue)
+    assert seen == [10, 10]
 
 
 def test_hooks_and_listeners_share_the_context_of_their_job():

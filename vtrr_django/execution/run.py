@@ -7,7 +7,6 @@ import sys
 import threading
 import time
 import traceback
-from contextvars import copy_context
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -15,6 +14,7 @@ from typing import Any
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.context.current_tenant import set_job_tenant
 from vtrr_django.domain.context.idle_loop import hide_idle_loop
+from vtrr_django.domain.context.isolation import own_context
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.progress import LISTENERS
@@ -89,7 +89,7 @@ class Runner:
             ):
                 context = self.make_context(runnable, lease)
                 # Context variables, such as Django's active language, must not reach the next job.
-                lease.outcome = copy_context().run(self.run_as_current, lease, context)
+                lease.outcome = own_context().run(self.run_as_current, lease, context)
                 self.free_locals(context)
         finally:
             if lease.outcome is None:

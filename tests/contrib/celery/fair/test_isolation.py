@@ -26,8 +26,8 @@ def site(open_site, pool):
 @pytest.fixture
 def initial(settings, pool):
     """Celery only sends ``worker_process_init`` in the prefork and solo pools."""
-    region = "eu" if pool in ("prefork", "solo") else "none"
-    return [settings.LANGUAGE_CODE, settings.TIME_ZONE, "none", region]
+    region, precision = ("eu", 10) if pool in ("prefork", "solo") else ("none", 28)
+    return [settings.LANGUAGE_CODE, settings.TIME_ZONE, "none", region, precision]
 
 
 @pytest.mark.parametrize(

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextvars import ContextVar, copy_context
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
 from vtrr_django.connections.hooks import create_caches
 from vtrr_django.contrib.celery.pool import is_green
+from vtrr_django.domain.context.isolation import own_context
 
 _has_caches: ContextVar[bool] = ContextVar("vtrr_has_caches", default=False)
 
@@ -37,4 +38,4 @@ def _run_task(target: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
 
 
 def _call_in_copy(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-    return copy_context().run(function, *args, **kwargs)
+    return own_context().run(function, *args, **kwargs)

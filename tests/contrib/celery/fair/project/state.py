@@ -1,5 +1,6 @@
 """Tasks that change and report the state of their context."""
 
+import decimal
 import os
 from contextvars import ContextVar
 from itertools import count
@@ -17,6 +18,7 @@ numbers = count()
 @signals.worker_process_init.connect
 def set_region(**kwargs):
     region.set("eu")
+    decimal.getcontext().prec = 10
 
 
 @shared_task
@@ -27,6 +29,7 @@ def localize(*args, crash=False):
     timezone.activate("Asia/Tokyo")
     region.set("asia")
     user.set("ann")
+    decimal.getcontext().prec = 3
 
 
 @shared_task
@@ -37,7 +40,7 @@ def localize_errback(request, exc, traceback):
 @shared_task
 def report():
     zone = timezone.get_current_timezone_name()
-    return [translation.get_language(), zone, user.get(), region.get()]
+    return [translation.get_language(), zone, user.get(), region.get(), decimal.getcontext().prec]
 
 
 @shared_task
