@@ -1,6 +1,7 @@
 """Jobs that leave state in their database sessions. A failed assertion fails the job."""
 
 import asyncio
+import os
 from contextlib import contextmanager
 
 from asgiref.sync import sync_to_async
@@ -52,6 +53,12 @@ def import_rows(self, *aliases):
     for alias in aliases:
         found = stage(alias, current_tenant())
         assert found <= {current_tenant()}, f"{current_tenant()} saw {found}"
+
+
+def import_prepared_rows(self, alias):
+    assert query(alias, "SELECT current_setting('app.prepared', true)") == ["yes"]
+    if not os.environ.get("VTRR_TEST_REUSE_MAX"):
+        import_rows(self, alias)
 
 
 async def import_rows_async(self, alias):

@@ -189,6 +189,16 @@ def test_a_trigger_keeps_its_session_for_jobs_that_make_no_query(store, make_sit
         assert relay.connections < 15  # Starting up and the background threads need some.
 
 
+@pytest.mark.parametrize("reuse", ["", "100"], ids=["default", "CELERY_DB_REUSE_MAX"])
+@pytest.mark.parametrize("tasks", ["1", "2"])
+def test_a_job_gets_the_session_that_celerys_hook_has_prepared(make_site, tasks, reuse):
+    env = {"VTRR_TEST_IMPORTS": '["postgres"]', "VTRR_TEST_PREPARED_TASKS": tasks}
+    with sessions.stored_function("postgres"):
+        site = make_site(CELERY_QUEUE="celery", DRAIN_SECONDS=30)
+        site.celery_worker(env=env | ({"VTRR_TEST_REUSE_MAX": reuse} if reuse else {}))
+        assert site.finish(20) == []
+
+
 def test_the_query_log_is_cleared_after_each_job(site):
     site.enqueue(jobs.check_query_log, 3)
     site.worker()

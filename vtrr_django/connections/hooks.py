@@ -45,6 +45,7 @@ in_worker_job: ContextVar[bool] = ContextVar("vtrr_in_worker_job", default=False
 
 class _HookState(threading.local):
     borrowed = 0
+    shares_sessions = False
     prepared = False
     has_connected = False  # Until then, jobs skip the slow lookup of their connections.
     last_job_at = 0.0
@@ -72,6 +73,37 @@ def lent_connections() -> Iterator[None]:
         yield
     finally:
         _thread.has_connected = before
+
+
+@contextmanager
+def callers_sessions() -> Iterator[bool]:
+    """If a session is already open, let all jobs of the block share it. Yield whether one is.
+
+    The caller may have prepared it for them, such as with ``SET ROLE``, which a reset would undo.
+    """
+    before = _thread.shares_sessions
+    _thread.shares_sessions = any(map(tenant_sessions.is_open, _own_connections()))
+    try:
+        yield _thread.shares_sessions
+    finally:
+        _thread.shares_sessions = before
+
+
+@contextmanager
+def sessions_of(tenant: str) -> Iterator[None]:
+    """Give the code that runs just before or after a tenant's job the sessions of that job."""
+    for connection in _own_connections():
+        _reserve(connection, tenant)
+    try:
+        yield
+    finally:
+        for connection in _own_connections():
+            tenant_sessions.record_use(connection, tenant)
+
+
+def _reserve(connection: BaseDatabaseWrapper, tenant: str) -> None:
+    if not (_thread.shares_sessions or connection.in_atomic_block):
+        tenant_sessions.reserve_for(connection, tenant)
 
 
 def _own_connections() -> Sequence[BaseDatabaseWrapper]:
@@ -112,7 +144,7 @@ class DjangoHooks(NoHooks):
             else:
                 _refresh(connection)
             if (job := CURRENT_JOB.get()) is not None:
-                tenant_sessions.reserve_for(connection, job.partition_key)
+                _reserve(connection, job.partition_key)
 
     def after_job(self) -> None:
         """Clean up the job's connections, and close those that this thread may not keep."""

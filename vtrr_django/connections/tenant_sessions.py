@@ -118,6 +118,11 @@ def record_connect(connection: Any) -> None:
         setattr(connection, _ATTRIBUTE, _Session(connection, params))
 
 
+def is_open(connection: Any) -> bool:
+    """Return whether a connection has a session that another tenant's job would reset."""
+    return connection.connection is not None and _is_kept_by_worker(connection)
+
+
 def is_set_aside(connection: Any) -> bool:
     """Return whether a connection is open although Django sees none."""
     session: _Session | None = vars(connection).get(_ATTRIBUTE)
@@ -135,5 +140,5 @@ def reserve_for(connection: Any, tenant: str) -> None:
 
 def record_use(connection: Any, tenant: str) -> None:
     """After a job, give the session to its tenant, unless it is still set aside."""
-    if connection.connection is not None and _is_kept_by_worker(connection):
+    if is_open(connection):
         _session_of(connection).owner = tenant

@@ -9,6 +9,7 @@ from django.conf import settings
 from vtrr_django import get_queue
 
 app = Celery(broker="memory://")
+app.conf["CELERY_DB_REUSE_MAX"] = int(os.environ.get("VTRR_TEST_REUSE_MAX", "0"))
 app.autodiscover_tasks()
 
 

@@ -17,6 +17,7 @@ from celery import signals, states
 from celery.exceptions import Ignore, Reject
 from celery.exceptions import Retry as CeleryRetry
 
+from vtrr_django.connections.hooks import sessions_of
 from vtrr_django.contrib.celery.internals import as_current_task, send_for
 from vtrr_django.contrib.celery.pool import backstop, is_prefork
 from vtrr_django.contrib.celery.triggers.runner import TASK, CeleryAttempt, CeleryRunner
@@ -50,11 +51,12 @@ class SharedRunner(CeleryRunner):
 
     def make_context(self, runnable: Runnable, lease: Lease) -> TaskContext:
         attempt, job = cast("CeleryAttempt", super().make_context(runnable, lease)), lease.job
-        send_for(signals.task_prerun, attempt.task, task=attempt.task, **_details(attempt))
-        try:  # This is outside the job's context, so that after_return can reset its variables.
-            attempt.task.before_start(attempt.celery_request.id, job.args, job.kwargs)
-        except BaseException as error:  # noqa: BLE001 - raised again as the job's exception
-            attempt.start_error = error
+        with sessions_of(job.partition_key):
+            send_for(signals.task_prerun, attempt.task, task=attempt.task, **_details(attempt))
+            try:  # This is outside the job's context, so that after_return can reset its variables.
+                attempt.task.before_start(attempt.celery_request.id, job.args, job.kwargs)
+            except BaseException as error:  # noqa: BLE001 - raised again as the job's exception
+                attempt.start_error = error
         return attempt
 
     def run_with_limits(self, lease: Lease, context: TaskContext) -> object:

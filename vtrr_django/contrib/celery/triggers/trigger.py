@@ -13,6 +13,7 @@ from celery.exceptions import Ignore
 from celery.exceptions import Retry as CeleryRetry
 
 from vtrr_django.connections import borrowed_connections
+from vtrr_django.connections.hooks import callers_sessions, sessions_of
 from vtrr_django.contrib.celery import pool
 from vtrr_django.contrib.celery.failures import safe_exception, short_exception, substitute
 from vtrr_django.contrib.celery.gate import Gate, Slot, gate, longest_wait
@@ -60,7 +61,12 @@ def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
             if eager:
                 stack.enter_context(borrowed_connections())
                 stack.callback(consumer.call_back, eager=True)
-            _Trigger(consumer, task, eager, pool_gate, slot).run(retried)
+            trigger = _Trigger(consumer, task, eager, pool_gate, slot)
+            is_open = stack.enter_context(callers_sessions())
+            if is_open and not task.app.conf.get("CELERY_DB_REUSE_MAX"):
+                # A hook has connected. The next job needs a new session, and that hook again.
+                trigger.stop_draining()
+            trigger.run(retried)
     finally:
         if pool_gate is not None:
             pool_gate.leave(slot)
@@ -96,6 +102,10 @@ class _Trigger:
         self._clean_request = _copy_request(vars(task.request)) if eager or drain else None
         self._drain_until = time.monotonic() + drain
 
+    def stop_draining(self) -> None:
+        """Run only one job, despite ``DRAIN_SECONDS``."""
+        self._drain_until = 0.0
+
     def run(self, retried: Mapping[str, Any] | None) -> None:
         lease = self._first_lease(retried)
         if lease is None:
@@ -117,7 +127,8 @@ class _Trigger:
                     lease = self._finish(finished, attempt, 1 if wants_more else 0)
                     outcome = finished.outcome  # It failed if the store rejected its result.
                     if self._shared and attempt is not None:
-                        call_hooks(attempt, outcome, _report_to_celery)
+                        with sessions_of(finished.job.partition_key):
+                            call_hooks(attempt, outcome, _report_to_celery)
                 if lease is None and wants_more and self._eager:
                     lease = self._lease()  # An immediate retry has only just become ready.
                 self._free_locals(attempt, is_last=lease is None)
@@ -194,7 +205,7 @@ class _Trigger:
         if self._tracker.waits_for_database:
             postpone_message(self._task, self._tracker, retried, LONGEST_PAUSE)
             return None
-        self._drain_until = 0.0  # Other jobs must not see this message's headers.
+        self.stop_draining()  # Other jobs must not see this message's headers.
         return resume_lease(self._task, self._tracker, retried)
 
     def _send_next(self) -> None:
