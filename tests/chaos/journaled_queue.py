@@ -45,7 +45,10 @@ class JournaledQueue:
         """Publish one job per item, marker -> options, in one transaction; return their ids."""
         self._say("publishing", [*items])
         alias = self.queue.engine.transaction_alias
-        msg_ids = [options.get("msg_id") for options in items.values()]
+        msg_ids = [
+            f"{options['partition_key']}/{options['msg_id']}" if "msg_id" in options else None
+            for options in items.values()
+        ]
         scope: Any = transaction.atomic(using=alias or "default")
         if alias is None and any(msg_ids):
             # Behind a commit the store may find that another was first, and its id is not told.

@@ -102,7 +102,7 @@ def test_vtrr_worker_leaves_a_task_with_a_base_class_to_celery(project):
     assert "Exported" not in log
     assert log.count("base=shop.tasks.Filtered") == 1
     assert "TENANT_SCOPE" in project.manage("vtrr_job", job_id)
-    shell(project, f"queue.run_now({job_id!r})")
+    shell(project, f"queue.engine.reschedule([{job_id!r}], 0)")
     with start_celery(project, "threads") as worker:
         worker.wait_for("Exported filtered rows, retries=0")
 
