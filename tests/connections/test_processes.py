@@ -189,6 +189,9 @@ def test_a_trigger_keeps_its_session_for_jobs_that_make_no_query(store, make_sit
         assert relay.connections < 15  # Starting up and the background threads need some.
 
 
+@pytest.mark.stores("postgres", "redis")
+@pytest.mark.service("postgres")
+@pytest.mark.django_db(transaction=True, databases=["default", "postgres"])
 @pytest.mark.parametrize("reuse", ["", "100"], ids=["default", "CELERY_DB_REUSE_MAX"])
 @pytest.mark.parametrize("tasks", ["1", "2"])
 def test_a_job_gets_the_session_that_celerys_hook_has_prepared(make_site, tasks, reuse):
