@@ -17,6 +17,8 @@ HIDE = {"kwargsrepr": "{'password': '***'}"}
 @pytest.fixture(scope="module")
 def site(open_site):
     with open_site("redis", "redis") as site:
+        # If an immediate retry ends in another process, Celery can overwrite its result with RETRY.
+        site.concurrency = 1
         site.start_worker("prefork")
         yield site
 
