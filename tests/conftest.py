@@ -180,6 +180,23 @@ def _current_celery_app():
     celery_state._tls.current_app = current
 
 
+@pytest.fixture(autouse=True, scope="module")
+def _no_celery_app_left():
+    """Close the module's apps, on which the queues of later tests would register their tasks.
+
+    With Django, the first app of a process also becomes Celery's default.
+    """
+    if celery_state is None:
+        yield
+        return
+    before, default = set(celery_state._get_active_apps()), celery_state.default_app
+    yield
+    celery_state.set_default_app(default)
+    for app in set(celery_state._get_active_apps()) - before:
+        if app.finalized:
+            app.close()
+
+
 @pytest.fixture(autouse=True, scope="session")
 def _redis_closes_its_sockets():
     """Keep the garbage collector from finalizing a socket before its Redis connection.
