@@ -97,9 +97,14 @@ prepare_compat() {
     need_programs redis-server
 }
 
+# run_compat FOLDER: run the checker, and leave out the checks that pass and the accepted breaks.
+run_compat() {
+    "$1/run" "$python" | grep -vE ': ok$|^  accepted: '
+}
+
 step_compat() {
     prepare_compat
-    ../shared/compat/run "$python"
+    run_compat ../shared/compat
 }
 
 # The checker reads the metrics view without credentials, so accepting that break also accepts
@@ -112,7 +117,7 @@ step_compat-metrics() {
     chmod -R u+w "$copy"
     sed -i 's/prometheus\.metrics)/prometheus.public_metrics)/' "$copy/compat/kit/urls.py"
     grep -vF 'The `metrics` view' .ci/accepted-breaks.txt >"$copy/.ci/accepted-breaks.txt" || true
-    (cd "$copy" && compat/run "$python")
+    (cd "$copy" && run_compat compat)
 }
 
 step_oldest() {
