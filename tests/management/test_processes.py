@@ -72,6 +72,29 @@ def test_a_fork_exits_if_its_parent_is_killed_before_sending_the_assignment(tmp_
             os.kill(child, signal.SIGKILL)
 
 
+def test_a_process_leases_nothing_after_its_parents_death(tmp_path):
+    app = """
+        import os, pathlib, time
+        from vtrr_django.worker import child
+
+        def search_slowly(pid):  # As on a machine that has many processes.
+            time.sleep(1)  # A lease that began before the parent's death must end first.
+            pathlib.Path(os.environ["FOLDER"], "orphan").write_text(str(pid))
+            time.sleep(2)
+
+        child.kill_descendants = search_slowly
+    """
+    with start_worker(tmp_path, "--poll-interval=0.01", env=install(tmp_path, tasks=app)) as worker:
+        tasks.write.enqueue(str(tmp_path / "written"), partition_key="acme")
+        until(lambda: counts("completed") == [1], "the first job to run")
+        worker.signal(signal.SIGKILL)
+        path = tmp_path / "orphan"
+        orphan = int(until(lambda: path.exists() and path.read_text(), "the child to notice"))
+        tasks.wait.enqueue(str(tmp_path / "started"), str(tmp_path / "go"), partition_key="acme")
+        until(lambda: not is_running(orphan), "the child to exit")
+    assert counts("ready", "claimed") == [1, 0]
+
+
 def test_a_job_can_terminate_a_process_that_it_forked(tmp_path):
     tasks.terminate_a_fork.enqueue(str(tmp_path / "code"), partition_key="acme")
     with call_worker("--burst", "--processes=2") as worker:

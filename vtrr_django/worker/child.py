@@ -83,7 +83,7 @@ class ParentLink:
         self._too_large = self._is_tainted = self._draining = False
         self._handed_over = 0
         self.job_began = (0, 0)
-        self.is_paused = False
+        self._is_paused = False
         self._hold_ended = threading.Event()
         self._main_thread: MainThread | None = None
         self.ledger = Ledger(threads, ledger)
@@ -95,6 +95,14 @@ class ParentLink:
                 raise SystemExit(1)
         self.assignment: Assignment = self._unread.pop(0)[1]
         self.prefix = self.assignment.prefix
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether to lease nothing. Without its parent, this process would die holding the jobs."""
+        return self._is_paused or not self._has_parent()
+
+    def _has_parent(self) -> bool:
+        return os.getppid() == self._parent and not self._channel.closed
 
     def run(self, worker: Worker, recovery: Recovery, max_memory: int | None) -> None:
         """Run the worker, or the assigned job. Return only if no job is still running."""
@@ -234,7 +242,7 @@ class ParentLink:
 
     def _listen(self) -> None:
         sent = self._counts()
-        while os.getppid() == self._parent and not self._channel.closed:
+        while self._has_parent():
             self.ledger.beat()
             self._handle(self._receive())
             if (counts := self._counts()) != sent:  # A crash would lose unsent counts.
@@ -261,7 +269,7 @@ class ParentLink:
                 case ("suspects", suspects):
                     self.suspects = suspects
                 case ("pause", paused):
-                    self.is_paused = paused
+                    self._is_paused = paused
                     self._worker.wake()
                 case ("reply", delay):
                     self._replies.put(delay)
