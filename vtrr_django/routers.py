@@ -11,7 +11,8 @@ For example, with one SQLite file per queue, queues don't wait for each other's 
     VTRR = {"QUEUES": {"mails": {"DATABASE": "mails"}, "uploads": {"DATABASE": "uploads"}}}
 
 Then ``manage.py migrate --database=mails`` and ``--database=uploads`` create the tables, and
-plain ``migrate`` does not. Django records migrations as applied even where it skips the tables. To
+plain ``migrate`` only those for the records of Redis queues.
+ Django records migrations as applied even where it skips the tables. To
 move a queue to such a database later, run ``migrate vtrr_django zero --database=NAME`` and then
 ``migrate --database=NAME``.
 """
@@ -20,12 +21,16 @@ from __future__ import annotations
 
 from typing import Any
 
+from django.db import DEFAULT_DB_ALIAS
 from django.db.models import Model
 
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import schemas
 
 APP_LABEL = "vtrr_django"
+
+RECORD_MODELS = ("jobrecord", "queuerecord", "tenantrecord")
+"""These are always in the default database too."""
 
 FILE_ALIAS_PREFIX = "vtrr:"
 """The start of the database alias of a file that ``Liteworks(data_dir)`` opens."""
@@ -57,7 +62,8 @@ class VTRRRouter:
         if db.startswith(FILE_ALIAS_PREFIX):
             return True
         # A copy in a tenant's schema would hide the tables that workers read.
-        return db in queue_databases() and not schemas.is_tenant_selected(db)
+        is_record = db == DEFAULT_DB_ALIAS and hints.get("model_name") in RECORD_MODELS
+        return (is_record or db in queue_databases()) and not schemas.is_tenant_selected(db)
 
 
 def queue_databases() -> set[str]:

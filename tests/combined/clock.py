@@ -33,9 +33,9 @@ class Clock:
     def installed(self):
         cached = commands.Commands._script
 
-        def uncached(own, name):
+        def uncached(own, *args):
             own._scripts.clear()
-            return cached(own, name)
+            return cached(own, *args)
 
         with (
             mock.patch.object(dialect, "time", self),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
@@ -102,9 +101,6 @@ class RedisStore(Store):
 
     def settings(self, **more: Any) -> dict[str, Any]:
         if self.shared:
-            can_be_reliable = more.get("ENQUEUE_ON_COMMIT", True) and "DATABASE" not in more
-            if os.environ.get("VTRR_TEST_RELIABLE_ENQUEUE") and can_be_reliable:
-                more = {"RELIABLE_ENQUEUE": True, **more}
             return {"ENGINE": "redis", **self._place, **more}
         path = f"{FakeRedisEngine.__module__}.{FakeRedisEngine.__qualname__}"
         return {"ENGINE": path, **more}

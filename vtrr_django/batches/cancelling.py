@@ -17,9 +17,9 @@ from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared.running_jobs import RunningJobs
-from vtrr_django.engines.shared.unsent import UnsentRows
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.enqueuing.unsent.removing import remove_ids
+from vtrr_django.limits.unsent import is_reliable, job_records
 from vtrr_django.locks import rows
 from vtrr_django.models.batches import CANCELLED, PENDING, BatchMember
 from vtrr_django.unique.drafts import needs_drafts
@@ -37,12 +37,17 @@ def cancel_members(queue: BaseQueue, batch_id: str, members: Sequence[Member]) -
     Those that are skipped stay pending for the next call.
     """
     store = Store(queue.config.database)
-    unsent = _by_queue(queue, (one for one in members if one[2] == UNSENT_STORE))
+    unsent = _by_queue(queue, (one for one in members if _may_be_unsent(queue, one)))
     gone = {(one.name, job) for one in unsent for job in _cancel_unsent(one, batch_id, unsent[one])}
     ids, count = _by_queue(queue, (one for one in members if one[:2] not in gone)), len(gone)
     if len(ids) > 1:
         count += _cancel_held(store, batch_id, ids)
     return count + sum(_cancel(one.engine, store, batch_id, ids[one]) for one in ids)
+
+
+def _may_be_unsent(queue: BaseQueue, member: Member) -> bool:
+    name, _, store_id = member
+    return store_id == UNSENT_STORE or is_reliable(queue.sibling(name).engine)
 
 
 def _by_queue(queue: BaseQueue, members: Iterable[Member]) -> dict[BaseQueue, list[str]]:
@@ -54,9 +59,9 @@ def _by_queue(queue: BaseQueue, members: Iterable[Member]) -> dict[BaseQueue, li
 
 def _cancel_unsent(queue: BaseQueue, batch_id: str, ids: Sequence[str]) -> Iterator[str]:
     """Delete the unsent jobs that only this batch wants, and yield their ids."""
-    found = UnsentRows(queue.name).find(ids)
-    shared = {one.id for one in found if owners(load_options(one.job.payload)) != [batch_id]}
-    return chain.from_iterable(remove_ids(queue, [one.id for one in found if one.id not in shared]))
+    found = job_records(queue.engine).find(ids)
+    shared = {row.id for row in found if owners(load_options(row.payload)) != [batch_id]}
+    return chain.from_iterable(remove_ids(queue, [row.id for row in found if row.id not in shared]))
 
 
 def _cancel_held(store: Store, batch_id: str, ids: Mapping[BaseQueue, list[str]]) -> int:

@@ -6,11 +6,12 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
+from uuid import uuid4
 
-from django.db import transaction
+from django.db import Error, transaction
 
 from vtrr_django.batches.finishing import Batches
-from vtrr_django.db.bulk_insert import Table, insert_rows
+from vtrr_django.db.bulk_insert import insert_rows
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
@@ -19,32 +20,28 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LeasedJob, MatchedId, NewJob
 from vtrr_django.domain.job.batch_status import BatchStatus, owner_options, owners
+from vtrr_django.domain.job.receipts import with_receipts
 from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.shared import other_stores
+from vtrr_django.engines.shared.members import NEW_MEMBERS
 from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.enqueuing.enqueue import submit
 from vtrr_django.enqueuing.insertion import Insertion
-from vtrr_django.enqueuing.unsent.saving import SavedCall
-from vtrr_django.limits.unsent import is_reliable, unsent_duplicates
+from vtrr_django.enqueuing.unsent.saving import SavedCall, explaining_refusals
+from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.limits.unsent import has_unsent_duplicate, job_records
 from vtrr_django.models.batches import (
     CANCELLED,
     COMPLETED,
     FAILED,
-    MEMBER,
     PENDING,
     Batch,
     BatchMember,
 )
 from vtrr_django.unique.merging import join
-
-_MEMBERS = Table(
-    MEMBER,
-    ("queue", "job_id", "batch", "state", "store", "same_tenant"),
-    key="queue, job_id, batch",
-)
 
 
 class _Target(NamedTuple):
@@ -70,9 +67,45 @@ def create(
     Store(queue.config.database).lock_for_writing()
     targets = {batch_id: _Target(fields["partition_key"], PENDING)}
     additions = [_addition(one, targets, [batch_id], unsent) for one in insertions]
-    _save(queue, additions, partial(_insert, queue, batch_id, fields, outcomes))
-    if not additions or any(one.repeats for one in additions):  # Those may have ended.
-        Batches(queue).finish_after_commit([batch_id])
+
+    def save() -> None:
+        _save(queue, additions, partial(_insert, queue, batch_id, fields, outcomes))
+        if not additions or any(one.repeats for one in additions):  # Those may have ended.
+            Batches(queue).finish_after_commit([batch_id])
+
+    new = {"id": batch_id, "queue": queue.name, **fields}
+    _after_records(queue, additions, {"targets": targets, "new": new} if unsent else None, save)
+
+
+def _after_records(
+    queue: BaseQueue,
+    additions: Sequence[_Addition],
+    description: Mapping[str, Any] | None,
+    save: Callable[[], None],
+) -> None:
+    """Call ``save`` now, or after the members' records are committed in another database.
+
+    Those then have the batch's ``description``, from which maintenance can save it.
+    """
+    if description is None or job_records(queue.engine).store.alias == queue.config.database:
+        save()
+        return
+    first = {**description, "group": uuid4().hex}
+    others = {name: first[name] for name in ("targets", "group")}
+    recorded = [one for one in additions if isinstance(one, _UnsentAddition)]
+    with transaction.atomic():
+        for number, addition in enumerate(recorded):
+            addition.save_records(others if number else first, others)
+
+    def save_or_leave() -> None:
+        try:
+            save()
+        except (StoreUnavailable, Error) as error:
+            if not recorded or len(recorded) < len(additions):
+                raise
+            queue.engine.on_left_undone(error)
+
+    transaction.on_commit(save_or_leave)
 
 
 def create_finished(
@@ -94,9 +127,9 @@ def _insert(
     cursor: Cursor,
 ) -> None:
     times = {"created_at": fields.get("finished_at") or from_microseconds(cursor.now())}
-    Batch.objects.using(queue.config.database).create(
-        id=batch_id, queue=queue.name, **fields, **times
-    )
+    batch = Batch(id=batch_id, queue=queue.name, **fields, **times)
+    # Maintenance may just have created it from its members' records.
+    Batch.objects.using(queue.config.database).bulk_create([batch], ignore_conflicts=True)
     _insert_ended(queue, [batch_id], outcomes, cursor)
 
 
@@ -108,7 +141,7 @@ def _insert_ended(
         for batch_id in batch_ids
         for job_id, has_succeeded in outcomes.items()
     ]
-    insert_rows(cursor, [_MEMBERS], rows)
+    insert_rows(cursor, [NEW_MEMBERS], rows)
 
 
 def extend(
@@ -143,7 +176,8 @@ def extend(
     names = [batch_id for batch_id, target in targets.items() if target.state == PENDING]
     names += [""] if "" in owners(parent.options) else []
     additions = [_addition(one, targets, names, unsent) for one in insertions]
-    _save(queue, additions, partial(_insert_ended, queue, list(targets), outcomes))
+    save = partial(_save, queue, additions, partial(_insert_ended, queue, list(targets), outcomes))
+    _after_records(queue, additions, {"targets": targets} if unsent else None, save)
 
 
 def _save(queue: BaseQueue, additions: list[_Addition], first: Callable[[Cursor], None]) -> None:
@@ -220,7 +254,7 @@ class _Addition:
             for job_id, key in keys.items()
             for batch_id, target in self._targets.items()
         ]
-        insert_rows(cursor, [_MEMBERS], rows)
+        insert_rows(cursor, [NEW_MEMBERS], rows)
 
     def announce(self) -> None:
         if self.repeats:  # This locks jobs, so it must not join the caller's transaction.
@@ -238,9 +272,9 @@ class _UnsentAddition(_Addition):
     ) -> None:
         super().__init__(insertion, targets, names)
         self._store_id = UNSENT_STORE if self._is_wanted else self._store_id
-        self._repeats_unsent_job = any(unsent_duplicates(insertion.engine, insertion.jobs))
-        if not is_reliable(insertion.engine):  # It doesn't expect a generated id twice.
-            insertion.jobs = [job._replace(given_id=True) for job in insertion.jobs]
+        self._has_records = False
+        self._repeats_unsent_job = has_unsent_duplicate(insertion.engine, insertion.jobs)
+        insertion.jobs = with_receipts(insertion.jobs)
         self._call = SavedCall(insertion, [job.id for job in insertion.jobs], {})
 
     def _find_existing(self, given: Sequence[NewJob]) -> set[str | None]:
@@ -248,8 +282,17 @@ class _UnsentAddition(_Addition):
 
     def write(self, cursor: Cursor) -> None:
         self._add_members(cursor, self._new)
+        if self._is_wanted and not self._has_records:
+            with explaining_refusals(self.queue.name):
+                self._call.insert(cursor)
+
+    def save_records(self, first: Mapping[str, Any], others: Mapping[str, Any]) -> None:
+        """Save the jobs' records before their batch, with these descriptions of it."""
+        self._has_records = True
         if self._is_wanted:
-            self._call.insert(cursor)
+            self._call.describe_batch(first, others)
+            with explaining_refusals(self.queue.name):
+                self._call.save()
 
     def announce(self) -> None:
         if self._is_wanted:

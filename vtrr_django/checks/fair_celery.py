@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from django.conf import settings
 from django.core.checks import CheckMessage, Error
 
 from vtrr_django.checks.utils import configured_queues
@@ -21,6 +22,11 @@ def check_fair_celery() -> Iterator[CheckMessage]:
         for problem, fix in _problems(queue, configs) if queue.holds_for else ():
             message = f"make_fair() uses queue {queue.name!r}, {problem}."
             yield Error(message, hint=fix, obj="settings.VTRR['QUEUES']", id="vtrr.E021")
+
+
+def _sets_reliable_enqueue(name: str) -> bool:
+    """Return whether a queue has that setting, and not just its default, which doesn't apply."""
+    return "RELIABLE_ENQUEUE" in getattr(settings, "VTRR", {})["QUEUES"][name]
 
 
 def _problems(queue: Queue, configs: dict[str, QueueConfig]) -> Iterator[tuple[str, str]]:
@@ -42,7 +48,7 @@ def _problems(queue: Queue, configs: dict[str, QueueConfig]) -> Iterator[tuple[s
     if name in configs and (rate := configs[name].rate) and rate.rate.by_weight:
         problem = "whose RATE is by weight, but Celery's own tasks have no weight"
         yield problem, "Use a rate in jobs, or declare these tasks with @queue.task."
-    if name in configs and configs[name].reliable_enqueue:
+    if name in configs and configs[name].reliable_enqueue and _sets_reliable_enqueue(name):
         problem = "which has RELIABLE_ENQUEUE, but Celery's calls are not part of your transactions"
         yield problem, "Remove that setting, or declare these tasks with @queue.task."
     for other, config in configs.items():

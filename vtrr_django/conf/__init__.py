@@ -8,7 +8,6 @@ from typing import Any, Final
 
 from django.conf import settings
 from django.core.signals import setting_changed
-from django.db import DEFAULT_DB_ALIAS
 
 from vtrr_django.conf import parsers, rates
 from vtrr_django.conf.errors import Errors, did_you_mean
@@ -334,24 +333,12 @@ def _parse_queue(name: Any, value: Any, common: Mapping[str, Any], errors: Error
         errors.add(
             f"{path}['SOFT_TIME_LIMIT']: Must be less than TIME_LIMIT ({hard:g}), not {soft:g}."
         )
-    if config.reliable_enqueue:
-        _check_reliable_enqueue(config, f"{path}['RELIABLE_ENQUEUE']", errors)
+    if config.reliable_enqueue and config.engine not in ENGINES:
+        errors.add(
+            f"{path}['RELIABLE_ENQUEUE']: Only the built-in engines support it, not "
+            f"{config.engine!r}."
+        )
     return config
-
-
-def _check_reliable_enqueue(config: QueueConfig, path: str, errors: Errors) -> None:
-    if config.engine not in ENGINES:
-        errors.add(f"{path}: Only the built-in engines support it, not {config.engine!r}.")
-    if config.database != DEFAULT_DB_ALIAS:
-        errors.add(
-            f"{path}: Jobs must be saved in the same transaction as your data, so DATABASE must "
-            f"be {DEFAULT_DB_ALIAS!r}, not {config.database!r}."
-        )
-    if not config.enqueue_on_commit:
-        errors.add(
-            f"{path}: Jobs must be saved in your transaction, but ENQUEUE_ON_COMMIT is False. Set "
-            "that to True for this queue."
-        )
 
 
 def _implied_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -359,6 +346,8 @@ def _implied_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
     defaults: dict[str, Any] = {}
     if has_triggers := fields.get("celery_queue") is not None:
         defaults["retry"] = None  # Only Celery's retry options apply.
+    if fields.get("engine") == "redis":
+        defaults["reliable_enqueue"] = True
     if (limit := fields.get("limit")) is not None:
         defaults["prefetch"] = 1  # Prefetched jobs would use up the limit without running.
         if has_triggers or fields.get("reserve"):

@@ -13,7 +13,7 @@ import math
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
@@ -117,6 +117,9 @@ class Engine(ABC):
 
     lock_shortcuts = LockShortcuts()
 
+    records: Any = None
+    """The ``RedisRecords`` of a Redis engine. Read it with ``limits.unsent.redis_records()``."""
+
     changed_batches: set[str]
     """The ids of batches whose members ended in this process. The queue checks and clears them."""
 
@@ -131,6 +134,9 @@ class Engine(ABC):
 
     on_left_undone: Callable[[Exception], None]
     """Called with an error that followed a committed lease or finish. Reclaim does the rest."""
+
+    on_rebuilding: Callable[[float], object]
+    """Called to restore a Redis queue's jobs from their records, for about this many seconds."""
 
     shares_of: Callable[[Collection[str]], Mapping[str, float]]
     """Looks up ``SHARES`` for new partitions. It omits failed lookups and never raises."""
@@ -152,6 +158,7 @@ class Engine(ABC):
         self.on_requeued = lambda jobs: None
         self.on_removed = lambda ids: None
         self.on_left_undone = lambda error: None
+        self.on_rebuilding = lambda seconds: None
         self.shares_of = lambda partition_keys: NO_SHARES
         self.on_unknown_plans = lambda partition_keys: None
         self.batches_keeping_results = set
@@ -187,6 +194,12 @@ class Engine(ABC):
     @abstractmethod
     def known(self, jobs: Sequence[NewJob]) -> list[str | None]:
         """Return the id of the live or finished job matching each job, as in :meth:`enqueue`."""
+
+    def verify(self) -> None:  # noqa: B027 - it is optional
+        """Restore the operators' settings if the store has lost them."""
+
+    def save_settings(self) -> None:  # noqa: B027 - it is optional
+        """Copy all of the operators' settings to the database, if :meth:`verify` needs them."""
 
     def finish_enqueues(self) -> None:  # noqa: B027 - it is optional
         """Store the remaining jobs of large enqueues that were interrupted after their commit."""
@@ -307,6 +320,11 @@ class Engine(ABC):
     def queues_without_held(cls, engines: Sequence[Engine]) -> set[str]:
         """Return the names of queues that are known to have no :meth:`held_ids`."""
         return {engine.name for engine in engines if not engine.held_ids(1)}
+
+    @classmethod
+    def queues_without_records(cls, engines: Sequence[Engine]) -> set[str]:
+        """Return the names of queues whose store is known to hold nothing that needs a record."""
+        return {engine.name for engine in engines}
 
     @classmethod
     def archived_queues(cls, engines: Sequence[Engine]) -> set[str]:

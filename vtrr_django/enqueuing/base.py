@@ -73,8 +73,10 @@ class BaseQueue(TaskRegistry):
         if self._holds_for is None:
             return config
         # With make_fair(), the worker counts starts instead, so an unstarted task never fails.
+        # A started one must not be restored, and run again.
         if (held := self._held_config) is None or held[0] is not config:
-            held = self._held_config = config, replace(config, max_timeouts=None, heartbeat=True)
+            own = replace(config, max_timeouts=None, heartbeat=True, reliable_enqueue=False)
+            held = self._held_config = config, own
         return held[1]
 
     @property
@@ -107,6 +109,10 @@ class BaseQueue(TaskRegistry):
     def sibling(self, name: str) -> BaseQueue:
         """Return the queue with this name, which may be this queue."""
 
+    @abstractmethod
+    def _restore_jobs(self, seconds: float) -> None:
+        """Continue the rebuild of a Redis queue for about this long."""
+
     def other_queue_with(self, task_name: str) -> str | None:
         """Return the name of a queue that has a task which this one lacks, if there is one."""
         if not self.is_in_settings or self.resolve(task_name) is not None:
@@ -130,6 +136,7 @@ class BaseQueue(TaskRegistry):
         engine.on_requeued = self._on_requeued
         engine.on_removed = lambda ids: self.locks.removed(ids)  # noqa: PLW0108 - it is lazy
         engine.on_left_undone = self._on_cleanup_failed
+        engine.on_rebuilding = self._restore_jobs
         engine.shares_of = self.limits.shares_of
         engine.on_unknown_plans = partial(look_up_plans, engine)
         engine.holds_messages = lambda: self._holds_for is not None

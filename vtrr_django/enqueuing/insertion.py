@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from copy import copy
 from enum import Flag, auto
 from typing import TYPE_CHECKING
@@ -91,6 +91,7 @@ class Insertion:
         self._lock_requests: NewRequests | None = None
         self.ids: list[str] = []
         self.stored_ids: list[str] = []
+        self.without_signals: Collection[str] = ()  # The ids of jobs that were only restored.
 
     @property
     def new_jobs(self) -> list[NewJob]:
@@ -129,7 +130,7 @@ class Insertion:
         return self.announce()
 
     def _run_for(self, jobs: Sequence[NewJob]) -> None:
-        self.only(jobs).run()
+        self.only([job._replace(receipt="") for job in jobs]).run()
 
     def write(self, *, has_requests: bool = False) -> None:
         """Insert the jobs. A transaction that is retried calls this again.
@@ -168,8 +169,11 @@ class Insertion:
         if self._has_msg_ids:
             repeat_after_commit(self.engine, jobs, ids, self._run_for)
             warn_of_conflicts(queue, jobs, ids)
-            ids = list(map(str, ids))
-        events.enqueued(queue, jobs, ids, alias)
+        ids = list(map(str, ids))
+        if not self.without_signals:
+            events.enqueued(queue, jobs, ids, alias)
+        elif new := [at for at, job in enumerate(jobs) if job.id not in self.without_signals]:
+            events.enqueued(queue, [jobs[at] for at in new], [ids[at] for at in new], alias)
         if Exempt.TASK_ENQUEUED not in self._exempt:
             events.django_tasks_enqueued(queue, self.new_jobs)
         if self._dispatcher is not None:

@@ -319,7 +319,11 @@ class LeaseTracker:
 
         def send(deadline: float = math.inf) -> LeaseReply:
             fields = outcomes, count, *lease_for, sizes, self.slots, prefix, deadline
-            return self.source.exchange(LeaseRequest(*fields, checks_database=checks_database))
+            return self.source.exchange(
+                LeaseRequest(
+                    *fields, checks_database=checks_database, renews_often=self.config.heartbeat
+                )
+            )
 
         try:
             reply = self.source.with_grace(send) if count and self.grants_grace else send()

@@ -34,7 +34,7 @@ STEPS: Final = {
     "slots": "reporting worker slots",
     "reclaim": "reclaiming leases",
     "reconnect": "checking the database",
-    "send": "sending unsent jobs",
+    "send": "sending unsent and lost jobs",
     "pause": "updating the jobs of paused tasks",
     "fire": "firing schedules",
     "archive": "saving history",
@@ -173,13 +173,14 @@ def create_steps(
     now, interval = time.monotonic(), source.config.reclaim_interval
     database = source.database_wait if tracker else None
     send = partial(call, source, partial(_send_unsent, source, steps))
+    may_have_records = source.config.reliable_enqueue or source.config.database == DEFAULT_DB_ALIAS
     reserving = tracker if source.config.reserve else None
     actions: dict[str, tuple[Callable[[], object] | None, float, float]] = {
         "recover": (tracker.recover if tracker else None, 0.0, source.config.lease_seconds / 6),
         "slots": (reserving.report_slots if reserving else None, 0.0, REPORT_SECONDS),
         "reclaim": (reclaim_with_grace, 0.0, interval),
         "reconnect": (database.poll if database else None, 0.0, ARCHIVE_INTERVAL),
-        "send": (send if source.config.database == DEFAULT_DB_ALIAS else None, 0.0, interval),
+        "send": (send if may_have_records else None, 0.0, interval),
         "pause": (partial(call, source, partial(_maintain_pauses, source, steps)), 0.0, interval),
         "fire": (fire if queue.scheduler.schedules else None, 0.0, RETRY_SECONDS),
         "archive": (archive, 0.0, ARCHIVE_INTERVAL),

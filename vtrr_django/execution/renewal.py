@@ -15,6 +15,7 @@ from functools import partial
 
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import Renewal
+from vtrr_django.domain.leasing.request import OFTEN_SECONDS
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import Outage, label, logger
 from vtrr_django.execution.shutdown_marks import CHECK_SECONDS, ShutdownMarks
@@ -92,7 +93,7 @@ class LeaseRenewer(BackgroundThread):
 
 
 class RenewalSchedule:
-    """Renews one worker's leases on a queue every third of ``LEASE_SECONDS``.
+    """Renews one worker's leases on a queue every third of ``LEASE_SECONDS``, or more often.
 
     It skips leases that are younger than half of that interval, so short jobs are never renewed.
     Every lease is still renewed by the time half of it has elapsed. If no renewal has succeeded by
@@ -102,6 +103,8 @@ class RenewalSchedule:
     def __init__(self, tracker: LeaseTracker) -> None:
         self._tracker = tracker
         self._interval = tracker.config.lease_seconds / 3
+        if tracker.config.reliable_enqueue and tracker.config.engine == "redis":
+            self._interval = min(self._interval, OFTEN_SECONDS)
         self._due = time.monotonic() + self._interval if tracker.config.heartbeat else math.inf
         self.late_at = self._due + self._interval / 4
         self._borrows = False

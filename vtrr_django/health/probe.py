@@ -15,7 +15,6 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.db.store import Store
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Due, JobInfo, PartitionStats, QueueStats
-from vtrr_django.engines.shared.unsent import Overdue, UnsentRows
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.execution.error_text import format_frames
 from vtrr_django.health import beat_schedule, yields
@@ -24,6 +23,7 @@ from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import depths, dues, store_key
 from vtrr_django.queues.stores import StoreKey
+from vtrr_django.queues.unsent import Overdue, overdue
 from vtrr_django.reports.activity import QueueActivity, load_activity
 from vtrr_django.stats.reader import SeenWorker, Totals, active_workers, busy_workers
 from vtrr_django.stats.unblocking import startable_seconds
@@ -227,7 +227,7 @@ class Probe:
         """The overdue unsent jobs, if the queue has ``RELIABLE_ENQUEUE``."""
         if not self.queue.config.reliable_enqueue:
             return None
-        return self.query_database(UnsentRows(self.queue.name).overdue, "counting unsent jobs")
+        return self.query_database(partial(overdue, self.queue), "counting unsent jobs")
 
     @cached_property
     def limits(self) -> QueueStats | None:

@@ -26,9 +26,6 @@ logger = logging.getLogger("vtrr_django.queue")
 CHECK_SECONDS: Final = 0.1
 """How long calls wait for a check of Redis."""
 
-NEEDED_SECONDS: Final = 2.0
-"""The same for a call that would otherwise fail, although a distant Redis may be back."""
-
 BRIEF_SECONDS: Final = 0.5
 """How long :func:`call_briefly` waits."""
 
@@ -63,14 +60,11 @@ def _state_of(engine: Engine) -> _State:
 
 
 @contextmanager
-def guard(engine: Engine, *, writes: bool = False, needed: bool = False) -> Iterator[None]:
-    """Wrap calls to Redis. Raise StoreUnavailable at once if they are known to fail.
-
-    ``needed`` is whether the caller cannot do without them.
-    """
+def guard(engine: Engine, *, writes: bool = False) -> Iterator[None]:
+    """Wrap calls to Redis. Raise StoreUnavailable at once if they are known to fail."""
     state = _state_of(engine)
     if state.problem:
-        _wait_for_check(engine, state, NEEDED_SECONDS if needed else CHECK_SECONDS)
+        _wait_for_check(engine, state, CHECK_SECONDS)
     if (problem := state.problem) and (writes or not state.is_full):
         raise StoreUnavailable(problem)
     try:
@@ -122,10 +116,20 @@ def memory_use(engine: Engine) -> float:
 
 def log_unsent(engine: Engine, error: Exception) -> None:
     """Log that jobs were left in the database, but not for every call."""
+    message = "Queue %s did not accept new jobs (%s). They are saved, and will be sent later."
+    _log_rarely(engine, message, error)
+
+
+def log_unrecorded(engine: Engine, error: Exception) -> None:
+    """Log that jobs are only in Redis, but not for every call."""
+    message = "New jobs of queue %s are only in Redis until maintenance can save them. Error: %s"
+    _log_rarely(engine, message, error)
+
+
+def _log_rarely(engine: Engine, message: str, error: Exception) -> None:
     state = _state_of(engine)
     if (now := time.monotonic()) >= state.next_log:
         state.next_log = now + LOG_INTERVAL
-        message = "Queue %s did not accept new jobs (%s). They are saved, and will be sent later."
         logger.warning(message, engine.name, error, extra={"queue": engine.name})
 
 

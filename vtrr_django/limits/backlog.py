@@ -19,7 +19,7 @@ from vtrr_django.limits import availability
 from vtrr_django.limits.pending import JobIndex, pending_jobs
 from vtrr_django.limits.settings import read_setting
 from vtrr_django.limits.successors import is_successor
-from vtrr_django.limits.unsent import count_stored, count_unsent, is_reliable, known_ids
+from vtrr_django.limits.unsent import count_recorded, count_stored, is_reliable, known_ids
 from vtrr_django.unique.drafts import open_drafts
 
 COUNT_MARGIN: Final = 10_000
@@ -77,22 +77,21 @@ def compare_backlogs(
 def _count_waiting(engine: Engine, limits: Mapping[str, int], index: JobIndex) -> dict[str, int]:
     """Count each tenant's stored jobs, and those in ``index``.
 
-    While Redis accepts no jobs, the unsent ones count instead of ``index``, which they include.
+    While Redis accepts no jobs, their records count instead. Those include running jobs.
     """
     keys = list(limits)
-    pending: Mapping[str, int] = index.tenants
     count = partial(engine.count_waiting, keys, max(limits.values()) + COUNT_MARGIN)
     if is_reliable(engine):
         try:
             stored = count_stored(engine, count)
         except StoreUnavailable:
-            return count_unsent(engine, keys)
+            return count_recorded(engine, keys)
         if availability.is_full(engine):
-            pending = count_unsent(engine, keys)
+            return count_recorded(engine, keys)
     else:
         stored = count()
     repeats = drafts.repeats if (drafts := open_drafts(engine)) else Counter()
-    return {key: stored[key] + pending[key] - repeats[key] for key in keys}
+    return {key: stored[key] + index.tenants[key] - repeats[key] for key in keys}
 
 
 def _count_new(engine: Engine, jobs: Sequence[NewJob], index: JobIndex) -> Counter[str]:

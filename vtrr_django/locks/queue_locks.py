@@ -9,11 +9,22 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import in_test_case
+from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind
-from vtrr_django.domain.job.locks import Lock, Request, Stage, may_free_lock, stored_lock
+from vtrr_django.domain.job.locks import (
+    HOLD_SECONDS,
+    Lock,
+    Request,
+    Stage,
+    may_free_lock,
+    stored_lock,
+)
+from vtrr_django.domain.job.stores import UNSENT_STORE
+from vtrr_django.engines.shared import lock_requests
 from vtrr_django.locks import rows
 from vtrr_django.locks.enqueuing import NewRequests, StoreJobs
 from vtrr_django.locks.granting import CHUNK_SIZE, Granter, LockingQueue, by_queue
@@ -67,6 +78,26 @@ class QueueLocks:
         if any(stored_lock(job.payload) for job in jobs):
             self._follow_up(NewRequests(self._granter, jobs, stored=True).submit)
 
+    def expect(self, jobs: Sequence[NewJob]) -> None:
+        """Prepare the requests of jobs that are about to be sent from their records."""
+        engine = self._queue.engine
+        if not (wanted := lock_requests.hold(jobs, HOLD_SECONDS)[1]):
+            return
+
+        def write(cursor: Cursor) -> None:
+            own = rows.of_own_jobs(cursor, engine, wanted)
+            # A holder whose job is scheduled would otherwise seem to have given up its lock.
+            rows.move(cursor, [one for one in own if one.is_holder], Stage.HOLDING, Stage.GRANTED)
+            saved = {one.id for one in rows.of_jobs(cursor, engine.name, wanted)}
+            missing = [one for one in wanted.values() if one.id not in saved]
+            lock_requests.insert(cursor, engine.name, UNSENT_STORE, missing)
+
+        self._granter.store.transact(write, timeouts=slow(len(wanted)))
+
+    def grant(self, digests: Sequence[str]) -> None:
+        """Pass on the locks whose requests the caller has deleted."""
+        self._follow_up(partial(self._granter.grant, digests))
+
     def make_due(self, job_id: str) -> None:
         """Call this before a job's delay is ended early.
 
@@ -112,8 +143,15 @@ class QueueLocks:
         return bool(digests or unsettled)
 
     def _free(self, outcomes: Sequence[Outcome], kinds: dict[str, OutcomeKind]) -> None:
+        engine = self._queue.engine
+        is_recorded = engine.records is not None and engine.config.reliable_enqueue
+
         def is_freed(request: Request) -> bool:
             kind = kinds.get(request.token)
+            if request.ordered and is_recorded:
+                return (
+                    False  # Until it is archived, a loss in Redis would make it run out of order.
+                )
             return kind in _FINAL or not (kind in (None, OutcomeKind.RELEASE) or request.ordered)
 
         store, requests = self._granter.store, self.requests([one.job_id for one in outcomes])
@@ -122,7 +160,8 @@ class QueueLocks:
             store.transact(delete)
         else:
             store.call(delete)
-        self._granter.review([one for one in requests if one.token not in kinds])
+        kept = [one for one in requests if not is_freed(one)]
+        self._granter.review([one for one in kept if kinds.get(one.token) in (None, *_FINAL)])
         triggered = sum(outcome.token in kinds for outcome in outcomes)
         self._granter.grant((one.digest for one in requests), triggered=triggered)
 

@@ -5,6 +5,7 @@ from vtrr_django.models.interfaces import BulkAction, ImportedJob, Nonce
 from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobResult
 from vtrr_django.models.locks import LockRequest
 from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
+from vtrr_django.models.records import JobRecord, QueueRecord, TenantRecord
 from vtrr_django.models.running import JobProgress, JobStep, MergedJob, StopRequest, YieldClaim
 from vtrr_django.models.schedules import ScheduleState
 from vtrr_django.models.statistics import (
@@ -29,6 +30,7 @@ __all__ = [
     "ImportedJob",
     "Job",
     "JobProgress",
+    "JobRecord",
     "JobResult",
     "JobStep",
     "LockRequest",
@@ -36,6 +38,7 @@ __all__ = [
     "Nonce",
     "Partition",
     "PartitionSample",
+    "QueueRecord",
     "QueueSample",
     "QueueState",
     "QueueTotals",
@@ -46,6 +49,7 @@ __all__ = [
     "StoreSighting",
     "TaskSample",
     "TaskTotals",
+    "TenantRecord",
     "UnsentJob",
     "WorkerSighting",
     "YieldClaim",

@@ -4,6 +4,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobResult
 from vtrr_django.models.locks import LockRequest
 from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
+from vtrr_django.models.records import JobRecord
 from vtrr_django.models.unsent import UnsentJob
 
 JOB = Job._meta.db_table
@@ -15,6 +16,7 @@ RESULT = JobResult._meta.db_table
 AVERAGE = RuntimeAverage._meta.db_table
 BUCKET = RateBucket._meta.db_table
 LOCK = LockRequest._meta.db_table
+RECORD = JobRecord._meta.db_table
 UNSENT = UnsentJob._meta.db_table
 
 SCHEDULED, READY, LEASED = State.SCHEDULED.value, State.READY.value, State.LEASED.value

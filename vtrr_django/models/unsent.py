@@ -1,4 +1,4 @@
-"""The jobs that ``RELIABLE_ENQUEUE`` keeps in the database until Redis has them."""
+"""The unsent jobs of release 0.6.0. Maintenance turns them into job records."""
 
 from __future__ import annotations
 

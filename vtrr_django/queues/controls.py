@@ -86,6 +86,7 @@ class ControlMixin(BatchMixin):
 
     def paused_tasks(self) -> list[str]:
         """Return the names of the paused tasks."""
+        self.engine.verify()
         return list(self.engine.task_pauses().names)
 
     def throttle(self, seconds: Duration | str, partition_key: Key = ALL_TENANTS) -> None:

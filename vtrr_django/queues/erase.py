@@ -10,7 +10,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 
-from django.db import DEFAULT_DB_ALIAS
 from django.db.models import F
 from django.db.transaction import TransactionManagementError
 from django.http import QueryDict
@@ -25,8 +24,10 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared.running_jobs import RunningJobs
+from vtrr_django.enqueuing.unsent.earlier import import_unsent
 from vtrr_django.enqueuing.unsent.removing import remove_all
 from vtrr_django.exceptions import ValidationError, count_progress
+from vtrr_django.limits.unsent import has_records, job_records
 from vtrr_django.models import BulkAction, ScheduleState
 from vtrr_django.queues import left_behind
 from vtrr_django.queues.inspect import InspectMixin
@@ -56,12 +57,21 @@ def erase(
             engine.reclaim()  # Jobs of dead workers are not running.
             was_running = _running(engine, key)
             finished = _run(_chunks(queue, store, key, measure), store, deleted, deadline)
-            if finished and not was_running and not engine.partitions(partition_key=key):
+            if finished and not (was_running or _has_jobs(engine, key)):
                 left_behind.erase_tenant(engine, store, key)
                 return Erasure(done=True, running=(), **deleted)
             if (running := _running(engine, key)) or not finished:
                 break
     return Erasure(done=False, running=running, **deleted)
+
+
+def _has_jobs(engine: Engine, key: str) -> bool:
+    """Return whether the tenant has jobs or settings, or had jobs when Redis lost its data."""
+    if engine.partitions(partition_key=key):
+        return True
+    rows = job_records(engine)
+    own = rows.of(key).filter(store=engine.store_id)
+    return has_records(engine) and rows.store.with_retries(own.exists)
 
 
 def _check_caller(store: Store, queue: str, key: str) -> None:
@@ -101,8 +111,10 @@ def _chunks(
 ) -> Iterator[Mapping[str, int]]:
     engine = queue.engine
     yield from Batches(queue).erase(key)  # This comes first, or the batches would call back.
-    if store.alias == DEFAULT_DB_ALIAS:  # RELIABLE_ENQUEUE may just have been turned off.
+    if has_records(engine):
+        import_unsent(queue)
         yield from ({"waiting": len(ids)} for ids in remove_all(queue, key))
+        engine.on_rebuilding(math.inf)  # An old snapshot may have brought back the tenant's data.
     if queue.config.celery_queue:
         for ids in _job_ids(engine, State.LEASED, key):
             if tokens := tokens_of_retry_messages(queue, ids):

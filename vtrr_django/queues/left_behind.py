@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -22,6 +23,7 @@ from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.maintenance import INVENTORY_INTERVAL
+from vtrr_django.limits.unsent import has_records
 from vtrr_django.models import (
     Batch,
     BatchMember,
@@ -36,6 +38,8 @@ from vtrr_django.models import (
     StoreSighting,
     YieldClaim,
 )
+from vtrr_django.queues import other_redis
+from vtrr_django.queues.controls import ControlMixin
 
 _IN_USE: Final = timedelta(seconds=2 * INVENTORY_INTERVAL)
 """A store that was seen this recently may still have workers."""
@@ -105,10 +109,36 @@ def purge(queue: BaseQueue) -> int:
         raise ConfigurationError(f"Queue {queue.name!r} has a custom ENGINE.")
     _check_unused(engine, store)
     count = 0 if engine.store_id == DATABASE_STORE else _purge_database(queue, store)
-    _forget_redis(engine, store)
+    count += other_redis.purge(engine) if has_records(engine) else 0
+    _give_up_redis(queue, store)
+    return count
+
+
+def restore(queue: ControlMixin) -> int:
+    """Move the recorded jobs and settings of the queue's other Redis stores to its current store.
+
+    Return the number of jobs. Those without a record count as gone, as in :func:`purge`.
+
+    Raises:
+        ConfigurationError: Workers may still be running jobs from one of those stores.
+    """
+    engine, store = queue.engine, Store(queue.config.database)
+    if not has_records(engine):
+        raise ConfigurationError(
+            f"Queue {queue.name!r} can only restore jobs into Redis with RELIABLE_ENQUEUE, or into "
+            "the default database."
+        )
+    _check_unused(engine, store)
+    count = other_redis.restore(queue)
+    queue.source.sender.send(math.inf)
+    _give_up_redis(queue, store)
+    return count
+
+
+def _give_up_redis(queue: BaseQueue, store: Store) -> None:
+    _forget_redis(queue.engine, store)
     queue.locks.purged(None)
     Batches(queue).finish_all()
-    return count
 
 
 def _check_unused(engine: Engine, store: Store) -> None:
@@ -184,6 +214,9 @@ def erase_tenant(engine: Engine, store: Store, key: str) -> None:
             found = store.with_retries(partial(list, rows.values_list("id", "store")))
             live = other_stores.elsewhere(engine, found, unless=other_stores.is_drained)
             has_jobs = has_jobs or bool(live)
+    if has_records(engine):
+        other_redis.erase_tenant(engine, key)
+        has_jobs = has_jobs or other_redis.has_jobs(engine, key)
     if has_jobs:
         raise ConfigurationError(
             f"The tenant was erased from the current store of queue {engine.name!r}, but has jobs "

@@ -83,6 +83,9 @@ class Queue(ControlMixin, FinishMixin):
     def sibling(self, name: str) -> Queue:
         return self if name == self.name else get_queue(name)
 
+    def _restore_jobs(self, seconds: float) -> None:
+        self.source.sender.send(seconds, even_in_tests=True)
+
     @property
     def propagators(self) -> Sequence[Propagator]:
         """The entries of ``VTRR["CONTEXT"]``."""

@@ -1,18 +1,51 @@
-"""Find and cancel the jobs that ``RELIABLE_ENQUEUE`` has not sent yet, even if Redis is down."""
+"""Find, count and cancel the jobs that only have a record, even if Redis is down."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from itertools import chain
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from django.db.models import F
-
+from vtrr_django.db.fields import from_microseconds
+from vtrr_django.domain.job.receipts import Fate, RecordName
 from vtrr_django.domain.job.status import JobStatus, new_job_status
+from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.enqueuing.base import BaseQueue
-from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.limits.availability import guard
-from vtrr_django.limits.unsent import unsent_rows
+from vtrr_django.limits.unsent import job_records, redis_records
+
+if TYPE_CHECKING:
+    from django.db.models import QuerySet
+
+    from vtrr_django.engines.shared.record_format import Row
+    from vtrr_django.models import JobRecord
+
+OVERDUE_SECONDS: Final = 30
+
+_MAX_CHECKED: Final = 5000
+"""How many new records a count compares with Redis. Maintenance confirms them within seconds."""
+
+
+class Overdue(NamedTuple):
+    """The number of jobs that have been unsent for too long, and the age of the oldest."""
+
+    jobs: int
+    seconds: float
+
+
+def unsent_rows(queue: BaseQueue, ids: Sequence[str]) -> list[Row]:
+    """Return the records of those of these jobs that the queue's store lacks."""
+    engine = queue.engine
+    rows = [row for row in job_records(engine).find(ids) if row.returned_id == row.id]
+    rows = [row for row in rows if row.is_for(engine.store_id)]
+    if (redis := redis_records(engine)) is None:
+        return rows
+    with suppress(StoreUnavailable), guard(engine):
+        fates = zip(rows, redis.receipts.read([row.name for row in rows]), strict=True)
+        return [row for row, fate in fates if fate is Fate.MISSING]
+    return [row for row in rows if not row.is_confirmed]
 
 
 def find(queue: BaseQueue, job_id: str) -> JobStatus | None:
@@ -20,38 +53,68 @@ def find(queue: BaseQueue, job_id: str) -> JobStatus | None:
     if not queue.config.reliable_enqueue:
         return None
     engine, found = queue.engine, []
+    with suppress(StoreUnavailable), guard(engine):
+        if engine.live_ids([job_id]):
+            return None
     with suppress(StoreUnavailable):  # Redis may still know the job.
-        found = unsent_rows(engine).find([job_id])
+        found = unsent_rows(queue, [job_id])
     if not found:
         return None
-    _, job, enqueued_at = found[0]
+    enqueued_at = from_microseconds(found[0].created_at)
     with suppress(StoreUnavailable), guard(engine):
-        stored = engine.find(job_id)  # Its sender may have failed after storing it.
+        stored = engine.find(job_id)  # Redis may have lost its receipt after it had ended.
         if stored and (stored.finished_at is None or stored.finished_at >= enqueued_at):
             return None
+    try:
+        job = found[0].load().job
+    except DataRejected:
+        return None
     return new_job_status(job, queue.name, "waiting", enqueued_at)
 
 
 def tenants(queue: BaseQueue, ids: Sequence[str]) -> dict[str, str]:
     """Return the tenants of those jobs that are unsent, by id."""
-    found = unsent_rows(queue.engine).find(ids) if queue.config.reliable_enqueue else []
-    return {one.id: one.partition_key for one in found}
+    found = unsent_rows(queue, ids) if queue.config.reliable_enqueue else []
+    return {row.id: row.partition_key for row in found}
 
 
 def task_names(queue: BaseQueue) -> list[str]:
-    """Return the tasks that have unsent jobs."""
+    """Return the tasks that may have unsent jobs."""
     if not queue.config.reliable_enqueue:
         return []
-    rows = unsent_rows(queue.engine)
-    return rows.read(rows.of(None).values_list("task_name", flat=True).distinct())
+    rows = job_records(queue.engine)
+    return rows.read(rows.unconfirmed().values_list("task_name", flat=True).distinct())
 
 
 def count(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()) -> int:
     """Count the unsent jobs of a tenant, or of all tenants, optionally only of some tasks."""
     if not queue.config.reliable_enqueue:
         return 0
-    rows = unsent_rows(queue.engine)
-    return rows.store.with_retries(rows.of(partition_key, tasks).filter(id=F("job_id")).count)
+    return _measure(queue, job_records(queue.engine).unconfirmed(partition_key, tasks))[0]
+
+
+def overdue(queue: BaseQueue) -> Overdue:
+    """Count the jobs that were enqueued a while ago, and are still unsent."""
+    records = job_records(queue.engine)
+    now = records.store.now()
+    old = records.unconfirmed().filter(created_at__lt=now - OVERDUE_SECONDS * SECOND)
+    jobs, oldest = _measure(queue, old)
+    return Overdue(jobs, (now - oldest) / SECOND if jobs else 0.0)
+
+
+def _measure(queue: BaseQueue, rows: QuerySet[JobRecord]) -> tuple[int, int]:
+    """Count those unconfirmed records that Redis lacks, and return their earliest microseconds."""
+    engine = queue.engine
+    records = job_records(engine)
+    count, oldest = records.count_left(rows)
+    new = records.new_names(rows, _MAX_CHECKED) if redis_records(engine) else {}
+    names: Sequence[RecordName] = list(new)
+    with suppress(StoreUnavailable), guard(engine):
+        if names:
+            fates = zip(names, engine.records.receipts.read(names), strict=True)
+            names = [name for name, fate in fates if fate is Fate.MISSING]
+    times = [new[name] for name in names] + ([oldest] if count else [])
+    return count + len(names), min(times, default=0)
 
 
 def cancel(queue: BaseQueue, ids: Sequence[str]) -> set[str]:
@@ -60,7 +123,9 @@ def cancel(queue: BaseQueue, ids: Sequence[str]) -> set[str]:
         return set()
     from vtrr_django.enqueuing.unsent.removing import remove_ids  # noqa: PLC0415 - it imports models
 
-    return set(chain.from_iterable(remove_ids(queue, ids)))
+    with suppress(StoreUnavailable):  # The jobs in Redis can be cancelled without the database.
+        return set(chain.from_iterable(remove_ids(queue, ids)))
+    return set()
 
 
 def purge(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()) -> int:

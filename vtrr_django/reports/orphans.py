@@ -18,7 +18,7 @@ from vtrr_django.domain.job import OrphanedJobs
 from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import orphans as rows
-from vtrr_django.engines.shared import unsent
+from vtrr_django.engines.shared import records
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
 from vtrr_django.queues import left_behind
 from vtrr_django.queues.declared import declared_queues
@@ -58,10 +58,13 @@ def in_databases(aliases: Iterable[str], queues: Sequence[Queue] = ()) -> list[O
 
 
 def _unsent(alias: str) -> list[OrphanedJobs]:
-    """Return the unsent jobs of queues that were removed, or have another ``DATABASE`` now."""
-    declared = [queue.name for queue in all_queues() if queue.config.database == alias]
+    """Return the unsent jobs of queues that were removed, or no longer use those records."""
+    configs = {queue.name: queue.config for queue in all_queues()}
+    declared = [
+        name for name, one in configs.items() if one.database == alias or one.reliable_enqueue
+    ]
     try:
-        return unsent.find_orphans(Store(alias), declared) if alias == DEFAULT_DB_ALIAS else []
+        return records.find_orphans(Store(alias), declared) if alias == DEFAULT_DB_ALIAS else []
     except OUTAGE_ERRORS:  # A system check also runs before migrate has created the table.
         return []
 
@@ -188,4 +191,9 @@ def _left_behind(left: LeftBehind) -> str:
         "the previous settings of VTRR['QUEUES']['%(queue)s'] until its jobs have run. Then run "
         '"manage.py vtrr_purge --queue %(queue)s --orphaned" with the new settings.'
     )
+    if left.store != DATABASE_STORE:
+        advice += " " + gettext(
+            'If that Redis is gone, restore its jobs with "manage.py vtrr_reclaim --queue '
+            '%(queue)s --orphaned" instead.'
+        )
     return f"{describe(left)} {advice % {'queue': left.queue}}"

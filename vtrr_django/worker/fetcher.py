@@ -238,6 +238,7 @@ class Fetcher:
         queue, at = self.queues[index], time.monotonic() + wait.seconds
         with self._changed:
             queue.closed_until = at if wait.whole_queue else 0.0
+            queue.is_in_roll_call = wait.is_roll_call
             queue.wake_after(at)
             self._update_timer(queue)
 
@@ -422,7 +423,8 @@ class Fetcher:
         return True
 
     def _is_empty(self, queue: PollState) -> bool:
-        return not (queue.active or queue.tracker.has_pending) and queue.empty_epoch == self._epoch
+        has_more = queue.active or queue.tracker.has_pending or queue.is_in_roll_call
+        return not has_more and queue.empty_epoch == self._epoch
 
     def _wait(self, now: float) -> None:
         due = min((queue.due_at for queue in self.queues if queue.needs_executor), default=math.inf)

@@ -24,6 +24,7 @@ class PollState:
     ``executors`` the threads that are serving the queue.
 
     Attributes:
+        is_in_roll_call: It is closed for a few seconds after a loss, which must not end a burst.
         expects_jobs: The store has reported jobs, and no thread has polled for them yet.
         wants_slot: The last poll by ``BusyPoller`` found a job that could start.
         may_back_off: Polls may become less frequent while it is empty.
@@ -49,6 +50,7 @@ class PollState:
     woken_at: float = 0.0
     wake_gap: float = 0.0
     closed_until: float = 0.0
+    is_in_roll_call: bool = False
     expects_jobs: bool = False
     wants_slot: bool = False
     may_back_off: bool = True
@@ -86,6 +88,7 @@ class PollState:
     def begin_poll(self, now: float) -> None:
         """Use up a wake-up that is due, because the store is about to be queried."""
         self.closed_until = 0.0  # A lease reports it again, unless the queue was resumed.
+        self.is_in_roll_call = False
         if self.wake_at <= now:
             self.wake_at, self.woken_at = math.inf, now
             self.wake_gap = min(MAX_WAKE_GAP, max(MIN_WAKE_GAP, 2 * self.wake_gap))

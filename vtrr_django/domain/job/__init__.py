@@ -35,6 +35,8 @@ class NewJob(NamedTuple):
         msg_id: The caller's idempotency key, and later the key that is stored. See ``msg_ids``.
         given_id: Whether the caller chose ``id``, so that it must be checked for duplicates.
         delivery_count: The attempts that an imported job has already used.
+        receipt: The token of its record in the database, if it has one. See ``receipts``.
+        enqueued_at: When a job that is sent from its record was first enqueued.
     """
 
     id: str
@@ -49,6 +51,8 @@ class NewJob(NamedTuple):
     parent_id: str | None = None
     given_id: bool = False
     delivery_count: int = 0
+    receipt: str = ""
+    enqueued_at: datetime | None = None
 
 
 class MatchedId(str):

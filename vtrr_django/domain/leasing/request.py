@@ -22,6 +22,13 @@ PREFETCH_BYTES = 64 * 1024
 REPORT_SECONDS = 5.0
 """How often the workers of a queue with ``RESERVE`` report their slots."""
 
+OFTEN_SECONDS = 2.0
+"""How often the workers of a queue with ``RELIABLE_ENQUEUE`` renew their leases, at least.
+
+After Redis has lost the leases, no job starts until they have had time for that."""
+
+_SILENCE_SECONDS, _MAX_SILENCE_SECONDS = 10.0, 60.0
+
 
 @dataclass(frozen=True, slots=True)
 class LeaseRequest:
@@ -41,6 +48,7 @@ class LeaseRequest:
         passes_lock: It is one of two requests, between which a lock's next job becomes ready. The
             engine may wait for the second, which leases, to decide whether the queue is idle.
         checks_database: The worker can answer a reply's ``needs_database_check``.
+        renews_often: The worker renews its leases every ``OFTEN_SECONDS``.
     """
 
     outcomes: Sequence[Outcome] = ()
@@ -54,6 +62,7 @@ class LeaseRequest:
     lease_only: bool = False
     passes_lock: bool = False
     checks_database: bool = False
+    renews_often: bool = False
 
     def unreserved(self, config: QueueConfig) -> int | None:
         """Return how many slots may be busy before ``RESERVE`` applies. None means all."""
@@ -61,16 +70,26 @@ class LeaseRequest:
             return None
         return min(self.capacity, config.limit or self.capacity) - config.reserve
 
+    @property
+    def silence(self) -> float:
+        """How long to wait for the worker to report its jobs, including one hung connection."""
+        longest = _SILENCE_SECONDS if self.renews_often else _MAX_SILENCE_SECONDS
+        return min(self.lease_seconds, longest)
+
     def new_token(self) -> str:
         """Return an unguessable token, with room for a 20-character suffix in the limit of 64."""
         return (self.token_prefix + secrets.token_hex(16))[:44]
 
 
 class Wait(NamedTuple):
-    """Seconds until a limit lets a job start. With ``whole_queue``, it applies to all tenants."""
+    """Seconds until a limit lets a job start. With ``whole_queue``, it applies to all tenants.
+
+    ``is_roll_call`` is whether workers are reporting their jobs, after Redis may have lost them.
+    """
 
     seconds: float
     whole_queue: bool = False
+    is_roll_call: bool = False
 
 
 @dataclass(slots=True)

@@ -31,16 +31,16 @@ class BulkEnqueuer:
         self._outbox = outbox
         self._rerun = rerun
 
-    def append(self, jobs: Sequence[NewJob], shares: Mapping[str, float], *, check: bool) -> bool:
+    def append(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> bool:
         """Atomically store jobs that pass ``is_packable()``, many per value.
 
         One script registers the enqueue, and a second stores it only once, even if it is resent.
-        With ``check``, it stores nothing if one of the jobs exists. Return whether it stored them.
+        It stores nothing if one of the jobs has its receipt already. Return whether it stored them.
         """
         name = jobs[0].id
         tick = int(self._commands.run("bulk_reserve", len(jobs), name))
         encoded = codec.encode_packed(jobs, tick, shares.get(jobs[0].partition_key))
-        args = (name, encoded.packed, int(check), *encoded.tasks, *encoded.metas)
+        args = (name, encoded.packed, jobs[0].receipt, *encoded.tasks, *encoded.metas)
         try:
             return bool(self._commands.run("bulk_append", *args))
         except (StoreUnavailable, DataRejected):

@@ -52,7 +52,7 @@ def check_connection(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
             obj=where,
             id="vtrr.W007",
         )
-    if alias := _shared_cache(config, client, comparable_address):
+    if not config.reliable_enqueue and (alias := _shared_cache(config, client, comparable_address)):
         yield _shared_cache_warning(alias, where)
 
 
@@ -120,7 +120,8 @@ def check_server(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
             yield Error(message, hint, where, "vtrr.E012")
             return
         if info:
-            yield from _check_info(info, where)
+            yield from _check_version(info, where)
+            yield from () if config.reliable_enqueue else _check_persistence(info, where)
             yield from _check_replication(info, config, node, where)
         _try_commands(router, name, config)
     except ConfigurationError as error:
@@ -132,6 +133,8 @@ def check_server(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
             obj=where,
             id="vtrr.W014",
         )
+        return
+    if config.reliable_enqueue:
         return
     # Host names, Unix sockets and Sentinel can hide that two addresses are the same server.
     already_reported = _shared_cache(config, connect(config.options, name), comparable_address)
@@ -155,7 +158,7 @@ def _check_replication(
     is_replicated = replicas or isinstance(node.connection_pool, redis.SentinelConnectionPool)
     # INFO has this field only if min-replicas-to-write is on. Hosted servers often block CONFIG.
     is_protected = required >= replicas if required else "min_slaves_good_slaves" in info
-    if is_replicated and not is_protected:
+    if is_replicated and not (is_protected or config.reliable_enqueue):
         yield checks.Warning(
             "Redis accepts jobs before they reach every replica, so a failover can lose them.",
             hint=f"Set the queue's MIN_REPLICAS to the number of replicas ({max(replicas, 1)}), "
@@ -164,15 +167,16 @@ def _check_replication(
             id="vtrr.W019",
         )
     if problem := missing_replicas(info, required):
+        effect = "New jobs will wait." if config.reliable_enqueue else "Enqueuing will fail."
         yield checks.Warning(
-            f"{problem} Enqueuing will fail.",
+            f"{problem} {effect}",
             hint="Start the missing replicas, or lower the setting.",
             obj=where,
             id="vtrr.W020",
         )
 
 
-def _check_info(info: dict[str, Any], where: str) -> Iterator[CheckMessage]:
+def _check_version(info: dict[str, Any], where: str) -> Iterator[CheckMessage]:
     # Valkey reports the compatible Redis version. A proxy may report none.
     version = str(info.get("redis_version", ""))
     if version and tuple(int(part) for part in version.split(".")[:2]) < _MIN_VERSION:
@@ -182,6 +186,9 @@ def _check_info(info: dict[str, Any], where: str) -> Iterator[CheckMessage]:
             obj=where,
             id="vtrr.E013",
         )
+
+
+def _check_persistence(info: dict[str, Any], where: str) -> Iterator[CheckMessage]:
     # The other policies only evict keys that expire, and a queue has none.
     if info.get("maxmemory") and str(info.get("maxmemory_policy")).startswith("allkeys"):
         yield checks.Warning(

@@ -39,7 +39,7 @@ _DEFAULT_PRECEDENCE = 100  # The first byte of a position with priority 0.
 _FIELD, _ITEM = "\x1f", "\x1e"
 """ASCII's unit and record separators; no field contains a control character."""
 
-_DEFAULTS = (None, None, None, 0)
+_DEFAULTS = (None, None, None, 0, None)
 _PRIORITY_DIGITS = 2
 _is_uuid = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){4}[0-9a-f]{8}").fullmatch
 _EPOCH = 1_577_836_800_000_000  # as in clock.lua
@@ -98,9 +98,10 @@ def encode_job(job: NewJob) -> str:
         details = _FIELD.join([given, job.parent_id or "", job.msg_id or ""])
     task = task_json(job.task_name, job.payload)
     deliveries = job.delivery_count or ""
+    created = "" if job.enqueued_at is None else to_microseconds(job.enqueued_at)
     return (
         f"{job.id}\x1f{job.partition_key}\x1f{job.weight}\x1f{job.priority}\x1f{due}\x1f{task}"
-        f"\x1f{details}\x1f{deliveries}\x1e"
+        f"\x1f{job.receipt}\x1f{created}\x1f{details}\x1f{deliveries}\x1e"
     )
 
 
@@ -135,7 +136,7 @@ def chunks(jobs: Sequence[NewJob], packable: bool | None = None) -> Iterator[lis
 
 def is_plain(job: NewJob) -> bool:
     """Return whether a job is ready now, with no caller-given id, msg_id, parent or retries."""
-    return not job.delay and job.due_at is None and _has_no_details(job)
+    return not (job.delay or job.due_at or job.enqueued_at) and _has_no_details(job)
 
 
 def _has_no_details(job: NewJob) -> bool:
@@ -157,7 +158,8 @@ def is_packable(jobs: Sequence[NewJob]) -> bool:
             or job.given_id
             or job.partition_key != key
             or job.task_name != name
-            or (job.due_at, job.msg_id, job.parent_id, job.delivery_count) != _DEFAULTS
+            or (job.due_at, job.msg_id, job.parent_id, job.delivery_count, job.enqueued_at)
+            != _DEFAULTS
             or not _is_uuid(job.id)
         ):
             return False
@@ -169,7 +171,7 @@ def encode_plain(job: NewJob, share: float | None) -> tuple[object, ...]:
     declared = "" if share is None else f"{share:.17g}"
     task = task_json(job.task_name, job.payload)
     packed = b"u" + bytes.fromhex(job.id.replace("-", "")) if _is_uuid(job.id) else f"t{job.id}"
-    return job.id, job.partition_key, job.weight, job.priority, task, declared, packed
+    return job.id, job.partition_key, job.weight, job.priority, task, declared, packed, job.receipt
 
 
 class PackedChunk(NamedTuple):

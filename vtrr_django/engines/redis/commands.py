@@ -43,6 +43,12 @@ _REPLICATED_SCRIPTS: Final = {
 }
 """Scripts whose replies decide that a job is stored. ``MIN_REPLICAS`` applies to them."""
 
+_GUARDED_SCRIPTS: Final = {
+    *("lease", "renew", "reclaim", "expire", "fail_ready", "cancel", "purge", "purge_scheduled"),
+    *("stamp", "check_receipts", "read_ended", "sweep_receipts", "read_unrecorded"),
+}
+"""With ``RELIABLE_ENQUEUE``, these refuse to run if Redis may have lost data."""
+
 _MIN_BULK_LIMIT: Final = 1024 * 1024
 """The lowest value that Redis allows for ``proto-max-bulk-len``."""
 
@@ -51,6 +57,14 @@ _TOO_FEW_REPLICAS: Final = "The Redis master has fewer replicas than min-replica
 _NO_SCRIPTS: Final = re.compile(r"unknown command .(eval|script)", re.IGNORECASE)
 
 Command = tuple[Any, ...]
+
+
+class Unverified(StoreUnavailable):
+    """A script did nothing, because Redis must first be compared with the database."""
+
+
+class Rebuilding(StoreUnavailable):
+    """A lease did nothing, because jobs are being restored from the database."""
 
 
 class Commands:
@@ -66,10 +80,13 @@ class Commands:
         self._router = Router(queue, config.options, client)
         self.keys = key_names(queue, hash_tag=self._router.hash_tag)
         self.store_id = store_id(self.client, config.options, hash_tag=self._router.hash_tag)
-        self.rules = _rules(config)
+        self.rules = f"{_rules(config)} {self.store_id}"
+        self.on_unverified: Callable[[], object] = lambda: None
+        self.has_failed = False  # Set by any outage. The caller clears it.
+        self._is_guarded = config.reliable_enqueue
         self.memory_advice: Callable[[], str] = lambda: ""
         self._min_replicas = config.options.get("MIN_REPLICAS", 0)
-        self._scripts: dict[str, tuple[PackedCommand, Command]] = {}
+        self._scripts: dict[tuple[str, bool], tuple[PackedCommand, Command]] = {}
         self._verified = False
 
     @property
@@ -81,7 +98,15 @@ class Commands:
         return self._router.hash_tag
 
     def run(self, name: str, *args: Any) -> Any:
-        by_digest, by_source = self._script(name)
+        try:
+            return self.run_once(name, *args)
+        except Unverified:
+            self.on_unverified()
+        return self.run_once(name, *args)
+
+    def run_once(self, name: str, *args: Any, guarded: bool = True) -> Any:
+        """Like :meth:`run`, but raise Unverified. Only a script that reads may skip its guard."""
+        by_digest, by_source = self._script(name, guarded)
         replicated = self._is_replicated(name)
 
         def operation(node: Any) -> Any:
@@ -130,15 +155,20 @@ class Commands:
 
     def evicts_keys(self) -> bool:
         info = self._execute(lambda node: server_info(node, "memory"))
-        return bool(info.get("maxmemory_policy", "noeviction") != "noeviction")
+        policy = str(info.get("maxmemory_policy", ""))
+        if not policy.startswith("volatile"):
+            return policy.startswith("allkeys")
+        databases = self._execute(lambda node: server_info(node, "keyspace")).values()
+        return any(one["expires"] for one in databases)
 
     def _is_replicated(self, name: str) -> bool:
         return bool(self._min_replicas) and name in _REPLICATED_SCRIPTS
 
-    def _script(self, name: str) -> tuple[PackedCommand, Command]:
+    def _script(self, name: str, guarded: bool = True) -> tuple[PackedCommand, Command]:
         """Return the start of a script's EVALSHA and EVAL commands."""
-        if name not in self._scripts:
-            script = load(name, replicated=self._is_replicated(name))
+        if (name, guarded) not in self._scripts:
+            has_guard = guarded and self._is_guarded and name in _GUARDED_SCRIPTS
+            script = load(name, replicated=self._is_replicated(name), guarded=has_guard)
             keys = [self.keys[key] for key in script.keys]
             if self._router.hash_tag:
                 # While a slot is moving, a script that empties a key fails when it uses that key
@@ -146,8 +176,8 @@ class Commands:
                 keys.append(self._router.absent_key)
             rest = (len(keys), *keys, self.rules)
             by_digest = PackedCommand(("EVALSHA", script.digest, *rest))
-            self._scripts[name] = by_digest, ("EVAL", script.source, *rest)
-        return self._scripts[name]
+            self._scripts[name, guarded] = by_digest, ("EVAL", script.source, *rest)
+        return self._scripts[name, guarded]
 
     def _send_and_wait(self, node: Any, *command: Any) -> Any:
         # A pipeline keeps both commands on one connection, even if the client reconnects.
@@ -206,6 +236,11 @@ class Commands:
         self._verified = True
 
     def _translate_error(self, error: Exception) -> VTRRError:
+        if str(error) == "UNVERIFIED":
+            return Unverified(f"Redis has restarted or lost data of queue {self.queue!r}.")
+        if str(error) == "REBUILDING":
+            return Rebuilding(f"The jobs of queue {self.queue!r} are being restored to Redis.")
+        self.has_failed = True
         if "WRONGTYPE" in str(error):  # A key changed after the first check.
             try:
                 self._verify()

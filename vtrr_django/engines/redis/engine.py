@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
-from itertools import chain
+from itertools import chain, compress
 from typing import Any
 
 from django.db import Error
@@ -34,6 +34,7 @@ from vtrr_django.domain.job import (
 from vtrr_django.domain.job.cursor import write_cursor
 from vtrr_django.domain.job.locks import Place
 from vtrr_django.domain.job.merging import Change, StoredJob
+from vtrr_django.domain.job.receipts import saved_later, with_receipts
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.job.stores import Census, Inventory
@@ -56,9 +57,12 @@ from vtrr_django.engines.redis.find import Finder
 from vtrr_django.engines.redis.orphans import find_orphans
 from vtrr_django.engines.redis.outbox import Outbox
 from vtrr_django.engines.redis.rates import encode_rate
+from vtrr_django.engines.redis.records import RedisRecords
+from vtrr_django.engines.redis.records.keeper import Keeper
 from vtrr_django.engines.redis.shared_broker import shared_broker_advice
 from vtrr_django.engines.shared import losses
 from vtrr_django.engines.shared.history import History, requeue_in_chunks
+from vtrr_django.engines.shared.records import NewPayload
 from vtrr_django.exceptions import StoreUnavailable, count_progress
 
 _RECLAIMS_PER_SCRIPT = 100
@@ -90,19 +94,27 @@ class RedisEngine(BuiltinEngine):
         self.is_fake = is_fake(self.commands.client)
         self.store = Store(config.database, slow())
         self._history = History(name, config, self.store, self.changed_batches)
-        self._outbox = Outbox(self.commands, self._history, self.store, self._recount)
-        self._enqueuer = Enqueuer(
-            self.commands,
-            self._outbox,
-            rerun=config.rerun_finished_ids,
-            resends=config.reliable_enqueue,
-        )
+        self.records = records = RedisRecords(self.commands, config)
+        self._keeper = Keeper(self, self.commands, records)
+        self._outbox = Outbox(self.commands, self._history, self.store, records, self._recount)
+        self._enqueuer = Enqueuer(self.commands, self._outbox, rerun=config.rerun_finished_ids)
         self._browser = Browser(self.commands)
         self._finder = Finder(self.commands, self._outbox, self.store, config.result_ttl)
         self._clock_offset = math.inf  # Redis's time minus time.monotonic(), once it is known.
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
-        return self._enqueuer.enqueue(jobs, shares)
+        if not (self.config.reliable_enqueue and jobs) or jobs[0].receipt:
+            return self._enqueuer.enqueue(jobs, shares)
+        jobs = list(map(saved_later, with_receipts(jobs)))
+        ids = self._enqueuer.enqueue(jobs, shares)
+        self.records.receipts.save_pushed(jobs, ids)
+        return ids
+
+    def verify(self) -> None:
+        self.records.verifier.verify_unless_down(self.on_left_undone)
+
+    def save_settings(self) -> None:
+        self._keeper.save_settings()
 
     def finish_enqueues(self) -> None:
         self._enqueuer.bulk.recover()
@@ -145,8 +157,8 @@ class RedisEngine(BuiltinEngine):
         lease = n, request.lease_seconds, request.new_token() + "-" if n else "", request.worker_id
         reclaim = _RECLAIMS_PER_SCRIPT, self._redis_time(request.reclaim_deadline)
         slots = codec.encode_slots(request, n, self.config)
-        done, now, leased, reclaimed, busy, needs_check, pauses, *limited = self.commands.run(
-            "lease", len(outcomes), *lease, *reclaim, slots, int(request.checks_database), *args
+        done, now, leased, reclaimed, busy, needs_check, pauses, *limited = self._keeper.lease(
+            request, len(outcomes), *lease, *reclaim, slots, int(request.checks_database), *args
         )
         self._clock_offset = int(now) / SECOND - time.monotonic()
         reply = LeaseReply([flag == "1" for flag in codec.text(done)], busy_slots=int(busy or 0))
@@ -161,9 +173,9 @@ class RedisEngine(BuiltinEngine):
             if failures:
                 self.finish(failures)
         if limited:
-            again_at, throttled, unknown = limited
+            again_at, holder, unknown = limited
             wait = min(max(0, int(again_at) - int(now)), MAX_WAIT) / SECOND
-            reply.wait = Wait(wait, whole_queue=codec.text(throttled) == "1")
+            reply.wait = Wait(wait, bool(holder), is_roll_call=codec.text(holder) == "quiet")
             if unknown:
                 with self._report_errors():
                     self.on_unknown_plans(list(map(codec.text, unknown)))
@@ -191,6 +203,12 @@ class RedisEngine(BuiltinEngine):
         return idle.queues_without_held(_commands_of(engines))
 
     @classmethod
+    def queues_without_records(cls, engines: Sequence[Engine]) -> set[str]:
+        on = [engine for engine in engines if engine.config.reliable_enqueue]
+        off = {engine.name for engine in engines if engine not in on}
+        return off | (idle.intact_and_empty(_commands_of(on)) if on else set())
+
+    @classmethod
     def archived_queues(cls, engines: Sequence[Engine]) -> set[str]:
         return idle.archived_queues(_commands_of(engines))
 
@@ -204,7 +222,15 @@ class RedisEngine(BuiltinEngine):
         return unique.read_jobs(self.commands, ids, msg_ids)
 
     def change_jobs(self, changes: Sequence[Change]) -> list[bool]:
-        return unique.change_jobs(self.commands, self._history.members, changes)
+        done = unique.change_jobs(self.commands, self._history.members, changes)
+        self.records.receipts.save_payloads(
+            [
+                NewPayload(one.job.id, one.payload, one.job.enqueued_at)
+                for one in compress(changes, done)
+                if one.payload != one.job.payload
+            ]
+        )
+        return done
 
     def job_states(self, ids: Sequence[str]) -> dict[str, State]:
         return holds.job_states(self.commands, ids)
@@ -286,7 +312,10 @@ class RedisEngine(BuiltinEngine):
 
     def replace_payload(self, job: JobInfo, payload: str) -> bool:
         task = codec.task_json(job.task_name, payload)
-        return bool(int(self.commands.run("replace_task", job.id, task)))
+        if not int(self.commands.run("replace_task", job.id, task)):
+            return False
+        self.records.receipts.save_payloads([NewPayload(job.id, payload, job.enqueued_at)])
+        return True
 
     def standings(self, partition_keys: Collection[str], job: LeasedJob | None = None) -> Standings:
         standings, pauses = inspect.standings(self.commands, partition_keys, job)
@@ -342,10 +371,11 @@ class RedisEngine(BuiltinEngine):
     ) -> None:
         flag = "1" if paused else "0"
         if partition_key is None:
-            self.commands.run("pause", flag)
+            self._keeper.change_setting(None, "pause", flag)
         else:
             declared = _setting(shares.get(partition_key, UNSET))
-            self.commands.run("set_partition", partition_key, "", "", flag, declared)
+            args = partition_key, "", "", flag, declared
+            self._keeper.change_setting(partition_key, "set_partition", *args)
 
     def set_partition(
         self,
@@ -356,16 +386,15 @@ class RedisEngine(BuiltinEngine):
         shares: Mapping[str, float] = NO_SHARES,
     ) -> None:
         declared = _setting(shares.get(partition_key, UNSET))
-        self.commands.run(
-            "set_partition", partition_key, _setting(share), _setting(limit), "", declared
-        )
+        args = partition_key, _setting(share), _setting(limit), "", declared
+        self._keeper.change_setting(partition_key, "set_partition", *args)
 
     def task_pauses(self) -> TaskPauses:
         state = inspect.read_hash(self.commands, "state", "task_pauses")
         return self._remember(decode_pauses(state.get("task_pauses")))
 
     def replace_task_pauses(self, old: TaskPauses, new: TaskPauses) -> bool:
-        return bool(self.commands.run("task_pauses", old.encode(), new.encode()))
+        return bool(self._keeper.change_setting(None, "task_pauses", old.encode(), new.encode()))
 
     def set_aside(self, ids: Sequence[str], pauses: TaskPauses) -> list[str]:
         replies = [
@@ -382,7 +411,8 @@ class RedisEngine(BuiltinEngine):
         return list(map(codec.text, chain(*replies)))
 
     def set_rate(self, partition_key: str, rate: Rate | None) -> None:
-        self.commands.run("set_limits", "rate", partition_key, encode_rate(rate), "")
+        args = "rate", partition_key, encode_rate(rate), ""
+        self._keeper.change_setting(partition_key, "set_limits", *args)
 
     def declare(self, plans: Mapping[str, Plan]) -> None:
         for keys in chunked(list(plans), _CHUNK):
@@ -401,7 +431,7 @@ class RedisEngine(BuiltinEngine):
     def cancel(self, ids: Sequence[str]) -> list[str]:
         with_locks: list[str] = []
         removed: set[str] = set()
-        with count_progress(lambda: len(removed)):
+        with count_progress(lambda: len(removed)), self.records.receipts.removing(bool(ids)):
             for chunk in chunked(ids, _CHUNK):
                 deleted, members, locked = self.commands.run("cancel", *chunk)
                 removed.update(map(codec.text, deleted))
@@ -416,7 +446,7 @@ class RedisEngine(BuiltinEngine):
         self._adopt()
         count = 0
         # Repeat, because jobs can move between scheduled and ready during a pass.
-        with count_progress(lambda: count):
+        with count_progress(lambda: count), self.records.receipts.removing():
             for _ in range(_PURGE_PASSES):
                 before = count
                 for removed in self._purge_scheduled(scope):
@@ -430,7 +460,8 @@ class RedisEngine(BuiltinEngine):
         return count
 
     def erase(self, partition_key: str) -> Iterator[Mapping[str, int]]:
-        return erase_tenant(self.commands, self._outbox, self.store, partition_key)
+        yield from erase_tenant(self.commands, self._outbox, self.store, partition_key)
+        self._keeper.change_setting(partition_key, "erase_partition", partition_key)
 
     def _purge_scheduled(self, scope: tuple[str, str]) -> Iterator[int]:
         offset = 0
@@ -451,13 +482,20 @@ class RedisEngine(BuiltinEngine):
         shares: Mapping[str, float] = NO_SHARES,
     ) -> list[str]:
         requeued: list[str] = []
-        store = partial(self._enqueuer.requeue, shares=shares)
+        store = partial(self._store_requeued, shares=shares)
         requeue = partial(self._outbox.requeue, store=store)
         with count_progress(lambda: len(requeued)):
             for jobs in requeue_in_chunks(requeue, ids, limit, _CHUNK):
                 requeued += [job.id for job in jobs]
                 self.on_requeued(jobs)
         return requeued
+
+    def _store_requeued(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[NewJob]:
+        if not self.config.reliable_enqueue:
+            return self._enqueuer.requeue(jobs, shares)
+        stored = self._enqueuer.requeue(list(map(saved_later, with_receipts(jobs))), shares)
+        self.records.receipts.save_pushed([job._replace(delay=None) for job in stored])
+        return stored
 
     def discard(self, ids: Sequence[str]) -> list[str]:
         removed: set[str] = set()
@@ -550,7 +588,9 @@ class RedisEngine(BuiltinEngine):
         return inspect.inventory(self.commands)
 
     def census(self, *, remember: bool) -> Census:
-        jobs, is_intact, has_changed = self.commands.run("census", int(remember))
+        jobs, is_intact, has_changed = self.commands.run(
+            "census", int(remember), int(self.config.reliable_enqueue)
+        )
         return Census(int(jobs), bool(is_intact), bool(has_changed))
 
     def _recount(self) -> None:

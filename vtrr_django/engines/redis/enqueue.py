@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job import NewJob, check_same_job
+from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
 from vtrr_django.domain.job.msg_ids import duplicate_keys, identity, with_free_key
+from vtrr_django.domain.job.receipts import is_saved
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.bulk import MAX_ATTEMPTS, BulkEnqueuer
 from vtrr_django.engines.redis.commands import Commands
@@ -16,13 +17,9 @@ from vtrr_django.exceptions import StoreUnavailable
 
 
 class Enqueuer:
-    """Stores a queue's new and requeued jobs. ``rerun`` lets jobs reuse finished jobs' ids.
+    """Stores a queue's new and requeued jobs. ``rerun`` lets jobs reuse finished jobs' ids."""
 
-    ``resends`` is whether the jobs of a failed call may be enqueued again, with the same ids.
-    """
-
-    def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool, resends: bool) -> None:
-        self._resends = resends
+    def __init__(self, commands: Commands, outbox: Outbox, *, rerun: bool) -> None:
         self._commands = commands
         self._outbox = outbox
         self._rerun = rerun
@@ -39,7 +36,7 @@ class Enqueuer:
             return self._store(jobs, shares)
         known, taken = self._find(jobs, rerun=self._rerun)
         repeats = _repeats({i: job for i, job in keyed.items() if known[i] is None})
-        ids = [job_id or job.id for job_id, job in zip(known, jobs, strict=True)]
+        ids = [_matched(job_id, job) for job_id, job in zip(known, jobs, strict=True)]
         new = {
             i: with_free_key(job, taken)
             for i, job in enumerate(jobs)
@@ -84,13 +81,14 @@ class Enqueuer:
     def _store(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         packable = codec.is_packable(jobs)
         chunks = list(codec.chunks(jobs, packable))
-        if len(chunks) > 1 and packable and self._resends:
-            # Staging packed jobs makes them look live, and dropping them would delete their copies.
+        if len(chunks) > 1 and is_saved(jobs[0].receipt):  # Maintenance sends any that remain.
+            return [job_id for chunk in chunks for job_id in self._store(chunk, shares)]
+        if len(chunks) > 1 and packable and jobs[0].receipt:  # Staged blocks have no receipts.
             packable, chunks = False, list(codec.chunks(jobs, False))
         if len(chunks) > 1:
             results = zip(chunks, self.bulk.store(chunks, shares, packable), strict=True)
             return [job_id for chunk, matches in results for job_id in self._ids(chunk, matches)]
-        if packable and (self.bulk.append(jobs, shares, check=self._resends) or not self._resends):
+        if packable and (self.bulk.append(jobs, shares) or not jobs[0].receipt):
             return [job.id for job in jobs]
         return self._store_chunk(jobs, codec.encode_shares(shares))
 
@@ -102,7 +100,7 @@ class Enqueuer:
             new = [i for i in range(len(jobs)) if i not in known]
             matches = self._insert([jobs[i] for i in new], shares, pruned, rerun=self._rerun)
             if not matches:
-                return [known.get(i, job.id) for i, job in enumerate(jobs)]
+                return [_matched(known.get(i), job) for i, job in enumerate(jobs)]
             ended = {}
             for match in matches:
                 i = new[match.position]
@@ -163,6 +161,13 @@ class Enqueuer:
             # A later job that shared a msg_id with one of these gets it back in the next round.
             jobs = [job for job in jobs if job.id not in live]
         return jobs
+
+
+def _matched(known: str | None, job: NewJob) -> str:
+    """Return a job's id or its duplicate's. If those are equal, the type tells them apart."""
+    if known == job.id and job.receipt:
+        return MatchedId.of(job.id, job.task_name)
+    return known or job.id
 
 
 def _is_own(match: codec.Match, key: str, job: NewJob) -> bool:

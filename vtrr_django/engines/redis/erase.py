@@ -1,4 +1,4 @@
-"""Delete a tenant's finished jobs and its records."""
+"""Delete a tenant's finished jobs."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from vtrr_django.engines.shared.erase import erase_history
 def erase_tenant(
     commands: Commands, outbox: Outbox, store: Store, key: str
 ) -> Iterator[dict[str, int]]:
-    """Delete tenant ``key``'s finished jobs and records. Yield each chunk's counts by kind."""
+    """Delete tenant ``key``'s finished jobs. Yield each chunk's counts by kind."""
 
     def release_ids(jobs: list[Row]) -> None:
         commands.run("erase_ids", *(value or "" for job in jobs for value in job))
@@ -25,4 +25,3 @@ def erase_tenant(
     cursor = 0  # This doesn't yield, because a scan that restarts after a timeout might never end.
     while cursor := int(commands.run("erase_reasons", cursor)):
         pass
-    commands.run("erase_partition", key)

@@ -34,7 +34,21 @@ def archived_queues(queues: Sequence[Commands]) -> set[str]:
     """Return the queues whose outbox is empty."""
     if not (queues := _on_one_server(queues)):
         return set()
-    return _without_results(queues, lambda keys: [("XLEN", keys[name]) for name in _OUTBOX])
+    return _without_results(
+        queues, lambda keys: [("ZCARD", keys["ended"]), *(("XLEN", keys[name]) for name in _OUTBOX)]
+    )
+
+
+def intact_and_empty(queues: Sequence[Commands]) -> set[str]:
+    """Return the verified queues that have nothing but the marker of ``intact.lua``."""
+    if not (queues := _on_one_server(queues)):
+        return set()
+    commands: list[Command] = []
+    for keys in (one.keys for one in queues):
+        commands += [("HLEN", keys["meta"]), ("HLEN", keys["receipts"]), ("EXISTS", keys["fences"])]
+        commands += [("HEXISTS", keys["state"], name) for name in ("record", "stage")]
+    replies = chunked(list(map(int, queues[0].read(*commands))), 5)
+    return {one.queue for one, own in zip(queues, replies, strict=True) if own == [1, 1, 0, 1, 0]}
 
 
 def queues_without_held(queues: Sequence[Commands]) -> set[str]:

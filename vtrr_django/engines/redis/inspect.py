@@ -6,6 +6,7 @@ import heapq
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import datetime
+from typing import Any
 
 from vtrr_django.db.fields import from_microseconds, to_microseconds
 from vtrr_django.domain.chunks import chunked
@@ -97,16 +98,17 @@ def _standing(fields: Sequence[bytes]) -> Standing:
     return Standing(key, float(tag), float(share), int(held), quick == "1", head_id)
 
 
-def read_hash(commands: Commands, name: str, field: str | None = None) -> dict[str, str]:
+def read_hash(commands: Commands, kind: str, field: str | None = None) -> dict[str, str]:
     """Read one field of a hash, or all of them in chunks."""
     if field is not None:
-        value = commands.call("HGET", commands.keys[name], field)
+        value = commands.call("HGET", commands.keys[kind], field)
         return {} if value is None else {field: text(value)}
     cursor, values = 0, {}
     while True:
-        cursor, reply = commands.call("HSCAN", commands.keys[name], cursor, "COUNT", _SCAN_COUNT)
+        cursor, reply = commands.call("HSCAN", commands.keys[kind], cursor, "COUNT", _SCAN_COUNT)
         for key, value in reply.items() if isinstance(reply, dict) else chunked(reply, 2):
-            values[text(key)] = text(value)
+            if not (name := text(key)).startswith("\0"):  # The markers of intact.lua.
+                values[name] = text(value)
         if int(cursor) == 0:
             return values
 
@@ -135,9 +137,9 @@ def partitions(
     return stats
 
 
-def inventory(commands: Commands) -> Inventory:
-    """Count the jobs, and list the settings that operators have made."""
-    settings, limits = read_hash(commands, "settings"), read_hash(commands, "limits")
+def operator_settings(commands: Commands, only: str | None = None) -> dict[str, dict[str, Any]]:
+    """Return what operators have set for each tenant, or for ``only`` one."""
+    settings, limits = read_hash(commands, "settings", only), read_hash(commands, "limits", only)
     tenants = {}
     for key in settings.keys() | limits.keys():
         share, _, limit, paused = settings.get(key, "- - - 0").split(" ")
@@ -145,13 +147,18 @@ def inventory(commands: Commands) -> Inventory:
         number = None if share == "-" else float(share)
         if values := tenant_settings(paused == "1", number, own.in_flight_limit, own.rate):
             tenants[key] = values
+    return tenants
+
+
+def inventory(commands: Commands) -> Inventory:
+    """Count the jobs, and list the settings that operators have made."""
     stats = depth(commands)
     return Inventory(
         ready=stats.ready,
         scheduled=stats.scheduled,
         leased=stats.leased + (stats.outbox or 0),  # The database doesn't know that those ended.
         paused=stats.paused,
-        tenants=tenants,
+        tenants=operator_settings(commands),
     )
 
 

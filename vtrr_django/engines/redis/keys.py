@@ -45,6 +45,14 @@ KEYS: Final = {
     "outbox_results": "stream",
     "outbox_spared": "hash",
     "addresses": "hash",
+    "receipts": "hash",
+    "ended": "zset",
+    "fences": "zset",
+    "old_task": "hash",
+    "old_meta": "hash",
+    "old_details": "hash",
+    "old_scheduled": "zset",
+    "old_receipts": "hash",
 }
 
 

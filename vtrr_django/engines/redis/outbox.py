@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -17,8 +18,9 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.engines.redis import codec
-from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.shared.duplicates import ExistingJobs, find_existing
+from vtrr_django.engines.redis.commands import Commands, Unverified
+from vtrr_django.engines.redis.records import RedisRecords
+from vtrr_django.engines.shared.duplicates import SKIPS_HISTORY, ExistingJobs, find_finished
 from vtrr_django.engines.shared.history import EndedJob, History
 from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.exceptions import DataRejected
@@ -43,8 +45,14 @@ class Outbox:
     """The Redis streams that hold a queue's finished jobs until they move to the SQL history."""
 
     def __init__(
-        self, commands: Commands, history: History, store: Store, on_archived: Callable[[], None]
+        self,
+        commands: Commands,
+        history: History,
+        store: Store,
+        records: RedisRecords,
+        on_archived: Callable[[], None],
     ) -> None:
+        self._records = records
         self._on_archived = on_archived
         self._commands = commands
         self._history = history
@@ -59,8 +67,22 @@ class Outbox:
         """
         if self._store.in_transaction:
             return 0
-        moved = expired = 0
-        more = any(self._commands.read(*(("XLEN", key) for key in self._streams.values())))
+        lengths = [("XLEN", key) for key in self._streams.values()]
+        *entries, ended = self._commands.read(*lengths, ("ZCARD", self._commands.keys["ended"]))
+        if not (any(entries) or ended):
+            return 0
+        records = self._records
+        verified = records.verifier.verify()  # An old snapshot's entries must not be archived.
+        moved = self._move(limit) if any(entries) else 0
+        if (ended or verified.record) and not records.rows.store.in_transaction:
+            with suppress(Unverified):  # The next call does it.
+                records.receipts.delete_ended(verified)
+        if moved:
+            self._on_archived()
+        return moved
+
+    def _move(self, limit: float) -> int:
+        moved, expired, more = 0, 0, True
         while more and moved < limit:
             try:
                 copied = self._store.transact(self._copy)
@@ -73,8 +95,6 @@ class Outbox:
             more = any(len(entry_ids) == ARCHIVE_CHUNK for entry_ids in copied.values())
         if int(expired) == _EXPIRE_CHUNK:
             self.expire_ids()
-        if moved:
-            self._on_archived()
         return moved
 
     def drain(self) -> Iterator[None]:
@@ -99,7 +119,9 @@ class Outbox:
             if entries := self._commands.call("XRANGE", key, "-", "+", "COUNT", ARCHIVE_CHUNK):
                 jobs = [codec.decode_entry(fields) for _, fields in entries]
                 jobs.sort(key=lambda job: job.ended_at)
-                latest = list({job.id: job for job in jobs}.values())
+                latest = self._records.rebuilder.not_archived(
+                    list({job.id: job for job in jobs}.values())
+                )
                 self._history.drop_earlier_failures(cursor, latest)
                 self._history.record(cursor, latest, reduce=reduce)
                 copied[kind] = [entry_id for entry_id, _ in entries]
@@ -126,7 +148,9 @@ class Outbox:
         unarchived = self.unarchived(ended)
         queue = self._commands.queue
         # Read without a transaction, which would need SQLite's write lock.
-        known = self._store.call(lambda cursor: find_existing(cursor, queue, jobs, rerun, _TABLES))
+        known = ExistingJobs()
+        if not SKIPS_HISTORY.get():
+            known = self._store.call(lambda at: find_finished(at, queue, jobs, rerun))
         rows = [(j.id, j.msg_id, j.partition_key, j.task_name, j.payload) for j in unarchived]
         known.add(rows, msg_ids_only=rerun)
         return known

@@ -85,13 +85,19 @@ def _module(name: str, outside: Sequence[str]) -> str:
 
 
 @functools.cache
-def load(name: str, *, replicated: bool = False) -> Script:
-    """Assemble a script. With ``replicated``, it always ends with a write for WAIT to confirm."""
+def load(name: str, *, replicated: bool = False, guarded: bool = False) -> Script:
+    """Assemble a script.
+
+    With ``replicated``, it always ends with a write for WAIT to confirm. With ``guarded``, it
+    begins with ``guard.lua``.
+    """
     *parts, body = _needed(name, [])
-    modules = _used([*parts, body], [])
+    steps = ["guard", body] if guarded else [body]
+    modules = _used([*parts, *steps], [])
     lua = f"local KEYS, ARGV = KEYS, ARGV\nlocal {', '.join(modules) or '_'}\n"
     lua += "\n".join(map(read_source, parts))
-    lua += "\n" + "".join(_module(module, parts) for module in modules) + read_source(body)
+    lua += "\n" + "".join(_module(module, parts) for module in modules)
+    lua += "\n".join(map(read_source, steps))
     if replicated:
         lua = _REPLICATED.format(lua)
     lua = _COMMENT.sub("", lua)

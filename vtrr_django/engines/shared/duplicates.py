@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from operator import itemgetter
 from typing import Any
 
@@ -15,6 +17,9 @@ from vtrr_django.models.tables import COMPLETED, FAILED, JOB
 
 _ALL_TABLES = (JOB, COMPLETED, FAILED)
 """Jobs move from ``JOB`` to the other tables, so searching in this order misses none."""
+
+SKIPS_HISTORY: ContextVar[bool] = ContextVar("vtrr_skips_history", default=False)
+"""Set while the database is down, so that an enqueue only asks Redis for duplicates."""
 
 
 class ExistingJobs:
@@ -75,6 +80,21 @@ def find_existing(
     for number, *row in sorted(rows_of_all(cursor, queue, lookups), key=itemgetter(0)):
         existing.add([row], msg_ids_only=rerun and tables[number] != JOB)
     return existing
+
+
+def find_finished(cursor: Cursor, queue: str, jobs: Sequence[NewJob], rerun: bool) -> ExistingJobs:
+    """Like :func:`find_existing`, but only in the history."""
+    return find_existing(cursor, queue, jobs, rerun, (COMPLETED, FAILED))
+
+
+@contextmanager
+def skipping_history(skips: bool) -> Iterator[None]:
+    """Set ``SKIPS_HISTORY`` during a block."""
+    token = SKIPS_HISTORY.set(skips)
+    try:
+        yield
+    finally:
+        SKIPS_HISTORY.reset(token)
 
 
 def keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[str]]:

@@ -17,8 +17,8 @@ from vtrr_django.models.tables import (
     JOB,
     LOCK,
     PARTITION,
+    RECORD,
     RESULT,
-    UNSENT,
 )
 
 _MAX_VALUES = 500
@@ -39,7 +39,8 @@ _INDEXES = {
     (MEMBER, "job_id"): "vtrr_member_job",
     (PARTITION, "partition_key"): "vtrr_partition_key",
     (AVERAGE, "partition_key"): "vtrr_average_key",
-    (UNSENT, "partition_key"): "vtrr_unsent_order",
+    (RECORD, "id"): "vtrr_record_id",
+    (RECORD, "msg_id"): "vtrr_record_msg_id",
 }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from vtrr_django.db.bulk_insert import Table
 from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
@@ -15,6 +16,12 @@ from vtrr_django.models.batches import BATCH, CANCELLED, COMPLETED, FAILED, MEMB
 
 MAX_CHANGED = 10_000
 """Caps the set of changed batches, which only shrinks in a process that runs maintenance."""
+
+NEW_MEMBERS = Table(
+    MEMBER,
+    ("queue", "job_id", "batch", "state", "store", "same_tenant"),
+    key="queue, job_id, batch",
+)
 
 # "state + 0" keeps the planner from using the other index.
 _SET_STATE = f"UPDATE {MEMBER} SET state = %s WHERE queue = %s AND job_id = %s AND state + 0"

@@ -6,6 +6,7 @@ store of its job. A job only counts as gone if that store was checked.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import asdict
 from functools import partial
@@ -17,14 +18,16 @@ from django.db.models import QuerySet
 
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.job.stores import DATABASE_STORE, Inventory
+from vtrr_django.domain.job.receipts import Fate
+from vtrr_django.domain.job.stores import DATABASE_STORE, UNSENT_STORE, Inventory
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import losses
 from vtrr_django.engines.shared.lookups import Lookup
+from vtrr_django.engines.shared.records import JobRecords
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import BatchMember, JobProgress, JobStep, LockRequest, StoreSighting
 from vtrr_django.models.batches import PENDING
-from vtrr_django.models.tables import JOB
+from vtrr_django.models.tables import JOB, UNSENT
 
 StoredId = tuple[str, str | None]
 """A job's id, and the store that a row names for it."""
@@ -46,9 +49,46 @@ def elsewhere(
 ) -> set[StoredId]:
     """Given jobs that the engine doesn't have, return those that another store may have.
 
-    A Redis store that passes ``unless`` counts as empty. Rows of the own store cost no query.
+    A Redis store that passes ``unless`` counts as empty. A job with a record is never gone, because
+    it may be unsent or lost. Otherwise, rows of the own store cost no query.
     """
-    jobs = {(job_id, name) for job_id, name in missing if name is None or name != engine.store_id}
+    jobs = set(missing)
+    recorded = _with_records(engine, jobs)
+    jobs = {job for job in jobs - recorded if job[1] is None or job[1] != engine.store_id}
+    return recorded | _in_other_stores(
+        engine, {job for job in jobs if job[1] != UNSENT_STORE}, unless
+    )
+
+
+def _with_records(engine: Engine, jobs: set[StoredId]) -> set[StoredId]:
+    """Return the jobs that still have a record, once those that have ended were archived."""
+    is_reliable = engine.records is not None and engine.config.reliable_enqueue
+    jobs = {job for job in jobs if job[1] == UNSENT_STORE or is_reliable}
+    if not (ids := {job_id for job_id, name in jobs if name != DATABASE_STORE}):
+        return set()
+    found = set()
+    if unsent := [job_id for job_id, name in jobs if name == UNSENT_STORE]:
+        found = _saved_by_earlier_release(engine, unsent)  # Those become records, so it is first.
+    records = JobRecords(engine.name, engine.config, engine.store_id)
+    names = records.names_of(ids)
+    if names and engine.records and Fate.ENDED in engine.records.receipts.check(list(names)):
+        engine.archive(sys.maxsize)
+        names = records.names_of(name.id for name in names)
+    found.update(name.id for name in names)
+    return {job for job in jobs if job[0] in found and job[1] != DATABASE_STORE}
+
+
+def _saved_by_earlier_release(engine: Engine, ids: Sequence[str]) -> set[str]:
+    store = Store(engine.config.database)
+    if not store.read(f"SELECT 1 FROM {UNSENT} WHERE queue = %s LIMIT 1", [engine.name]):
+        return set()
+    sql = f"SELECT job_id FROM {UNSENT} WHERE queue = %s AND job_id IN"
+    return {job_id for (job_id,) in store.call(lambda at: at.rows_in(sql, [engine.name], ids))}
+
+
+def _in_other_stores(
+    engine: Engine, jobs: set[StoredId], unless: StoreTest | None
+) -> set[StoredId]:
     found: set[StoredId] = set()
     if any(name != DATABASE_STORE for _, name in jobs):
         known = sightings(engine.config.database, [engine.name], whole=unless is not None)

@@ -17,7 +17,7 @@ from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.job import JobInfo, NewJob
 from vtrr_django.domain.job.forced_stop import ForcedStop, forced_stop_of
 from vtrr_django.domain.job.merging import StoredJob, has_yielded
 from vtrr_django.domain.job.progress import (
@@ -33,7 +33,6 @@ from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.domain.values import storable
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import other_stores
-from vtrr_django.engines.shared.unsent import Unsent
 from vtrr_django.models import JobProgress, JobStep, MergedJob, StopRequest, YieldClaim
 
 _COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at", "store")
@@ -141,9 +140,13 @@ class RunningJobs:
         rows = StopRequest.objects.using(self.store.alias).filter(queue=self.engine.name)
         return self.store.with_retries(lambda: dict(rows.values_list("id", "enqueued_at")))
 
-    def record_merges(self, merges: Sequence[tuple[StoredJob | Unsent, str]]) -> None:
+    def record_merges(self, merges: Sequence[tuple[StoredJob | NewJob, str]]) -> None:
         """Save pairs of a duplicate unique job and the id of the job that replaces it."""
-        rows = [[*self._columns(j.id, j.partition_key, j.enqueued_at), into] for j, into in merges]
+        now = datetime.now(UTC)
+        rows = [
+            [*self._columns(job.id, job.partition_key, job.enqueued_at or now), into]
+            for job, into in merges
+        ]
         targets = {job.id: into for job, into in merges}
 
         def write(cursor: Cursor) -> None:

@@ -1,1 +1,1 @@
-"""``RELIABLE_ENQUEUE``: keep a Redis queue's new jobs in the database until Redis has them."""
+"""``RELIABLE_ENQUEUE``: save a record of each job, and send the jobs that Redis lacks."""

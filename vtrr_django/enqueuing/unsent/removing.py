@@ -1,66 +1,85 @@
-"""Delete unsent jobs. Do that before deleting jobs in Redis, where they go from here."""
+"""Remove the jobs that only have a record. Do that before deleting the jobs that are in Redis."""
 
 from __future__ import annotations
 
-import math
-import time
-from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import suppress
-from typing import Final
-from uuid import uuid4
+from collections.abc import Collection, Iterator, Sequence
+from functools import partial
 
 from vtrr_django.db.cursor import MAX_KEYS
+from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.engines.shared.unsent import UnsentRows
+from vtrr_django.domain.job.receipts import Fate
+from vtrr_django.engines.base import Engine
+from vtrr_django.engines.shared.members import Members
+from vtrr_django.engines.shared.record_format import Row
 from vtrr_django.enqueuing.base import BaseQueue
-from vtrr_django.enqueuing.unsent.completing import already_stored, discard
+from vtrr_django.enqueuing.unsent.completing import already_stored
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.availability import guard
-
-WAIT_SECONDS: Final = 2.0
-"""How long to wait for a process that has claimed a row. After that, it has probably died."""
+from vtrr_django.limits.pending import pending_jobs
+from vtrr_django.limits.unsent import job_records, redis_records
+from vtrr_django.models.records import REMOVED
 
 
 def remove_ids(queue: BaseQueue, ids: Sequence[str]) -> Iterator[list[str]]:
-    """Delete the rows with these ids, in chunks. This works without Redis.
+    """Remove those of these jobs that are unsent, in chunks, and yield their ids.
 
-    Yield the ids of the jobs that are gone, which omits any that Redis is known to have too.
+    While Redis is down, that only works for the jobs whose push is known not to have succeeded.
     """
-    return _remove(queue, lambda rows: rows.seqs_of(ids))
+    records = job_records(queue.engine)
+    records.store.lock_for_writing()
+    for chunk in chunked(ids, MAX_KEYS):
+        yield _remove(queue, records.find(chunk, with_repeats=True))
 
 
 def remove_all(
     queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()
 ) -> Iterator[list[str]]:
-    """Like :func:`remove_ids`, for a tenant's rows or for all, optionally only of some tasks."""
-    return _remove(
-        queue, lambda rows: rows.read(rows.of(partition_key, tasks).values_list("seq", flat=True))
-    )
+    """Like :func:`remove_ids`, for a tenant's jobs or for all, optionally only of some tasks."""
+    records = job_records(queue.engine)
+    records.store.lock_for_writing()
+    seqs = records.read(records.of(partition_key, tasks).values_list("seq", flat=True))
+    for chunk in chunked(sorted(seqs), MAX_KEYS):
+        yield _remove(queue, records.at(chunk, with_payloads=False))
 
 
-def _remove(queue: BaseQueue, find: Callable[[UnsentRows], list[int]]) -> Iterator[list[str]]:
-    rows = UnsentRows(queue.name)
-    rows.store.lock_for_writing()
-    deadline = math.inf
-    while remaining := sorted(find(rows)):
-        is_late, count = time.monotonic() > deadline, 0
-        for seqs in chunked(remaining, MAX_KEYS):
-            claim = uuid4().hex
-            if claimed := rows.claim(claim, [[seq] for seq in seqs], force=is_late):
-                count += len(claimed)
-                yield _remove_claimed(queue, claim)
-        if is_late or count == len(remaining):
-            return
-        deadline = min(deadline, time.monotonic() + WAIT_SECONDS)
-        time.sleep(0.02)
+def _remove(queue: BaseQueue, rows: Sequence[Row]) -> list[str]:
+    engine = queue.engine
+    if not rows:
+        return []
+    try:
+        with guard(engine):
+            removed = _withdraw(engine, rows)
+            ids = [row.id for row in removed]
+            # If ids can be used again, a finished job may be an earlier one.
+            reuses_ids = engine.config.rerun_finished_ids
+            stored = engine.live_ids(ids) if reuses_ids else already_stored(engine, ids)
+    except StoreUnavailable:
+        removed, stored = _mark_removed(engine, rows), set()
+    if cancelled := [row.id for row in removed if row.id not in stored]:
+        members = Members(queue.name, engine.config.database, engine.changed_batches)
+        Store(members.alias).transact(partial(members.remove, ids=cancelled))
+        queue.locks.removed(cancelled)
+    return [row.id for row in removed if row.id not in stored and row.returned_id == row.id]
 
 
-def _remove_claimed(queue: BaseQueue, claim: str) -> list[str]:
-    engine, returned_ids = queue.engine, UnsentRows(queue.name).claimed_ids(claim)
-    ids, stored = list(returned_ids), set()
-    with suppress(StoreUnavailable), guard(engine):
-        # If ids can be used again, a finished job may be an earlier one.
-        reuses_ids = engine.config.rerun_finished_ids
-        stored = engine.live_ids(ids) if reuses_ids else already_stored(engine, ids)
-    discard(queue, claim, ids, stored)
-    return [one for one in ids if one not in stored and returned_ids[one] == one]
+def _withdraw(engine: Engine, rows: Sequence[Row]) -> list[Row]:
+    """Delete and return the rows whose jobs the store lacks. Redis then refuses their pushes."""
+    if (redis := redis_records(engine)) is None:
+        left = [row for row in rows if row.was_left]
+        job_records(engine).delete_now([row.name for row in left])
+        return left
+    with redis.receipts.removing() as addresses:
+        own = [row for row in rows if any(map(row.is_for, addresses))]
+        fates = zip(own, redis.receipts.check([row.name for row in own], "close"), strict=True)
+        return [row for row, fate in fates if fate is Fate.MISSING]
+
+
+def _mark_removed(engine: Engine, rows: Sequence[Row]) -> list[Row]:
+    """Erase the jobs' data, but keep their names, because a push that failed can still arrive."""
+    uncommitted = {job.id for job in pending_jobs(engine.name).jobs}
+    left = [row for row in rows if row.was_left or row.returned_id in uncommitted]
+    values = {"stage": REMOVED, "msg_id": None, "details": "", "payload": ""}
+    if left:
+        job_records(engine).update_named([row.name for row in left], **values)
+    return left

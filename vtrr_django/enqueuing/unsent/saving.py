@@ -1,134 +1,228 @@
-"""Save an enqueue's jobs in the caller's transaction, and send them once it has committed."""
+"""Save an enqueue's job records in the caller's transaction, and push its jobs after the commit."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from itertools import filterfalse
-from typing import Final
-from uuid import uuid4
+from typing import Any, Final
 
 from django.db import Error, transaction
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
+from vtrr_django.db.failover import is_forbidden, is_read_only
+from vtrr_django.db.store import is_contention, lock_timeout
 from vtrr_django.db.timeouts import slow
+from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.locks import HOLD_SECONDS
+from vtrr_django.domain.job.receipts import FENCE_SECONDS, saved_later, with_receipts
 from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.engines.shared import lock_requests
-from vtrr_django.engines.shared.unsent import Unsent, UnsentRows
+from vtrr_django.engines.shared.duplicates import skipping_history
+from vtrr_django.engines.shared.record_format import Record
 from vtrr_django.enqueuing.insertion import Insertion, warn_of_conflicts
 from vtrr_django.enqueuing.unsent.completing import complete
-from vtrr_django.exceptions import StoreUnavailable, VTRRError
-from vtrr_django.limits.availability import guard, log_unsent
+from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable, VTRRError
+from vtrr_django.limits.availability import guard, log_unrecorded, log_unsent
 from vtrr_django.limits.pending import JobIndex, PendingEnqueue
-from vtrr_django.limits.unsent import has_key, known_ids, unsent_duplicates
+from vtrr_django.limits.unsent import finished_ids, has_key, job_records, known_ids
+from vtrr_django.models.records import LEFT
+from vtrr_django.models.tables import RECORD
 from vtrr_django.unique.requests import CommittedRequests
 
 _SMALL_PAYLOADS: Final = 256 * 1024
 """This many characters fit in one statement on any database."""
 
+_LOCK_SECONDS: Final = 2.0
+"""How long an enqueue waits for SQLite's write lock before it relies on Redis alone."""
+
 
 def save_until_commit(insertion: Insertion) -> list[str]:
     """Save jobs in the caller's transaction, and return their ids."""
-    call, new = _save(insertion)
+    insertion.jobs = with_receipts(insertion.jobs)
+    call, new = _save(insertion, in_store=True)
     send = partial(call.send, CommittedRequests.of(transaction.get_connection()))
     transaction.on_commit(PendingEnqueue(insertion.queue.name, new, send))
     return list(map(str, call.ids))
 
 
-def run_or_save(insertion: Insertion) -> list[str]:
-    """Store jobs now, or save them if Redis is unavailable. Return their ids."""
-    engine, jobs = insertion.engine, insertion.jobs
-    if UnsentRows(engine.name).store.in_transaction:
-        return insertion.run()  # With on_commit=False, a rollback must not remove the jobs.
-    found = zip(jobs, unsent_duplicates(engine, jobs), strict=True)
-    unsent = {job: job_id for job, job_id in found if job_id is not None}
-    new = insertion.without(unsent)
+def save_and_push(insertion: Insertion) -> list[str]:
+    """Store jobs now, in the database, in Redis or in both. Return their ids."""
+    insertion.jobs = with_receipts(insertion.jobs)
+    engine = insertion.engine
+    store = job_records(engine).store
+    if store.in_transaction:  # With on_commit=False, a rollback must not remove the jobs.
+        ids = _push_first(insertion)
+        save = partial(engine.records.receipts.save_pushed, insertion.jobs, insertion.stored_ids)
+        after_commit(store.alias, save)
+        return ids
     try:
-        with guard(engine, writes=True):
-            new.write()
+        with lock_timeout(_LOCK_SECONDS):
+            call, _ = _save(insertion, in_store=False)
     except StoreUnavailable as error:
-        call, _ = _save(insertion)
-        call.leave(error)
-        return list(map(str, call.ids))
-    return new.announce_all(jobs, unsent)
+        if _is_denied(error):
+            raise
+        with skipping_history(engine.config.database == store.alias and not is_contention(error)):
+            ids = _push_first(insertion)
+        log_unrecorded(engine, error)
+        return ids
+    return call.send_now()
 
 
-def _save(insertion: Insertion) -> tuple[SavedCall, list[NewJob]]:
+def _push_first(insertion: Insertion) -> list[str]:
+    insertion.jobs = list(map(saved_later, insertion.jobs))
+    return insertion.run()
+
+
+def _save(insertion: Insertion, *, in_store: bool) -> tuple[SavedCall, list[NewJob]]:
     """Save a call's jobs. Return the call, and those of its jobs that are not duplicates."""
     jobs, index = insertion.jobs, JobIndex()
-    known = known_ids(insertion.engine, jobs)
-    found = zip(jobs, known, strict=True)
-    ids = [index.get_or_add(job, other) if has_key(job) else job.id for job, other in found]
-    # A unique job's duplicate needs a row, because that job may start first, or lack its options.
-    dropped = {
-        job: job_id
-        for job, other, job_id in zip(jobs, known, ids, strict=True)
-        if other == job.id or not (job_id == job.id or is_unique(job.msg_id))
-    }
-    call = SavedCall(insertion, ids, dropped)
-    call.save()
+    with explaining_refusals(insertion.queue.name):
+        known = known_ids(insertion.engine, jobs, in_store=in_store)
+        found = zip(jobs, known, strict=True)
+        ids = [index.get_or_add(job, other) if has_key(job) else job.id for job, other in found]
+        new = {*index.jobs}
+        # A unique job's duplicate needs a row: that job may start first, or lack its options.
+        dropped = {
+            job: job_id
+            for job, job_id in zip(jobs, ids, strict=True)
+            if has_key(job) and job not in new and (job_id == job.id or not is_unique(job.msg_id))
+        }
+        call = SavedCall(insertion, ids, dropped)
+        call.save()
     return call, [*index.jobs, *filterfalse(has_key, jobs)]
 
 
+def _is_denied(error: Exception) -> bool:
+    cause = error.__cause__ if isinstance(error, StoreUnavailable) else error
+    return isinstance(cause, Error) and is_forbidden(cause) and not is_read_only(cause)
+
+
+@contextmanager
+def explaining_refusals(queue: str) -> Iterator[None]:
+    """Add the cure to the database's error if it refuses to save a job's record."""
+    try:
+        yield
+    except (Error, StoreUnavailable) as error:
+        if _is_denied(error):
+            cure = f"Run: GRANT SELECT, INSERT, UPDATE, DELETE ON {RECORD} TO <the current role>"
+        elif isinstance(error, Error) and is_read_only(error):
+            cure = (
+                "In a read-only transaction, enqueue with on_commit=False, or after it has ended."
+            )
+        else:
+            raise
+        error.args = (f"{str(error).strip()}\nQueue {queue!r} saves each job in {RECORD}. {cure}",)
+        raise
+
+
 class SavedCall:
-    """The unsent jobs of one enqueue, which returns ``ids``. Those in ``dropped`` get no row."""
+    """The jobs of one enqueue, which returns ``ids``. Those in ``dropped`` get no record."""
 
     def __init__(
         self, insertion: Insertion, ids: Sequence[str], dropped: Mapping[NewJob, str]
     ) -> None:
         self._insertion, self.ids, self._dropped = insertion, ids, dropped
-        self._rows, self._claim = UnsentRows(insertion.queue.name), uuid4().hex
-        now = datetime.now(UTC)
-        self._unsent = [
-            Unsent(str(job_id), job, now)
+        self._rows, self._saved_at = job_records(insertion.engine), time.monotonic()
+        self._records = [
+            Record(str(job_id), job)
             for job, job_id in zip(insertion.jobs, ids, strict=True)
-            if job not in dropped
+            if not (dropped and job in dropped)
         ]
-        _, requests = lock_requests.hold([one.job for one in self._unsent], HOLD_SECONDS)
-        self._requests = list(requests.values())
+        self._has_requests = insertion.engine.config.database == self._rows.store.alias
+        _, requests = lock_requests.hold([one.job for one in self._records], HOLD_SECONDS)
+        self._requests = list(requests.values()) if self._has_requests else []
+
+    def describe_batch(self, first: Mapping[str, Any], others: Mapping[str, Any]) -> None:
+        """Set ``Record.batch`` for the first job and for the others."""
+        self._records = [
+            one._replace(batch=others if at else first) for at, one in enumerate(self._records)
+        ]
 
     def save(self) -> None:
         """Insert all rows or none."""
-        store, count = self._rows.store, len(self._unsent)
-        size = sum(len(one.job.payload) for one in self._unsent)
-        is_one_statement = count <= MAX_KEYS and size < _SMALL_PAYLOADS and not self._requests
-        if is_one_statement and store.in_transaction:  # A savepoint would take two round trips.
+        store, count = self._rows.store, len(self._records)
+        size = sum(len(one.job.payload) for one in self._records)
+        if count <= MAX_KEYS and size < _SMALL_PAYLOADS and not self._requests:
             store.lock_for_writing()
-            store.call(self.insert)
+            store.call(self.insert)  # A transaction or a savepoint would take two round trips.
         else:
             store.transact(self.insert, timeouts=slow(count))
 
     def insert(self, cursor: Cursor) -> None:
         """Insert the rows. The requests for locks get their places now, as in a SQL queue."""
-        self._rows.insert(cursor, self._claim, self._unsent)
+        if self._rows.insert(cursor, self._records) < len(self._records):
+            self._insert_beside(cursor)
         lock_requests.insert(cursor, self._rows.queue, UNSENT_STORE, self._requests)
 
+    def _insert_beside(self, cursor: Cursor) -> None:
+        """Insert the jobs whose ids were taken, unless a different, unfinished job has one."""
+        saved = self._rows.names_of(one.job.id for one in self._records)
+        rest = [one for one in self._records if one.name not in saved]
+        try:
+            known_ids(self._insertion.engine, [one.job for one in rest])
+        except DuplicateJobError:
+            self._rows.delete(cursor, [one.name for one in self._records])
+            raise
+        self._rows.insert(cursor, rest, beside=True)
+
+    def _push(self, jobs: Sequence[NewJob], *, were_returned: bool) -> Insertion:
+        new = self._insertion.only(jobs).without(self._dropped)
+        with guard(new.engine, writes=True):
+            new.write(has_requests=self._has_requests)
+        complete(new, self._records, were_returned=were_returned)
+        return new
+
     def send(self, commit: CommittedRequests | None = None) -> bool:
-        """After the commit, store the jobs and delete their rows. Return whether that worked.
+        """After the commit, push the jobs. Return whether that worked.
 
         ``commit`` has the unique jobs that the transaction's earlier calls have sent.
         """
-        insertion, count = self._insertion, len(self._unsent)
+        if time.monotonic() > self._saved_at + FENCE_SECONDS / 2:
+            self.leave()  # Maintenance may have sent them so long ago that Redis has forgotten it.
+            return False
+        jobs = self._insertion.jobs
+        if commit is not None:
+            jobs = commit.unhandled(self._rows.queue, jobs)
         try:
-            with guard(insertion.engine, writes=True):
-                if self._rows.claim_own(self._claim, count) != count:
-                    self.leave()  # Some were cancelled, or another process has begun to send them.
-                    return False
-                jobs = insertion.jobs
-                if commit is not None:
-                    jobs = commit.unhandled(insertion.queue.name, jobs)
-                new = insertion.only(jobs).without(self._dropped)
-                new.write(has_requests=True)
-            complete(new, self._claim, self._unsent)
+            new = self._push(jobs, were_returned=True)
         except (VTRRError, Error) as error:
             self.leave(error)
             return False
         new.announce_all(jobs, self._dropped)
         return True
+
+    def send_now(self) -> list[str]:
+        """Push the jobs of a caller that can still be given an error, and return their ids."""
+        jobs = self._insertion.jobs
+        try:
+            try:
+                new = self._push(jobs, were_returned=False)
+            except (StoreUnavailable, Error) as error:
+                self._drop_finished()
+                self.leave(error)
+                return list(map(str, self.ids))
+        except VTRRError:
+            self._delete(self._records)
+            raise
+        return new.announce_all(jobs, self._dropped)
+
+    def _drop_finished(self) -> None:
+        """Search the history for duplicates, as the push would have done."""
+        keyed = [one for one in self._records if has_key(one.job)]
+        found = finished_ids(self._insertion.engine, [one.job for one in keyed]) if keyed else []
+        finished = {one.job.id: job_id for one, job_id in zip(keyed, found, strict=True) if job_id}
+        self._delete([one for one in keyed if one.job.id in finished])
+        self.ids = [finished.get(job_id, job_id) for job_id in self.ids]
+
+    def _delete(self, records: Sequence[Record]) -> None:
+        self._rows.delete_now([one.name for one in records])
+        if self._requests:
+            self._insertion.queue.locks.removed([one.job.id for one in records])
 
     def leave(self, cause: Exception | None = None) -> None:
         """Let maintenance send the jobs."""
@@ -137,6 +231,6 @@ class SavedCall:
             log_unsent(insertion.engine, cause)
         warn_of_conflicts(insertion.queue, insertion.jobs, self.ids)
         try:
-            self._rows.release(self._claim)
+            self._rows.update_named([one.name for one in self._records], sender=LEFT)
         except (StoreUnavailable, Error) as error:  # Maintenance then waits a few seconds longer.
             log_unsent(insertion.engine, error)

@@ -14,6 +14,7 @@ from vtrr_django.execution.maintenance import MAX_FIRING_SECONDS, OPTIONAL_STEPS
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
 from vtrr_django.management.commands._messages import PRUNE_PROGRESS, prune_history
 from vtrr_django.management.commands._options import add_queues_argument, select_queues
+from vtrr_django.queues import left_behind
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.discovery import load_tasks
 
@@ -35,10 +36,18 @@ class Command(QueueCommand):
             action="store_true",
             help="Also prune the history, as vtrr_prune does.",
         )
+        parser.add_argument(
+            "--orphaned",
+            action="store_true",
+            help="First restore the jobs, pauses and limits of a Redis that the queue no longer "
+            "uses, and give that one up. Stop its workers before.",
+        )
 
     def handle(self, *args: Any, **options: Any) -> None:
         load_tasks(strict=False)
         runner = MultiQueueRunner(select_queues(options["queue"]))
+        if options.get("orphaned"):
+            runner.run(lambda queue: self.info(_restore_orphaned(queue), options))
         actions: dict[str, tuple[Any, ...]] = {
             "reclaim": (lambda queue: self.info(_reclaim(queue), options), "lease", "reclaimed"),
             "pause": (_maintain_pauses,),
@@ -55,6 +64,11 @@ class Command(QueueCommand):
                 runner.run(*actions[step])
         runner.run(_wait_for_schedules)
         runner.raise_errors()
+
+
+def _restore_orphaned(queue: Queue) -> str:
+    jobs = pluralize(left_behind.restore(queue), "orphaned job")
+    return f"Restored {jobs} in queue {queue.name}."
 
 
 def _reclaim(queue: Queue) -> str:

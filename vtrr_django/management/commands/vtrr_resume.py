@@ -59,6 +59,7 @@ class Command(PauseCommand):
 
 def _resume(queue: Queue, key: str | None) -> str:
     scope = describe_scope(key, queue)
+    queue.engine.verify()
     if _needs_resuming(queue, key):
         result = f"Resumed {scope}."
     else:
@@ -68,6 +69,7 @@ def _resume(queue: Queue, key: str | None) -> str:
 
 
 def _resume_task(queue: Queue, name: str) -> str:
+    queue.engine.verify()
     pauses = queue.engine.task_pauses()
     queue.resume_task(name)
     if not (is_paused(queue, pauses, name) or pauses.resume_id):

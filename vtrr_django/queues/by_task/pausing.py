@@ -86,6 +86,7 @@ class TaskPauser:
     def _change(self, change: Callable[[TaskPauses], TaskPauses]) -> None:
         engine = self._queue.engine
         for _ in range(_MAX_ATTEMPTS):
+            engine.verify()
             old = engine.task_pauses()
             if change(old) == old:
                 return

@@ -13,9 +13,10 @@ from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.execution import maintenance
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.limits.reserve import Reserve
+from vtrr_django.limits.unsent import job_records
 from vtrr_django.models import StopRequest
 from vtrr_django.models.batches import BATCH
-from vtrr_django.models.tables import LOCK, UNSENT
+from vtrr_django.models.tables import LOCK, RECORD, UNSENT
 from vtrr_django.stats import capacity
 from vtrr_django.stats.idle import needing_no_pruning, save_idle
 from vtrr_django.stats.writer import StatsReport
@@ -77,8 +78,14 @@ class LocalGroup:
         return names
 
     def _send(self) -> set[str]:
-        table = UNSENT + self._store.dialect.using("vtrr_unsent_order")
-        return self._without_rows(table, "ORDER BY partition_key")
+        store = job_records(self._engines[0]).store
+        names = self._engines[0].queues_without_records(self._engines)
+        tables = {RECORD + store.dialect.using("vtrr_record_id"): "id"}
+        if store.alias == self._store.alias:
+            tables[UNSENT + store.dialect.using("vtrr_unsent_order")] = "partition_key"
+        selects = [_any_row(table, f"ORDER BY {column}") for table, column in tables.items()]
+        rows = store.call(partial(first_values, keys=self._names, selects=selects))
+        return names & {name for name, _, *found in rows if not any(found)}
 
     def _archive(self) -> set[str]:
         return self._engines[0].archived_queues(self._engines) - self._with_changed_batches()
@@ -124,6 +131,10 @@ class LocalGroup:
         return {engine.name for engine in self._engines if engine.changed_batches}
 
     def _without_rows(self, table: str, rest: str = "") -> set[str]:
-        select = f"SELECT 1 FROM {table} WHERE queue = %s {rest}"  # noqa: S608 - our own constants
+        select = _any_row(table, rest)
         rows = self._store.call(partial(first_values, keys=self._names, selects=[select]))
         return {name for name, _, found in rows if found is None}
+
+
+def _any_row(table: str, rest: str) -> str:
+    return f"SELECT 1 FROM {table} WHERE queue = %s {rest}"  # noqa: S608 - our own constants

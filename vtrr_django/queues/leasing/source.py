@@ -341,6 +341,7 @@ class LocalSource(JobSource):
     def record_inventory(self) -> None:
         from vtrr_django.engines.shared import other_stores  # noqa: PLC0415 - it imports models
 
+        self.queue.engine.save_settings()
         if self.queue.is_in_settings:  # Any other queue may just share its name with one.
             other_stores.record_inventory(self.queue.engine)
 

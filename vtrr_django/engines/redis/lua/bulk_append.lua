@@ -2,11 +2,11 @@
 -- even if some of the jobs have already finished.
 --
 -- NEEDS    partitions
--- USES     packed_chunk
+-- USES     packed_chunk receiving
 -- KEYS     task meta staged
--- ARGV     2 enqueue name from bulk_reserve.lua, 3 the chunk (see packed_chunk.lua), 4 "1" to
---          store nothing if one of the jobs exists, then the (id, task) and the (id, meta) pairs
--- RETURNS  1 if this command has stored the jobs, otherwise 0
+-- ARGV     2 enqueue name from bulk_reserve.lua, 3 the chunk (see packed_chunk.lua), 4 each job's
+--          receipt or "", then the (id, task) and the (id, meta) pairs
+-- RETURNS  1 if this command has stored the jobs, or 0. It stores none if one has been received.
 -- ERRORS   OOM before the first write, when Redis is out of memory
 
 local FIRST, PAIRS = 5, 2000 -- The index of the first pair, and the values per command.
@@ -19,13 +19,15 @@ end
 
 if call('HEXISTS', key.staged, ARGV[2]) == 0 then return 0 end
 local middle = FIRST + (#ARGV - FIRST + 1) / 2
-if ARGV[4] == '1' then
+if ARGV[4] ~= '' then
   for at = FIRST, middle - 1, 2 do
-    if call('HEXISTS', key.meta, ARGV[at]) == 1 then
+    if call('HEXISTS', key.meta, ARGV[at]) == 1 or receiving().is_repeated(ARGV[at], ARGV[4]) then
       call('HDEL', key.staged, ARGV[2])
       return 0
     end
   end
+  receiving().begin()
+  for at = FIRST, middle - 1, 2 do receiving().add(ARGV[at], ARGV[4]) end
 end
 write(key.task, FIRST, middle - 1)
 write(key.meta, middle, #ARGV)

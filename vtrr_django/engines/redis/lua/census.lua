@@ -1,14 +1,19 @@
--- Count the live jobs for the database's record, and check that no key has vanished.
+-- Count the live jobs that a rebuild would not restore, and check that no key has vanished.
 --
 -- NEEDS    clock
--- KEYS     state addresses line waiting scheduled inflight task
--- ARGV     2 "1" if the caller will save a count that has changed
+-- KEYS     state addresses line waiting scheduled inflight task receipts ended
+-- ARGV     2 "1" if the caller will save a count that has changed, 3 "1" to omit the jobs that
+--          have receipts
 -- RETURNS  the number of jobs, whether the data is intact (0|1), and whether that number has
 --          doubled or halved since it was last saved (0|1)
 
 local state = call('HMGET', key.state, 'backlog', 'counted')
 local lined_up, scheduled = call('ZCARD', key.line), call('ZCARD', key.scheduled)
 local jobs = lined_up + tonumber(state[1] or '0') + scheduled + call('ZCARD', key.inflight)
+if ARGV[3] == '1' then
+  local received = math.max(0, call('HLEN', key.receipts) - 1 - call('ZCARD', key.ended))
+  jobs = math.max(0, jobs - received)
+end
 
 -- An eviction removes whole keys, but not always all of them.
 local intact = call('EXISTS', key.addresses) == 1

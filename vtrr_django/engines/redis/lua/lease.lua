@@ -4,7 +4,7 @@
 -- that must keep working therefore start with a write that deletes.
 --
 -- NEEDS    scheduler
--- USES     expiry rates
+-- USES     expiry rates roll_call
 -- KEYS     scheduled inflight state
 -- ARGV     2 number of outcomes, 3 number of jobs to lease, 4 lease seconds, 5 unique token prefix,
 --          6 worker id, 7 chunk size to promote and to reclaim, 8 deadline to reclaim,
@@ -14,11 +14,18 @@
 -- RETURNS  1 "1" or "0" for each outcome, 2 the time in microseconds, 3 the leased jobs (see
 --          scheduler.lua), 4 the reclaimed jobs (see expiry.lua), 5 busy slots or "", 6 "1" to
 --          request that check, 7 the paused tasks or "". If a rate or throttle holds jobs back:
---          8 when to lease again, 9 "1" for the queue's throttle, 10 keys with unknown plans
+--          8 when to lease again, 9 "throttle" or "quiet" if that holds back the whole queue,
+--          10 keys with unknown plans
+-- ERRORS   REBUILDING while jobs are being restored from the database
 
 local queue_limit = tonumber(rule_queue_limit)
 local function room()
   return queue_limit and queue_limit - call('ZCARD', key.inflight) or math.huge
+end
+
+if is_rebuilding then return redis.error_reply('REBUILDING') end
+for at = 11, quiet_until > now and #ARGV or 0, OUTCOME do
+  roll_call().take_back(ARGV[at + 1], ARGV[at + 2], text(now / 1e6))
 end
 
 local was_full = room() <= 0
@@ -35,12 +42,12 @@ if ARGV[3] ~= '0' then
   end
   local state =
     call('HMGET', key.state, 'paused', 'throttled_until', 'check_database', 'task_pauses')
-  local paused, throttled_until = state[1], state[2]
+  local paused, throttled_until = state[1], math.max(tonumber(state[2] or '') or 0, quiet_until)
   task_pauses = state[4]
-  throttled = (tonumber(throttled_until or '') or 0) > now
+  throttled = throttled_until > now
   needs_check = state[3] and ARGV[10] == '1'
   if throttled then
-    again_at = tonumber(throttled_until)
+    again_at = throttled_until
   elseif not (paused or needs_check) then
     again_at = next_unblock()
     if again_at and again_at <= now then unblock() end
@@ -58,5 +65,6 @@ if was_full and room() > 0 then was_empty = true end -- Wake the other workers.
 save()
 local reply = { done, text(now), leased, reclaimed, busy and text(busy) or '', needs_check and '1' or '',
   task_pauses or '' }
-if again_at then reply[8], reply[9], reply[10] = text(again_at), throttled and '1' or '0', unknown end
+local holder = quiet_until > now and 'quiet' or throttled and 'throttle' or ''
+if again_at then reply[8], reply[9], reply[10] = text(again_at), holder, unknown end
 return reply

@@ -1,5 +1,5 @@
 -- Delete partitions that have no jobs or settings and are not ahead in virtual time. Also repair
--- partitions whose next job is missing from `queue`.
+-- partitions whose next job is missing from `queue`, or that are missing from `blocked`.
 --
 -- NEEDS    partitions
 -- USES     rates
@@ -26,6 +26,8 @@ for index = 2, #ARGV do
     touched[name] = nil
   elseif part.head ~= '' and not call('ZSCORE', key.queue, part.head) then
     part.head = ''
+    refresh(part)
+  elseif part.head == '' and part.ready > 0 and part.limits then
     refresh(part)
   else
     touched[name] = nil

@@ -1,7 +1,7 @@
 -- Extend leases.
 --
 -- NEEDS    meta
--- USES     cost records
+-- USES     cost records roll_call
 -- KEYS     lease lease_info inflight state
 -- ARGV     2 lease seconds, then for each lease: id, token, runtime, delivery count, new token. The
 --          last three may be "".
@@ -24,9 +24,11 @@ local expires = text((now + tonumber(ARGV[2]) * 1e6) / 1e6)
 for index = 3, #ARGV, 5 do
   local id, token, ran = ARGV[index], ARGV[index + 1], tonumber(ARGV[index + 2])
   local count, fresh = tonumber(ARGV[index + 3]), ARGV[index + 4]
+  if quiet_until > now and fresh == '' then roll_call().take_back(id, token, expires) end
   local current = call('HGET', key.lease, id)
   local ours = current and (current == token or current == fresh)
-  done[#done + 1] = ours and '1' or '0'
+  -- The job may not have been restored yet. Its next renewal takes it back.
+  done[#done + 1] = (ours or (is_rebuilding and fresh == '')) and '1' or '0'
   if ours then call('ZADD', key.inflight, expires, id) end
   if ours and fresh ~= '' and current ~= fresh then call('HSET', key.lease, id, fresh) end
   if ours and count then set_attempts(read_meta(id) or read(id, '1:'), count) end

@@ -2,8 +2,8 @@
 --
 -- KEYS     current_virtual_time
 -- ARGV     1 "partition_limit partition_cap measured max_timeouts outbox_size partition_rate
---          spared queue_limit". Each is "-" if unset, and the partitions' limit and rate are "?" if
---          they depend on the tenant. `spared` is "jobs,seconds", for overflow.lua.
+--          spared queue_limit address". Each is "-" if unset, and the partitions' limit and rate
+--          are "?" if they depend on the tenant. `spared` is "jobs,seconds", for overflow.lua.
 --
 -- state    hash: "sequence" (the last tick, see positions.lua), "paused" (set while paused),
 --          "backlog" (the number of packed jobs), "throttled_until" (microseconds),
@@ -12,14 +12,17 @@
 local call = redis.call
 
 local rule_limit, rule_cap, rule_measured, rule_max_timeouts, rule_outbox_size, rule_rate,
-  rule_spared, rule_queue_limit =
-  string.match(ARGV[1], '^(%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+)$')
+  rule_spared, rule_queue_limit, rule_address =
+  string.match(ARGV[1], '^(%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (.*)$')
 local limit_varies = rule_limit == '?'
 local has_plans = limit_varies or rule_rate == '?'
 rule_limit, rule_cap = tonumber(rule_limit), tonumber(rule_cap)
 rule_max_timeouts, rule_outbox_size = tonumber(rule_max_timeouts), tonumber(rule_outbox_size)
 local measured = rule_measured == '1'
 local counts_slots = measured or rule_cap ~= nil
+
+local is_rebuilding, quiet_until = false, 0 -- Set by guard.lua.
+local RUNS_AGAIN = '(runs again)' -- The worker of a unique job that roll_call.lua has leased.
 
 local EPOCH = 1577836800000000 -- 2020-01-01, in microseconds
 local clock = call('TIME')

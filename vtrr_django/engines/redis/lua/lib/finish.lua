@@ -1,6 +1,6 @@
 -- Shared: finish leases by completing, failing, retrying, snoozing or releasing their jobs.
 --
--- NEEDS    meta
+-- NEEDS    meta receipt
 -- USES     records cost delays rates slots overflow
 -- KEYS     lease lease_info inflight inflight_task meta details timeouts task
 --          attempts finished outbox_completed outbox_failed outbox_results
@@ -81,6 +81,7 @@ local function end_job(job, runtime, failure, result)
   end
   local ended = (kept or result) and
     send_to_history(job, details, timeouts, runtime, failure, result)
+  end_record(job.id, math.floor(ended and ended * 1000 + 0.5 or now / 1000))
   if failure or result or job.in_batch then
     call('ZADD', key.finished, text(ended), 'r' .. job.id)
   end
@@ -135,6 +136,7 @@ end
 -- The reason of a delayed retry or snooze is its encoded postponement.
 local function finish(job, kind, delay, runtime, reason, error_class, traceback, json, count,
                       unstarted)
+  if kind == 'ack' and string.sub(job.info, -#RUNS_AGAIN) == RUNS_AGAIN then kind = 'release' end
   local part, at_once = partition_of(job.name), kind == 'release'
   if count ~= '' and (job.has_details or count ~= '0') then count_attempts(job, tonumber(count)) end
   local ran = tonumber(runtime)

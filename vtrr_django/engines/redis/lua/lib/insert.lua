@@ -1,16 +1,17 @@
 -- Shared: check new jobs for conflicts and store them.
 --
 -- NEEDS    meta positions
--- USES     records backlog delays
+-- USES     records backlog delays receiving
 -- KEYS     task meta inflight_task finished msg_id line
 --
 -- jobs     Each job ends with \30. Its fields are separated by \31: id, partition key, weight,
---          priority, due time (microseconds, "+" and a delay, or ""), task JSON, given (0|1),
---          parent_id, msg_id, delivery count. The last four are "" if the job needs no `details`.
+--          priority, due time (microseconds, "+" and a delay, or ""), task JSON, receipt (see
+--          receiving.lua), enqueue time (microseconds, or "" for now), given (0|1), parent_id,
+--          msg_id, delivery count. The last four are "" if the job needs no `details`.
 -- shares   For each partition: its key, \31, the value from SHARES, \30
 
 local FIELD = '([^\31\30]*)\31'
-local JOB = string.rep(FIELD, 9) .. '(%d*)\30'
+local JOB = string.rep(FIELD, 11) .. '(%d*)\30'
 local MIN_BLOCK = 16 -- The minimum number of jobs worth packing into a block.
 
 -- Read a list of ids, each ended by \30, as a set.
@@ -22,6 +23,10 @@ end
 
 local function is_live(id)
   return call('HEXISTS', key.task, id) + call('HEXISTS', key.inflight_task, id) > 0
+end
+
+local function is_repeated(id, receipt)
+  return receipt ~= '' and receiving().is_repeated(id, receipt)
 end
 
 -- Return the existing job with this id or msg_id, in the format of find_jobs.lua.
@@ -54,8 +59,8 @@ end
 -- match only by msg_id.
 local function find_conflicts(jobs, ignored, rerun)
   local found, index = {}, 0
-  for id, _, _, _, _, _, given, _, msg_id in string.gmatch(jobs, JOB) do
-    if given ~= '' then
+  for id, _, _, _, _, _, receipt, _, given, _, msg_id in string.gmatch(jobs, JOB) do
+    if given ~= '' and not is_repeated(id, receipt) then
       found[#found + 1] = find_conflict(index, id, given, msg_id, ignored, rerun)
     end
     index = index + 1
@@ -71,6 +76,9 @@ local function flush(min_size)
   if chunk then
     call('HSET', key.task, unpack(chunk.task))
     call('HSET', key.meta, unpack(chunk.meta))
+    for index = 1, #chunk.receipts, 2 do
+      receiving().add(chunk.receipts[index], chunk.receipts[index + 1])
+    end
     if #chunk.scheduled > 0 then delays().add(chunk.scheduled) end
   end
   chunk = nil
@@ -108,16 +116,24 @@ end
 
 -- Store `jobs`, except those whose index is in `skip`.
 local function store(jobs, shares, skip)
-  local by_partition, index = {}, -1
-  for id, name, weight, priority, due, task, given, parent, msg_id, deliveries in
+  local by_partition, index, has_begun = {}, -1, false
+  for id, name, weight, priority, due, task, receipt, created, given, parent, msg_id, deliveries in
     string.gmatch(jobs, JOB) do
     index = index + 1
     -- Custom ids were already checked. Generated ids exist only if the client repeated the command.
-    if not skip[index] and (given == '1' or call('HEXISTS', key.meta, id) == 0) then
-      chunk = chunk or { task = {}, meta = {}, scheduled = {} }
+    local is_new = not skip[index] and (given == '1' or call('HEXISTS', key.meta, id) == 0)
+    if is_new and not is_repeated(id, receipt) then
+      if receipt ~= '' and not has_begun then
+        receiving().begin()
+        has_begun = true
+      end
+      if given == '1' then receiving().retire(id) end
+      chunk = chunk or { task = {}, meta = {}, scheduled = {}, receipts = {} }
+      if receipt ~= '' then add(chunk.receipts, id, receipt) end
       local part, position = partition_of(name), next_position(tonumber(priority))
       add(chunk.task, id, task)
-      local more = given ~= '' and ',' .. text(EPOCH + 10 * sequence) .. ',+' or ''
+      if created == '' and given ~= '' then created = text(EPOCH + 10 * sequence) end
+      local more = (created ~= '' and ',' .. created or '') .. (given ~= '' and ',+' or '')
       add(chunk.meta, id, weight .. ',' .. position .. more .. ':' .. name)
       local after = string.match(due, '^%+(%d+)$')
       local wait = after and tonumber(after) or (tonumber(due) or now) - now

@@ -1,6 +1,6 @@
 -- Module: write and delete a job's records.
 --
--- NEEDS    meta positions
+-- NEEDS    meta positions receipt
 -- USES     backlog
 -- KEYS     task meta details msg_id finished timeouts line attempts lease_info held
 --
@@ -97,6 +97,7 @@ local function erase(id)
   call('HDEL', key.attempts, id)
   call('HDEL', key.lease_info, id)
   call('HDEL', key.held, id)
+  end_record(id, 0)
 end
 
 return { write_meta = write_meta, join = join, restore_position = restore_position, leave = leave,

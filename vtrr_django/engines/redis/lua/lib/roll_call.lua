@@ -1,0 +1,42 @@
+-- Module: let workers take back the leases that Redis has lost, before their jobs can start again.
+--
+-- NEEDS    meta
+-- USES     records delays
+-- KEYS     state task inflight inflight_task lease lease_info msg_id fences
+
+-- Start no job for a while. The throttle shows that to operators and to older workers.
+local function begin(seconds)
+  if seconds == 0 or call('EXISTS', key.task, key.inflight_task) == 0 then return end
+  local ends = now + seconds * 1e6
+  local throttled = tonumber(call('HGET', key.state, 'throttled_until') or '') or 0
+  call('HSET', key.state, 'quiet_until', text(ends), 'throttled_until',
+    text(math.max(ends, throttled)))
+end
+
+-- Give a unique job the key of a running one. Return whether requests may have joined it.
+local function mark_running(id)
+  local msg_id = records().read_details(id).msg_id
+  local digest = string.match(msg_id, '^vtrr%-unique/waiting/([^/]+)')
+    or string.match(msg_id, '^vtrr%-unique/draft/%a+/([^/]+)')
+  local running = digest and 'vtrr-unique/running/' .. digest
+  if running and call('HEXISTS', key.msg_id, running) == 0 then records().rename(id, running) end
+  return string.find(msg_id, '^vtrr%-unique/waiting/') ~= nil
+end
+
+-- Lease a waiting job to `token`, but only once, because a renewal can arrive after an outcome.
+local function take_back(id, token, expires)
+  local job = call('HEXISTS', key.task, id) == 1 and read_meta(id)
+  if not job or call('ZSCORE', key.fences, token) then return end
+  if not (delays().remove(job) or records().leave(job)) then return end
+  local part = partition_of(job.name)
+  part.leased = part.leased + 1
+  call('ZADD', key.fences, text(now / 1e6), token)
+  call('HSET', key.inflight_task, id, call('HGET', key.task, id))
+  call('HDEL', key.task, id)
+  call('ZADD', key.inflight, expires, id)
+  call('HSET', key.lease, id, token)
+  call('HSET', key.lease_info, id, text(now) .. ' 0 ' .. (mark_running(id) and RUNS_AGAIN or ''))
+  refresh(part)
+end
+
+return { begin = begin, take_back = take_back }

@@ -1,0 +1,185 @@
+"""Compare Redis with its ``QueueRecord``, and begin a rebuild if it has lost data.
+
+Any process does this when a guarded script refuses to run, and maintenance does it regularly. It
+is safe for several to do so at once.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+from django.db import Error
+from django.db.models import QuerySet
+
+from vtrr_django.db.cursor import Cursor
+from vtrr_django.db.store import Store
+from vtrr_django.domain.chunks import chunked
+from vtrr_django.engines.redis.codec import text
+from vtrr_django.engines.redis.commands import Commands, Unverified
+from vtrr_django.engines.redis.records.settings import SavedSettings
+from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.models import QueueRecord, TenantRecord
+
+T = TypeVar("T")
+
+_MAX_STEPS: Final = 30
+
+
+class Verified(NamedTuple):
+    """A check's result. ``stage`` is the next step of the ``rebuild``, or "" if there is none."""
+
+    record: QueueRecord | None
+    addresses: Sequence[str]
+    stage: str = ""
+    rebuild: str = ""
+
+
+def is_database_error(error: Exception) -> bool:
+    """Return whether an outage is the database's, and not Redis's."""
+    return isinstance(error, Error) or isinstance(error.__cause__, Error)
+
+
+class Verifier:
+    """Verifies one queue's Redis. Unless it ``is_on``, it trusts Redis and writes no record."""
+
+    def __init__(
+        self, commands: Commands, store: Store, settings: SavedSettings, is_on: bool
+    ) -> None:
+        self._commands, self._store, self._settings = commands, store, settings
+        self.is_on = is_on
+        self.silence = 0.0  # The longest that this process has reported.
+
+    @property
+    def _records(self) -> QuerySet[QueueRecord]:
+        return QueueRecord.objects.using(self._store.alias).filter(queue=self._commands.queue)
+
+    def verify(self) -> Verified:
+        """Make the guarded scripts work. After a loss, that restores the operators' settings."""
+        if not self.is_on:
+            return Verified(None, [self._commands.store_id])
+        self._store.lock_for_writing()
+        for _ in range(_MAX_STEPS):
+            if (verified := self._step()) is not None:
+                return verified
+        raise Unverified(f"Redis keeps losing data of queue {self._commands.queue!r}.")
+
+    def _step(self) -> Verified | None:
+        """Fix one difference, or return the result if there is none."""
+        address = self._commands.store_id
+        # The record comes first, or its stamp could be newer than the one read from Redis.
+        records: list[QueueRecord] = self._store.with_retries(partial(list, self._records))
+        record = next((one for one in records if address in one.addresses), None)
+        has_problem, fields = self._commands.run("verify", "" if record else secrets.token_hex(16))
+        state = {text(name): text(value) for name, value in chunked(fields, 2)}
+        named = next((one for one in records if one.key == state.get("record")), None)
+        if (record := record or named) is None:
+            self._create(state)
+            return None
+        addresses = {address, *(name[1:] for name in state if name.startswith("@"))}
+        if named not in (None, record) or not addresses.issubset(record.addresses):
+            self._store.transact(lambda cursor: self._add_addresses(record, addresses, named))
+            return None
+        epoch, stamp = int(state.get("epoch", 0)), int(state.get("stamp", 0))
+        if int(has_problem) or named is None or stamp < record.stamp or epoch > record.epoch:
+            if fenced := self.raise_epoch(record, epoch):
+                self._reopen(fenced, is_fenced=True)
+        elif epoch < record.epoch:
+            self._reopen(record, is_fenced=False)
+        elif state.get("stage") == "settings":
+            self._settings.restore(record, state["rebuild"])
+        else:
+            stage, rebuild = state.get("stage", ""), state.get("rebuild", "")
+            return Verified(record, record.addresses, stage, rebuild)
+        return None
+
+    def _create(self, state: Mapping[str, str]) -> None:
+        """Record a Redis that is new to the database, with the settings that it already has."""
+        new = QueueRecord(
+            queue=self._commands.queue,
+            key=state["record"],
+            addresses=[self._commands.store_id],
+            epoch=int(state.get("epoch", 0)),
+            stamp=0,
+            silence=self.silence,
+        )
+
+        def write(cursor: Cursor) -> None:
+            self._records.bulk_create([new], ignore_conflicts=True)
+            self._settings.save_all(self._records.select_for_update().get(key=new.key))
+
+        self._store.transact(write)
+
+    def _add_addresses(self, record: QueueRecord, new: set[str], named: QueueRecord | None) -> None:
+        """``named`` is another record if a new address was the first to reach a flushed Redis."""
+        if named is not None and named != record:
+            new = new.union(named.addresses)
+            tenants = TenantRecord.objects.using(self._store.alias)
+            tenants.filter(queue=named.queue, key=named.key).delete()
+            self._records.filter(pk=named.pk).delete()
+        own = self._records.filter(pk=record.pk)
+        for addresses in own.select_for_update().values_list("addresses", flat=True):
+            own.update(addresses=sorted(new.union(addresses)))
+
+    def raise_epoch(self, record: QueueRecord, at_least: int = 0) -> QueueRecord | None:
+        """Refuse the writes that are under way. Return the new record, unless it has changed."""
+        epoch, own = max(record.epoch, at_least) + 1, self._records.filter(pk=record.pk)
+
+        def write(cursor: Cursor) -> QueueRecord | None:
+            return own.get() if own.filter(epoch=record.epoch).update(epoch=epoch) else None
+
+        return self._store.transact(write)
+
+    def _reopen(self, record: QueueRecord, *, is_fenced: bool) -> None:
+        expected = record.key, record.epoch, record.stamp
+        self._commands.run("reopen", *expected, record.silence, int(is_fenced))
+
+    def report_silence(self, seconds: float) -> None:
+        """Verify Redis, and record how long this process may take to report a running job."""
+        self.silence = max(self.silence, seconds)
+        if (record := self.verify().record) is not None and record.silence < seconds:
+            shorter = self._records.filter(pk=record.pk, silence__lt=seconds)
+            self._store.with_retries(partial(shorter.update, silence=seconds))
+
+    def commit(self, verified: Verified, write: Callable[[Cursor], T]) -> T:
+        """Save what was seen in Redis since it was ``verified``, in a transaction.
+
+        Raises:
+            Unverified: Redis may have lost data since then.
+        """
+        if (record := verified.record) is None:
+            return self._store.transact(write)
+        outdated = Unverified(f"Redis has restarted or lost data of queue {record.queue!r}.")
+
+        def stamped(cursor: Cursor) -> T:
+            own = self._records.filter(pk=record.pk, epoch=record.epoch)
+            if not (stamps := list(own.select_for_update().values_list("stamp", flat=True))):
+                raise outdated
+            result = write(cursor)
+            if not (stamp := self._commands.run_once("stamp", record.key, record.epoch, *stamps)):
+                raise outdated
+            own.update(stamp=int(stamp))
+            return result
+
+        return self._store.transact(stamped)
+
+    def repeat(self, attempt: Callable[[Verified], T]) -> T:
+        """Call ``attempt`` after a check, and again if Redis is checked or lost meanwhile."""
+        for _ in range(3):
+            try:
+                return attempt(self.verify())
+            except Unverified:
+                continue
+        return attempt(self.verify())
+
+    def verify_unless_down(self, on_outage: Callable[[Exception], None]) -> Verified | None:
+        """Like :meth:`verify`, but report an outage of the database, and then return None."""
+        try:
+            return self.verify()
+        except StoreUnavailable as error:
+            if not is_database_error(error):
+                raise
+            on_outage(error)
+            return None
