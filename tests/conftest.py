@@ -232,3 +232,10 @@ def own_redis():
     yield start
     for server in servers:
         server.close()
+
+
+@pytest.fixture
+def without_job_records(monkeypatch):
+    monkeypatch.setattr(
+        "tests.contract.redis_store.RedisStore.defaults", {"RELIABLE_ENQUEUE": False}
+    )

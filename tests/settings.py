@@ -4,8 +4,8 @@ Environment:
     VTRR_TEST_DATABASES: set by ``conftest.py``; a process that a test starts then works
         in the databases of that run: JSON, alias -> name.
     VTRR_TEST_SERVER_SIDE_BINDING: set it to 1 to enable that option on PostgreSQL.
-    VTRR_TEST_RELIABLE_ENQUEUE: "sqlite", "postgres" or "mariadb". The ``redis`` store's queues then
-        have that setting, and the default database, which has their history, is of that kind.
+    VTRR_TEST_RELIABLE_ENQUEUE: "sqlite", "postgres" or "mariadb". The kind of the default
+        database, which has the records and the history of the ``redis`` store's queues.
 """
 
 from __future__ import annotations

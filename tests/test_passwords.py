@@ -61,7 +61,10 @@ def traceback_of(function):
 
 
 def enqueue(name="q"):
-    return get_queue(name).put_all([{"task": "t", "partition_key": "acme"}])
+    """Enqueue a job and count it. If Redis is down, the first only logs, and the second raises."""
+    ids = get_queue(name).put_all([{"task": "t", "partition_key": "acme"}])
+    get_queue(name).depth()
+    return ids
 
 
 def failures():

@@ -10,11 +10,10 @@ For example, with one SQLite file per queue, queues don't wait for each other's 
     DATABASE_ROUTERS = ["vtrr_django.routers.VTRRRouter"]
     VTRR = {"QUEUES": {"mails": {"DATABASE": "mails"}, "uploads": {"DATABASE": "uploads"}}}
 
-Then ``manage.py migrate --database=mails`` and ``--database=uploads`` create the tables, and
-plain ``migrate`` only those for the records of Redis queues.
- Django records migrations as applied even where it skips the tables. To
-move a queue to such a database later, run ``migrate vtrr_django zero --database=NAME`` and then
-``migrate --database=NAME``.
+Then ``manage.py migrate --database=mails`` and ``--database=uploads`` create the tables. Plain
+``migrate`` only creates those for the records of Redis queues. Django records migrations as applied
+even where it skips the tables. To move a queue to such a database later, run
+``migrate vtrr_django zero --database=NAME`` and then ``migrate --database=NAME``.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, ClassVar
 
 import fakeredis
 import redis
@@ -90,6 +90,7 @@ class RedisStore(Store):
 
     name = "redis"
     joins = False
+    defaults: ClassVar[dict[str, Any]] = {}
 
     def __init__(self) -> None:
         # CI never falls back to fakeredis: a missing server must fail there.
@@ -101,7 +102,7 @@ class RedisStore(Store):
 
     def settings(self, **more: Any) -> dict[str, Any]:
         if self.shared:
-            return {"ENGINE": "redis", **self._place, **more}
+            return {"ENGINE": "redis", **self._place, **self.defaults, **more}
         path = f"{FakeRedisEngine.__module__}.{FakeRedisEngine.__qualname__}"
         return {"ENGINE": path, **more}
 

@@ -174,10 +174,8 @@ SQL_STORES = ("sqlite", "postgres", "mariadb")
 one_sql_store = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 """For logic that is the same on every database. Other tests must cover its SQL on each one."""
 
-without_reliable_enqueue = pytest.mark.skipif(
-    bool(os.environ.get("VTRR_TEST_RELIABLE_ENQUEUE")), reason="That setting changes this."
-)
-"""For a test of something that ``RELIABLE_ENQUEUE`` changes. ``tests/unsent`` covers that."""
+without_reliable_enqueue = pytest.mark.usefixtures("without_job_records")
+"""For a test of the ``redis`` store with ``"RELIABLE_ENQUEUE": False``."""
 
 every_store = pytest.mark.stores(*STORES)
 """For a test that covers a statement, or depends on how a database stores or compares values."""

@@ -60,7 +60,7 @@ def test_a_hanging_redis_server_is_queried_once_for_all_its_databases(
     finally:
         server.thaw()
     assert [one.status for one in report.queues] == [*["critical"] * 4, "ok"]
-    store, database = report.queues[0].findings
+    store, database, _ = report.queues[0].findings
     assert (store.status, database.status) == ("critical", "ok")
     assert "Redis" in store.sentence
     until(lambda: check_health().status == "ok", "Redis to be available again")

@@ -1,4 +1,4 @@
-"""Redis restarts from a snapshot, while the database remembers what has happened since."""
+"""A Redis without ``RELIABLE_ENQUEUE`` restarts from a snapshot, but the locks' rows don't."""
 
 import pytest
 
@@ -18,6 +18,7 @@ def server(own_redis):
 def queues(store, settings, server):
     """Two queues in that server, and one in the database that has their locks."""
     redis = {"ENGINE": "redis", "URL": server.url(), "DATABASE": store.alias}
+    redis["RELIABLE_ENQUEUE"] = False
     names = {store.new_name(): config for config in (redis, redis, store.settings())}
     settings.VTRR = {"QUEUES": names}
     return list(map(get_queue, names))

@@ -191,7 +191,7 @@ def test_one_call_empties_a_long_outbox(store, queue, monkeypatch, age):
     put(queue.engine, *"abcdefg", payload=payload)
     drain(queue.engine)
     kill(queue.engine, *"abcdefg", payload=payload)
-    assert set(traces(store, queue, OLD)) == {"outbox_completed", "outbox_failed"}
+    assert set(traces(store, queue, OLD)) == {"JobRecord", "outbox_completed", "outbox_failed"}
     age()
     assert queue.prune() == {"completed": 7, "failed": 7}
     assert traces(store, queue, OLD) == {}

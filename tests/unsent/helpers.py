@@ -4,9 +4,9 @@ from contextlib import contextmanager, suppress
 from unittest import mock
 
 from django.db import connection, transaction
+from vtrr_django.engines.shared.unsent import CLAIM_SECONDS
 
 from vtrr_django.db.transactions import take_callbacks
-from vtrr_django.engines.shared.unsent import CLAIM_SECONDS
 from vtrr_django.models import UnsentJob
 
 CLAIM_EXPIRY = CLAIM_SECONDS + 5

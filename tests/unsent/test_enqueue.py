@@ -10,6 +10,7 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.db import OperationalError, connection, transaction
 from django.utils import timezone
+from vtrr_django.engines.shared.unsent import UnsentRows
 
 from tests.backend import tasks as django_tasks
 from tests.backend.helpers import on
@@ -27,7 +28,6 @@ from tests.unsent.helpers import (
     unsent,
 )
 from vtrr_django import DuplicateJobError, QuotaExceeded, StoreUnavailable, get_queue, signals
-from vtrr_django.engines.shared.unsent import UnsentRows
 from vtrr_django.testing import isolate_queues, run_jobs
 
 anywhere = pytest.mark.parametrize("block", [transaction.atomic, nullcontext])

@@ -5,6 +5,7 @@ from unittest import mock
 import pytest
 from django.core.management import call_command
 from django.db import connection, transaction
+from vtrr_django.engines.shared.unsent import UnsentRows
 
 from tests.races.threads import Background, Halt, together
 from tests.unsent.helpers import (
@@ -17,7 +18,6 @@ from tests.unsent.helpers import (
     unsent,
 )
 from vtrr_django import QuotaExceeded, StoreUnavailable, signals
-from vtrr_django.engines.shared.unsent import UnsentRows
 from vtrr_django.enqueuing.unsent.sending import CHUNK_JOBS, FEW_JOBS, Sender
 from vtrr_django.execution.maintenance import create_steps
 from vtrr_django.limits.availability import NO_ROOM

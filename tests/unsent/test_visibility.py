@@ -11,6 +11,7 @@ from django.contrib.auth.models import User
 from django.core.management import CommandError, call_command
 from django.db import transaction
 from django.urls import reverse
+from vtrr_django.engines.shared.unsent import UnsentRows
 
 from tests.admin.helpers import job_url, log_in, lookup_url, queue_url
 from tests.races.threads import Background
@@ -26,7 +27,6 @@ from tests.unsent.helpers import (
 )
 from vtrr_django import ConfigurationError, StoreUnavailable, conf, get_queue
 from vtrr_django.contrib.prometheus import VTRRCollector
-from vtrr_django.engines.shared.unsent import UnsentRows
 from vtrr_django.enqueuing.unsent import removing
 from vtrr_django.health import check_health
 from vtrr_django.models import LockRequest

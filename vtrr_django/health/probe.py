@@ -227,7 +227,8 @@ class Probe:
         """The overdue unsent jobs, if the queue has ``RELIABLE_ENQUEUE``."""
         if not self.queue.config.reliable_enqueue:
             return None
-        return self.query_database(partial(overdue, self.queue), "counting unsent jobs")
+        count = partial(overdue, self.queue, is_up=self.stats is not None)
+        return self.query_database(count, "counting unsent jobs")
 
     @cached_property
     def limits(self) -> QueueStats | None:

@@ -93,24 +93,24 @@ def count(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = 
     return _measure(queue, job_records(queue.engine).unconfirmed(partition_key, tasks))[0]
 
 
-def overdue(queue: BaseQueue) -> Overdue:
-    """Count the jobs that were enqueued a while ago, and are still unsent."""
+def overdue(queue: BaseQueue, *, is_up: bool) -> Overdue:
+    """Count the old jobs that are still unsent. Unless the store ``is_up``, those that may be."""
     records = job_records(queue.engine)
     now = records.store.now()
     old = records.unconfirmed().filter(created_at__lt=now - OVERDUE_SECONDS * SECOND)
-    jobs, oldest = _measure(queue, old)
+    jobs, oldest = _measure(queue, old, is_up=is_up)
     return Overdue(jobs, (now - oldest) / SECOND if jobs else 0.0)
 
 
-def _measure(queue: BaseQueue, rows: QuerySet[JobRecord]) -> tuple[int, int]:
+def _measure(queue: BaseQueue, rows: QuerySet[JobRecord], *, is_up: bool = True) -> tuple[int, int]:
     """Count those unconfirmed records that Redis lacks, and return their earliest microseconds."""
     engine = queue.engine
     records = job_records(engine)
     count, oldest = records.count_left(rows)
     new = records.new_names(rows, _MAX_CHECKED) if redis_records(engine) else {}
     names: Sequence[RecordName] = list(new)
-    with suppress(StoreUnavailable), guard(engine):
-        if names:
+    if names and is_up:
+        with suppress(StoreUnavailable), guard(engine):
             fates = zip(names, engine.records.receipts.read(names), strict=True)
             names = [name for name, fate in fates if fate is Fate.MISSING]
     times = [new[name] for name in names] + ([oldest] if count else [])

@@ -22,8 +22,8 @@ QUIET = {"socket_timeout": 5}
 
 
 def found(*, deploy: bool = False, **options: Any) -> list[CheckMessage]:
-    """Run the checks of this app on one queue."""
-    queue = {"ENGINE": "redis", **options}
+    """Run the checks of this app on one queue, which by default depends on Redis alone."""
+    queue = {"ENGINE": "redis", "RELIABLE_ENQUEUE": False, **options}
     with override_settings(VTRR={"QUEUES": {"q": queue}}):
         messages = run_checks(tags=["vtrr"], include_deployment_checks=deploy)
     for message in messages:
@@ -186,6 +186,16 @@ def test_e012_the_url_of_a_sentinel(own_redis):
     assert ids(deploy=True, URL=own_redis(sentinel_of=own_redis()).url()) == ["vtrr.E012"]
 
 
+def test_a_queue_with_records_needs_nothing_of_redis(own_redis):
+    master = own_redis(FAST_SYNC | {"maxmemory": "100mb", "maxmemory-policy": "allkeys-lru"})
+    own_redis({"replicaof": f"127.0.0.1 {master.port}"})
+    wait_for_replica(master)
+    with given(url=master.url(), **QUIET):
+        options = {"deploy": True, "URL": master.url()}
+        assert sorted(ids(**options)) == ["vtrr.W008", "vtrr.W010", "vtrr.W011", "vtrr.W019"]
+        assert ids(**options, RELIABLE_ENQUEUE=True) == []
+
+
 def test_w011_no_append_only_file(own_redis):
     assert ids(deploy=True, URL=own_redis().url()) == ["vtrr.W011"]
 
@@ -204,9 +214,9 @@ def test_w010_eviction(disposable_redis, policy, memory, wrong):
     ("version", "wrong"), [("6.0.20", True), ("5.0.7", True), ("6.2.0", False), ("10.0.0", False)]
 )
 def test_e013_too_old(version, wrong):
-    messages = list(checks._check_info({"redis_version": version}, "somewhere"))
+    messages = list(checks._check_version({"redis_version": version}, "somewhere"))
     assert [message.id for message in messages] == (["vtrr.E013"] if wrong else [])
 
 
 def test_e013_is_skipped_if_a_proxy_omits_the_version():
-    assert list(checks._check_info({"role": "master"}, "somewhere")) == []
+    assert list(checks._check_version({"role": "master"}, "somewhere")) == []

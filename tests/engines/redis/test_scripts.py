@@ -13,10 +13,8 @@ from vtrr_django.engines.redis.scripts import load, read_header
 
 FOLDER = Path(str(resources.files("vtrr_django.engines.redis")))
 FILES = {path.stem: path.read_text() for path in (FOLDER / "lua").rglob("*.lua")}
-PYTHON = "\n".join(path.read_text() for path in FOLDER.glob("*.py"))
-COMMANDS = sorted(
-    set(re.findall(r'(?<!router)\.run(?:_together)?\([^"()]*(?:\(.*?\)[^"()]*)?"(\w+)"', PYTHON))
-)
+PYTHON = "\n".join(path.read_text() for path in FOLDER.rglob("*.py"))
+COMMANDS = sorted(path.stem for path in (FOLDER / "lua").glob("*.lua"))
 """Files that Python runs."""
 
 each_file = pytest.mark.parametrize("name", sorted(FILES))
@@ -103,7 +101,8 @@ def test_the_arguments_a_command_reads_are_those_its_header_tells(name):
 
 
 def test_every_file_and_every_key_is_used():
-    assert set(FILES) == set().union(*map(needed, COMMANDS))
+    assert [name for name in COMMANDS if f'"{name}"' not in PYTHON] == []
+    assert set(FILES) == set().union(*map(needed, [*COMMANDS, "guard"]))
     assert set(KEYS) == set().union(*map(used, FILES))
 
 
@@ -112,12 +111,13 @@ def test_every_file_and_every_key_is_used():
 
 @each_file
 def test_no_script_builds_a_key_and_none_decodes_a_payload(name):
-    text = code(name).replace("pcall('PUBLISH'", "call('PUBLISH'")  # Only this may fail.
+    text = re.sub(r"pcall(?=\('(PUBLISH|INFO)')", "call", code(name))  # An ACL may deny these.
+    text = re.sub(r"'(INFO', 'server|XGROUP', 'CREATE|XINFO', 'GROUPS|HKEYS)'", "'COMMAND'", text)
     for word in ("vtrr:", "cjson", "cmsgpack", "KEYS", "pcall", "key[", "loadstring"):
         assert word not in text
     for command, first in re.findall(r"\bcall\('?(\w+)'?, ([^,)]+)", text):
         # Behind these are keys that were named above.
-        known = {"where", "stream", "outbox"}
+        known = {"where", "old", "stream", "outbox"}
         assert first.startswith("key.") or first in known, (command, first)
 
 
@@ -132,7 +132,7 @@ NUMBERS = re.compile(
     r"#|\d|tonumber\(|call\('(?:HLEN|ZCARD)'|(?:current_)?virtual_time|a\.expires|a\.created|"
     r"(?:adoptions|precedence|priority|tick|removed|ran|one|timeouts|length|"
     r"part\.leased|foreign|now|"
-    r"slot|jobs|runtime|job\.bytes|waiting|rank|idle_rank|eligible)\b"
+    r"slot|jobs|runtime|job\.bytes|waiting|rank|idle_rank|eligible|leased)\b"
 )
 
 

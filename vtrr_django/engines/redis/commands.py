@@ -46,6 +46,7 @@ _REPLICATED_SCRIPTS: Final = {
 _GUARDED_SCRIPTS: Final = {
     *("lease", "renew", "reclaim", "expire", "fail_ready", "cancel", "purge", "purge_scheduled"),
     *("stamp", "check_receipts", "read_ended", "sweep_receipts", "read_unrecorded"),
+    *("find_jobs", "job_states"),
 }
 """With ``RELIABLE_ENQUEUE``, these refuse to run if Redis may have lost data."""
 
@@ -83,7 +84,7 @@ class Commands:
         self.rules = f"{_rules(config)} {self.store_id}"
         self.on_unverified: Callable[[], object] = lambda: None
         self.has_failed = False  # Set by any outage. The caller clears it.
-        self._is_guarded = config.reliable_enqueue
+        self.is_guarded = config.reliable_enqueue
         self.memory_advice: Callable[[], str] = lambda: ""
         self._min_replicas = config.options.get("MIN_REPLICAS", 0)
         self._scripts: dict[tuple[str, bool], tuple[PackedCommand, Command]] = {}
@@ -167,7 +168,7 @@ class Commands:
     def _script(self, name: str, guarded: bool = True) -> tuple[PackedCommand, Command]:
         """Return the start of a script's EVALSHA and EVAL commands."""
         if (name, guarded) not in self._scripts:
-            has_guard = guarded and self._is_guarded and name in _GUARDED_SCRIPTS
+            has_guard = guarded and self.is_guarded and name in _GUARDED_SCRIPTS
             script = load(name, replicated=self._is_replicated(name), guarded=has_guard)
             keys = [self.keys[key] for key in script.keys]
             if self._router.hash_tag:

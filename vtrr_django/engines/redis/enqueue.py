@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
@@ -62,7 +63,7 @@ class Enqueuer:
             lookups += [(i, f"m{key}") for key in duplicate_keys(job)]
         ended, taken = {}, set()
         for chunk in chunked(lookups, codec.CHUNK_JOBS):
-            reply = self._commands.run("find_jobs", *(key for _, key in chunk))
+            reply = self._find_jobs([key for _, key in chunk])
             for match in codec.decode_matches(reply):
                 i, key = chunk[match.position]
                 if match.live and key.startswith("m") and not _is_own(match, key[1:], jobs[i]):
@@ -77,6 +78,13 @@ class Enqueuer:
         for i, job in rest.items():
             known[i] = existing.match(job)
         return known, taken | existing.keys
+
+    def _find_jobs(self, keys: Sequence[str]) -> Any:
+        """Verify Redis if it has a match, which may be a job that an old snapshot brought back."""
+        found = self._commands.run_once("find_jobs", *keys, guarded=False)
+        if found and self._commands.is_guarded:
+            return self._commands.run("find_jobs", *keys)
+        return found
 
     def _store(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
         packable = codec.is_packable(jobs)

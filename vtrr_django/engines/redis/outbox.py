@@ -246,10 +246,11 @@ class Outbox:
         return self._store.transact(work)
 
     def live_ids(self, ids: Sequence[str]) -> set[str]:
+        find = partial(self._commands.run_once, "find_jobs", guarded=False)
         return {
             codec.text(row[2])
             for chunk in chunked(ids, codec.CHUNK_JOBS)
-            for row in self._commands.run("find_jobs", *(f"i{job_id}" for job_id in chunk))
+            for row in find(*(f"i{job_id}" for job_id in chunk))
             if codec.text(row[1]) == "live"
         }
 

@@ -41,8 +41,8 @@ class Loss:
     def __str__(self) -> str:
         return gettext(
             "Redis at %(store)s lost the jobs of queue %(queue)s after %(time)s. The last known "
-            "backlog was %(jobs)s. Enqueue that work again. To prevent this, set appendonly yes "
-            "and maxmemory-policy noeviction, and keep caches out of that Redis database."
+            "backlog without records in the database was %(jobs)s. Enqueue that work again. With "
+            "RELIABLE_ENQUEUE, which is the default, such jobs are restored automatically."
         ) % {
             "store": self.store,
             "queue": self.queue,

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from contextvars import copy_context
 from functools import partial
 from itertools import filterfalse
 from typing import Any, Final
 
-from django.db import Error, transaction
+from django.core.exceptions import SynchronousOnlyOperation
+from django.db import Error, connections, transaction
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.failover import is_forbidden, is_read_only
@@ -63,6 +66,8 @@ def save_and_push(insertion: Insertion) -> list[str]:
     try:
         with lock_timeout(_LOCK_SECONDS):
             call, _ = _save(insertion, in_store=False)
+    except SynchronousOnlyOperation:
+        return _outside_event_loop(insertion)
     except StoreUnavailable as error:
         if _is_denied(error):
             raise
@@ -71,6 +76,19 @@ def save_and_push(insertion: Insertion) -> list[str]:
         log_unrecorded(engine, error)
         return ids
     return call.send_now()
+
+
+def _outside_event_loop(insertion: Insertion) -> list[str]:
+    """Serve a synchronous call from async code, in whose thread Django refuses to query."""
+
+    def run() -> list[str]:
+        try:
+            return save_and_push(insertion)
+        finally:
+            connections.close_all()
+
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(copy_context().run, run).result()
 
 
 def _push_first(insertion: Insertion) -> list[str]:

@@ -63,6 +63,7 @@ class VTRRQueue:
         reclaim_queue: The Celery queue for the reclaim task. Defaults to ``celery_queue``.
         rerun_finished_ids: Whether enqueuing a finished job's id runs it again, as in vtrr-queue.
         min_replicas: The number of Redis replicas that must confirm an enqueue.
+        reliable_enqueue: Whether the database keeps each job, in case Redis loses it.
 
     Attributes:
         queue: The underlying :class:`~vtrr_django.Queue`.
@@ -86,6 +87,7 @@ class VTRRQueue:
         reclaim_queue: str | None = None,
         rerun_finished_ids: bool = False,
         min_replicas: int = 0,
+        reliable_enqueue: bool = True,
     ) -> None:
         try:
             check_queue_name(name, "name")
@@ -104,6 +106,7 @@ class VTRRQueue:
             "RECLAIM_QUEUE": reclaim_queue,
             "RERUN_FINISHED_IDS": rerun_finished_ids,
             "MIN_REPLICAS": min_replicas,
+            "RELIABLE_ENQUEUE": reliable_enqueue,
         }
         if reclaim_interval is not None:
             settings["RECLAIM_INTERVAL"] = reclaim_interval

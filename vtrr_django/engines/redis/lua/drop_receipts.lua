@@ -1,7 +1,7 @@
 -- Delete the receipts of records that have been deleted. See receipt.lua.
 --
 -- NEEDS    receipt
--- KEYS     ended receipts fences meta
+-- KEYS     ended receipts fences
 -- ARGV     2... "id token" for each record
 
 for index = 2, #ARGV do

@@ -1,13 +1,14 @@
 -- Read the states of jobs by their ids.
 --
+-- NEEDS    clock
 -- KEYS     task inflight_task scheduled
 -- ARGV     2... ids
 -- RETURNS  for each id, the name of its State, or "" if it is not live
 
 local function state_of(id)
-  if redis.call('HEXISTS', key.inflight_task, id) == 1 then return 'LEASED' end
-  if redis.call('ZSCORE', key.scheduled, id) then return 'SCHEDULED' end
-  return redis.call('HEXISTS', key.task, id) == 1 and 'READY' or ''
+  if call('HEXISTS', key.inflight_task, id) == 1 then return 'LEASED' end
+  if call('ZSCORE', key.scheduled, id) then return 'SCHEDULED' end
+  return call('HEXISTS', key.task, id) == 1 and 'READY' or ''
 end
 
 local states = {}

@@ -9,21 +9,25 @@
 --          its due time in seconds or ""
 
 local is_old = ARGV[4] == '1'
-local function of(current, old) return is_old and old or current end
+
+local function read(command, where, old, ...)
+  if is_old then where = old end
+  return call(command, where, ...)
+end
 
 call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
-local page = call('HSCAN', of(key.meta, key.old_meta), ARGV[2], 'COUNT', 200)
+local page = read('HSCAN', key.meta, key.old_meta, ARGV[2], 'COUNT', 200)
 local reply = { page[1] }
 for index = 1, #page[2], 2 do
   local id = page[2][index]
-  local task = id ~= intact().MARKER and call('HEXISTS', of(key.receipts, key.old_receipts), id) == 0
-    and (call('HGET', of(key.task, key.old_task), id) or call('HGET', key.inflight_task, id))
+  local task = id ~= intact().MARKER and read('HEXISTS', key.receipts, key.old_receipts, id) == 0
+    and (read('HGET', key.task, key.old_task, id) or call('HGET', key.inflight_task, id))
   if task then
-    local details = call('HGET', of(key.details, key.old_details), id) or ''
+    local details = read('HGET', key.details, key.old_details, id) or ''
     local token = string.find(details, '^%d+ 1 ') and ARGV[3] .. text(index) or '-'
     if not is_old then close_fence(id, token) end
     reply[#reply + 1] = { id, token, task, page[2][index + 1], details,
-      call('ZSCORE', of(key.scheduled, key.old_scheduled), id) or '' }
+      read('ZSCORE', key.scheduled, key.old_scheduled, id) or '' }
   end
 end
 return reply

@@ -13,16 +13,18 @@
 -- old_*    what the queue had before, until the jobs without a record have been saved
 -- state    "stage" is the next step of a rebuild, "rebuild" names it, and "restored" counts its jobs
 
+local function rename(where, old)
+  call('UNLINK', old)
+  if call('EXISTS', where) == 1 then call('RENAME', where, old) end
+end
+
 local function set_jobs_aside()
-  local leased = call('HGETALL', key.inflight_task)
-  call_with_pairs('HSET', key.task, leased)
-  local renamed = { [key.task] = key.old_task, [key.meta] = key.old_meta,
-    [key.details] = key.old_details, [key.scheduled] = key.old_scheduled,
-    [key.receipts] = key.old_receipts }
-  for current, old in pairs(renamed) do
-    call('UNLINK', old)
-    if call('EXISTS', current) == 1 then call('RENAME', current, old) end
-  end
+  call_with_pairs('HSET', key.task, call('HGETALL', key.inflight_task))
+  rename(key.task, key.old_task)
+  rename(key.meta, key.old_meta)
+  rename(key.details, key.old_details)
+  rename(key.scheduled, key.old_scheduled)
+  rename(key.receipts, key.old_receipts)
 end
 
 local function empty(stage)
@@ -41,8 +43,8 @@ local function empty(stage)
 end
 
 call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
-local record, epoch, stamp, server, stage =
-  unpack(call('HMGET', key.state, 'record', 'epoch', 'stamp', 'server', 'stage'))
+local state = call('HMGET', key.state, 'record', 'epoch', 'stamp', 'server', 'stage')
+local record, epoch, stamp, server, stage = state[1], state[2], state[3], state[4], state[5]
 if record == ARGV[2] and tonumber(epoch or '0') > tonumber(ARGV[3]) then return end
 local is_behind = record ~= ARGV[2] or tonumber(stamp or '0') < tonumber(ARGV[4])
 local is_lost, has_restarted = is_behind or not intact().is_whole(), server ~= intact().server()

@@ -8,8 +8,9 @@
 
 local expired = now / 1e6 - tonumber(ARGV[3])
 call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
-local old = call('ZRANGEBYSCORE', key.fences, text(-expired), text(expired), 'LIMIT', 0, 5000)
-if #old > 0 then call('ZREM', key.fences, unpack(old)) end
+local members =
+  call('ZRANGEBYSCORE', key.fences, text(-expired), text(expired), 'LIMIT', 0, 5000)
+if #members > 0 then call('ZREM', key.fences, unpack(members)) end
 
 local page = call('HSCAN', key.receipts, ARGV[2], 'COUNT', 200)
 for index = 1, #page[2], 2 do
@@ -19,4 +20,4 @@ for index = 1, #page[2], 2 do
   end
 end
 local live = call('HLEN', key.receipts) - call('ZCARD', key.ended)
-return { page[1], (#old == 5000 or live ~= call('HLEN', key.meta)) and '1' or '0' }
+return { page[1], (#members == 5000 or live ~= call('HLEN', key.meta)) and '1' or '0' }

@@ -18,7 +18,7 @@ from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.receipts import FENCE_SECONDS, GENERATED, RecordName
 from vtrr_django.domain.job.task_pauses import SET_ASIDE_SECONDS
 from vtrr_django.domain.settings.rates import SECOND
-from vtrr_django.domain.values import MAX_PARTITION_KEY_LENGTH, MAX_TASK_NAME_LENGTH
+from vtrr_django.domain.values import check_job_id, check_partition_key, check_task_name
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.records.receipts import Receipts
@@ -26,6 +26,7 @@ from vtrr_django.engines.redis.records.verifying import Verified, Verifier
 from vtrr_django.engines.shared.history import EndedJob
 from vtrr_django.engines.shared.record_format import Record
 from vtrr_django.engines.shared.records import JobRecords
+from vtrr_django.exceptions import DataRejected, ValidationError
 from vtrr_django.models.records import CONFIRMED, LOST, UNCONFIRMED
 
 _TURN_SECONDS: Final = 5
@@ -112,13 +113,23 @@ class Rebuilder:
         jobs = [job for fields in found if (job := _decode(fields))]
         recorded = {name.id for name in self._rows.names_of(job.id for job in jobs)} if jobs else ()
         jobs = [job for job in jobs if job.id not in recorded]
+        try:
+            self._save(jobs, old)
+        except DataRejected:
+            for job in jobs:
+                try:
+                    self._save([job], old)
+                except DataRejected as error:  # It must not keep the others from being restored.
+                    self._receipts.on_left_undone(error)
+        return int(cursor)
+
+    def _save(self, jobs: Sequence[NewJob], old: bool) -> None:
         if jobs and old:
             records = [Record(job.id, job) for job in jobs]
             insert = partial(self._rows.insert, records=records, sender=LOST, beside=True)
             self._rows.store.transact(insert, timeouts=slow())
-        elif jobs:
+        else:
             self._receipts.save_pushed(jobs)
-        return int(cursor)
 
 
 def _decode(fields: Sequence[Any]) -> NewJob | None:
@@ -127,9 +138,10 @@ def _decode(fields: Sequence[Any]) -> NewJob | None:
     task_name, payload = codec.split_task(task)
     try:
         key, weight, priority, created, _ = codec.read_meta(meta)
-    except ValueError:
-        return None
-    if not 0 < len(task_name) <= MAX_TASK_NAME_LENGTH or len(key) > MAX_PARTITION_KEY_LENGTH:
+        check_job_id(job_id, "id")
+        check_task_name(task_name, "task_name")
+        check_partition_key(key, "partition_key", required=False)
+    except (ValueError, ValidationError):
         return None
     deliveries, parent_id, msg_id = codec.read_details(details)
     is_delayed = due and float(due) < SET_ASIDE_SECONDS

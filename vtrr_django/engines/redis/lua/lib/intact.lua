@@ -16,11 +16,16 @@ local COUNTED = '\0counted' -- Earlier releases prune this, with the settings of
 local EMPTY = '0 0 0 0 - '
 local outboxes = { key.outbox_completed, key.outbox_failed, key.outbox_results }
 local job_hashes = { key.receipts, key.meta, key.details, key.msg_id }
+local marked = { key.receipts, key.meta, key.details, key.msg_id, key.settings, key.limits }
+
+local function has_group(outbox)
+  return call('EXISTS', outbox) == 1 and #call('XINFO', 'GROUPS', outbox) > 0
+end
 
 local function mark_jobs()
-  for _, hash in ipairs(job_hashes) do call('HSET', hash, MARKER, '') end
+  for _, where in ipairs(job_hashes) do call('HSET', where, MARKER, '') end
   for _, outbox in ipairs(outboxes) do
-    redis.pcall('XGROUP', 'CREATE', outbox, 'intact', '$', 'MKSTREAM') -- It may exist.
+    if not has_group(outbox) then call('XGROUP', 'CREATE', outbox, 'intact', '$', 'MKSTREAM') end
   end
 end
 
@@ -51,8 +56,8 @@ local function has_partitions(waiting)
   if waiting ~= 0 then return false end
   call('HDEL', key.partition, COUNTED) -- Avoids an OOM error. See lease.lua.
   call('HSET', key.partition, COUNTED, EMPTY)
-  for _, hash in ipairs({ key.settings, key.limits }) do
-    for _, name in ipairs(call('HKEYS', hash)) do
+  for _, where in ipairs({ key.settings, key.limits }) do
+    for _, name in ipairs(call('HKEYS', where)) do
       if name ~= MARKER then call('HSETNX', key.partition, name, EMPTY) end
     end
   end
@@ -61,19 +66,19 @@ end
 
 -- Check the keys without which a job would start or end wrongly.
 local function has_jobs()
-  for _, hash in ipairs({ key.settings, key.limits, unpack(job_hashes) }) do
-    if call('HEXISTS', hash, MARKER) == 0 then return false end
+  for _, where in ipairs(marked) do
+    if call('HEXISTS', where, MARKER) == 0 then return false end
   end
   local tasks, leased = call('HLEN', key.task), call('HLEN', key.inflight_task)
   local waiting = count_waiting()
-  return tasks >= waiting and call('HLEN', key.meta) - 1 <= tasks + leased
+  return tasks >= waiting and tasks + leased + 1 >= call('HLEN', key.meta)
     and call('ZCARD', key.inflight) == leased and call('HLEN', key.lease) == leased
     and has_partitions(waiting)
 end
 
 local function has_outboxes()
   for _, outbox in ipairs(outboxes) do
-    if call('EXISTS', outbox) == 0 or #call('XINFO', 'GROUPS', outbox) == 0 then return false end
+    if not has_group(outbox) then return false end
   end
   return true
 end
@@ -93,8 +98,9 @@ end
 
 -- Check the keys without which a job would never start.
 local function has_indexes()
-  if call('HLEN', key.task) > count_waiting() and not has_arrivals() then return false end
-  if call('EXISTS', key.line) > call('EXISTS', key.waiting) then return false end
+  local waiting = count_waiting()
+  if call('HLEN', key.task) > waiting and not has_arrivals() then return false end
+  if call('EXISTS', key.line) == 1 and call('EXISTS', key.waiting) == 0 then return false end
   for _, name in ipairs(call('ZRANGE', key.waiting, 0, 19)) do
     local head = string.match(call('HGET', key.partition, name) or '', '^%d+ %d+ %d+ %d+ %S+ (.+)$')
     if head and not call('ZSCORE', key.queue, head) then return false end
