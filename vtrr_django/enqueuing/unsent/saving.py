@@ -205,7 +205,10 @@ class SavedCall:
             return False
         jobs = self._insertion.jobs
         if commit is not None:
-            jobs = commit.unhandled(self._rows.queue, jobs)
+            # A job is new despite an earlier call if the transaction has cancelled that one.
+            unhandled = {*commit.unhandled(self._rows.queue, jobs)}
+            pairs = zip(jobs, self.ids, strict=True)
+            jobs = [job for job, job_id in pairs if job.id == job_id or job in unhandled]
         try:
             new = self._push(jobs, were_returned=True)
         except (VTRRError, Error) as error:
