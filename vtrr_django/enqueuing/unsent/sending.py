@@ -7,6 +7,7 @@ import secrets
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import compress, groupby
 from operator import attrgetter
@@ -110,6 +111,15 @@ class _Turn:
 
     def run(self, verified: Verified) -> float:
         """Return the seconds until there is more to do."""
+        try:
+            return self._run(verified)
+        except BaseException:
+            if self._has_turn:
+                with suppress(StoreUnavailable):  # The turn also expires.
+                    self._records.rebuilder.take_turn(self._name, last=True)
+            raise
+
+    def _run(self, verified: Verified) -> float:
         records, name = self._records, self._queue.name
         if verified.stage not in ("", "jobs"):
             if not self._keep_turn():
