@@ -122,9 +122,13 @@ def _counts(engine: Engine, row: Row, fate: Fate | None) -> bool:
 
 
 def has_unsent_duplicate(engine: Engine, jobs: Sequence[NewJob]) -> bool:
-    """Return whether a job that waits for maintenance has one of these jobs' own keys."""
+    """Return whether a job that Redis lacks has one of these jobs' own keys."""
     keyed = [job for job in jobs if job.given_id or (job.msg_id and not is_unique(job.msg_id))]
-    return bool(keyed) and any(row.was_left for row in job_records(engine).matches(keyed))
+    rows = job_records(engine).matches(keyed) if keyed else []
+    if rows and (records := redis_records(engine)):
+        with suppress(StoreUnavailable), guard(engine):
+            return Fate.MISSING in records.receipts.read([row.name for row in rows])
+    return any(not row.is_confirmed for row in rows)
 
 
 def finished_ids(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
