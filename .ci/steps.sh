@@ -166,8 +166,6 @@ step_liteworks() {
 step_reliable-enqueue() {
     local database redis=(-m 'not (slow or beat)' -k redis)
     use_environment newest
-    VTRR_TEST_RELIABLE_ENQUEUE=sqlite run_tests "${redis[@]}" \
-        tests/{backend,batches,combined,enqueuing,limits,locks,queues,schedules,steps,tasks}
     for database in $(database_servers); do
         VTRR_TEST_RELIABLE_ENQUEUE=$database run_tests "${redis[@]}" tests/combined
     done

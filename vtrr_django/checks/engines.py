@@ -13,6 +13,7 @@ from vtrr_django import conf
 from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.enqueuing.base import engine_class
 from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queues.queue import get_queue
 
 
 def check_engines(**kwargs: Any) -> Iterator[CheckMessage]:
@@ -45,4 +46,4 @@ def _run_redis_check(function: str) -> Iterator[CheckMessage]:
         return  # E003 reports the missing library.
     check = getattr(import_module("vtrr_django.engines.redis.checks"), function)
     for name, config in queues:
-        yield from check(name, config)
+        yield from check(name, get_queue(name).config if get_queue(name).holds_for else config)
