@@ -50,7 +50,7 @@ def unsent_rows(queue: BaseQueue, ids: Sequence[str]) -> list[Row]:
 
 def find(queue: BaseQueue, job_id: str) -> JobStatus | None:
     """Return a job if it is unsent. Call this before looking in Redis, where jobs go from here."""
-    if not queue.config.reliable_enqueue:
+    if not queue.engine.config.reliable_enqueue:
         return None
     engine, found = queue.engine, []
     with suppress(StoreUnavailable), guard(engine):
@@ -74,13 +74,13 @@ def find(queue: BaseQueue, job_id: str) -> JobStatus | None:
 
 def tenants(queue: BaseQueue, ids: Sequence[str]) -> dict[str, str]:
     """Return the tenants of those jobs that are unsent, by id."""
-    found = unsent_rows(queue, ids) if queue.config.reliable_enqueue else []
+    found = unsent_rows(queue, ids) if queue.engine.config.reliable_enqueue else []
     return {row.id: row.partition_key for row in found}
 
 
 def task_names(queue: BaseQueue) -> list[str]:
     """Return the tasks that may have unsent jobs."""
-    if not queue.config.reliable_enqueue:
+    if not queue.engine.config.reliable_enqueue:
         return []
     rows = job_records(queue.engine)
     return rows.read(rows.unconfirmed().values_list("task_name", flat=True).distinct())
@@ -88,7 +88,7 @@ def task_names(queue: BaseQueue) -> list[str]:
 
 def count(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()) -> int:
     """Count the unsent jobs of a tenant, or of all tenants, optionally only of some tasks."""
-    if not queue.config.reliable_enqueue:
+    if not queue.engine.config.reliable_enqueue:
         return 0
     return _measure(queue, job_records(queue.engine).unconfirmed(partition_key, tasks))[0]
 
@@ -119,7 +119,7 @@ def _measure(queue: BaseQueue, rows: QuerySet[JobRecord], *, is_up: bool = True)
 
 def cancel(queue: BaseQueue, ids: Sequence[str]) -> set[str]:
     """Delete those jobs that are unsent, and return their ids."""
-    if not queue.config.reliable_enqueue:
+    if not queue.engine.config.reliable_enqueue:
         return set()
     from vtrr_django.enqueuing.unsent.removing import remove_ids  # noqa: PLC0415 - it imports models
 
@@ -130,7 +130,7 @@ def cancel(queue: BaseQueue, ids: Sequence[str]) -> set[str]:
 
 def purge(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()) -> int:
     """Delete the jobs that :func:`count` counts, and return their number."""
-    if not queue.config.reliable_enqueue:
+    if not queue.engine.config.reliable_enqueue:
         return 0
     from vtrr_django.enqueuing.unsent.removing import remove_all  # noqa: PLC0415 - it imports models
 

@@ -78,7 +78,8 @@ class isolate_queues:  # noqa: N801 - named like Django's override_settings
         config = queue.config
         with queue._lock:
             if queue not in self._engines or self._engines[queue][0] is not config:
-                engine = _orm_engine()(queue.name, replace(config, engine="orm", options={}))
+                isolated = replace(config, engine="orm", options={}, reliable_enqueue=False)
+                engine = _orm_engine()(queue.name, isolated)
                 real = queue._engine
                 self._engines[queue] = config, queue._set_engine(engine)
                 queue._engine = real

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Any, Final
 
 from vtrr_django.domain.job import OrphanedJobs
@@ -17,6 +18,9 @@ _SCAN_COUNT, _PAGES = 1000, 10
 
 _MAX_QUEUES: Final = 20
 
+_MAX_KEYS: Final = 200
+"""An empty queue also has a ``meta`` key if it had ``RELIABLE_ENQUEUE``."""
+
 _META = re.compile(r"vtrr:(\{?)([A-Za-z0-9_-]{1,64})(\}?):meta")
 """Matches the key that has a field for every live job."""
 
@@ -28,8 +32,9 @@ def find_orphans(declared: Sequence[Commands]) -> list[OrphanedJobs]:
     """
     first = declared[0]
     known = {commands.keys["meta"] for commands in declared}
-    keys = sorted(set(_meta_keys(first)) - known)[:_MAX_QUEUES]
-    return [jobs for key in keys if (jobs := _count_jobs(first, key))]
+    keys = sorted(set(_meta_keys(first)) - known)[:_MAX_KEYS]
+    found = (jobs for key in keys if (jobs := _count_jobs(first, key)))
+    return list(islice(found, _MAX_QUEUES))
 
 
 def _meta_keys(commands: Commands) -> Iterator[str]:

@@ -59,9 +59,8 @@ def save_and_push(insertion: Insertion) -> list[str]:
     engine = insertion.engine
     store = job_records(engine).store
     if store.in_transaction:  # With on_commit=False, a rollback must not remove the jobs.
-        ids = _push_first(insertion)
-        save = partial(engine.records.receipts.save_pushed, insertion.jobs, insertion.stored_ids)
-        after_commit(store.alias, save)
+        ids, pushed_at = _push_first(insertion), time.monotonic()
+        after_commit(store.alias, partial(_save_pushed, insertion, pushed_at))
         return ids
     try:
         with lock_timeout(_LOCK_SECONDS):
@@ -76,6 +75,16 @@ def save_and_push(insertion: Insertion) -> list[str]:
         log_unrecorded(engine, error)
         return ids
     return call.send_now()
+
+
+def _save_pushed(insertion: Insertion, pushed_at: float) -> None:
+    if not _is_long_ago(pushed_at):  # Otherwise, maintenance has saved those that are unfinished.
+        insertion.engine.records.receipts.save_pushed(insertion.jobs, insertion.stored_ids)
+
+
+def _is_long_ago(timestamp: float) -> bool:
+    """Return whether Redis may have forgotten a job that has ended since a monotonic time."""
+    return time.monotonic() > timestamp + FENCE_SECONDS / 2
 
 
 def _outside_event_loop(insertion: Insertion) -> list[str]:
@@ -200,8 +209,8 @@ class SavedCall:
 
         ``commit`` has the unique jobs that the transaction's earlier calls have sent.
         """
-        if time.monotonic() > self._saved_at + FENCE_SECONDS / 2:
-            self.leave()  # Maintenance may have sent them so long ago that Redis has forgotten it.
+        if _is_long_ago(self._saved_at):
+            self.leave()  # Maintenance may have sent them already.
             return False
         jobs = self._insertion.jobs
         if commit is not None:
