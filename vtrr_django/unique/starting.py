@@ -21,6 +21,7 @@ from vtrr_django.domain.job.unique_keys import (
     is_draft,
     is_unique,
     request_key,
+    second_key,
 )
 from vtrr_django.engines.base import Engine
 from vtrr_django.unique.merging import apply, record_merged_ids, settle
@@ -64,7 +65,8 @@ def jobs_to_wait_for(engine: Engine, job: JobInfo) -> list[StoredJob]:
     if not (engine.merges_jobs and is_unique(job.msg_id)):
         return []
     digest = digest_of(str(job.msg_id))
-    jobs = {one.id: one for one in engine.read_jobs([job.id], [RUNNING + digest, LIVE + digest])}
+    keys = [RUNNING + digest, LIVE + digest, second_key(digest)]
+    jobs = {one.id: one for one in engine.read_jobs([job.id], keys)}
     own = jobs.pop(job.id, None)
     return [one for one in jobs.values() if _comes_first(one, own)]
 
@@ -81,13 +83,14 @@ class _Start:
         self.engine, self.job = engine, job
         self.digest = digest = digest_of(str(job.msg_id))
         self.running, self.live = RUNNING + digest, LIVE + digest
+        self.keys = [self.running, self.live, second_key(digest)]
         self.own: StoredJob | None = None
         self.has_expired = False
         self.others: dict[str | None, StoredJob] = {}
 
     def read(self, *more: str) -> StoredJob | None:
         """Load the job, identical jobs and ``more`` ids. Return the job, or None if it is gone."""
-        jobs = self.engine.read_jobs([self.job.id, *more], [self.running, self.live])
+        jobs = self.engine.read_jobs([self.job.id, *more], self.keys)
         self.others = {job.msg_id: job for job in jobs if job.id != self.job.id}
         self.own = next((job for job in jobs if job.id == self.job.id), None)
         return self.own
@@ -95,7 +98,7 @@ class _Start:
     @property
     def is_busy(self) -> bool:
         """Whether the job must wait for an identical one."""
-        others = [self.others[key] for key in self.others.keys() & {self.running, self.live}]
+        others = [self.others[key] for key in self.others.keys() & self.keys]
         return any(_comes_first(job, self.own) for job in others)
 
     def decide(self) -> LeasedJob | Outcome:

@@ -60,6 +60,14 @@ def next_key(msg_id: str) -> str:
     return draft_key(msg_id, "next")
 
 
+def second_key(digest: str) -> str:
+    """Return the ``msg_id`` of a job that may be running although another has the RUNNING key.
+
+    That only happens after Redis has lost data.
+    """
+    return draft_key(WAITING + digest, "running")
+
+
 def digest_of(msg_id: str) -> str:
     """Return the hash in a unique job's ``msg_id``, which all identical jobs share."""
     return request_key(msg_id).removeprefix(PREFIX).partition("/")[2].partition("/")[0]

@@ -237,7 +237,9 @@ class RedisEngine(BuiltinEngine):
 
     def reschedule(self, ids: Sequence[str], delay: float) -> list[str]:
         if not delay:
-            return self.make_ready(dict.fromkeys(ids, Place.LAST))
+            ready = self.make_ready(dict.fromkeys(ids, Place.LAST))
+            self.records.receipts.end_delays(ready)
+            return ready
         return holds.postpone(self.commands, ids, delay)
 
     def make_ready(self, places: Mapping[str, Place]) -> list[str]:

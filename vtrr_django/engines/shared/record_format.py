@@ -123,6 +123,12 @@ class Row(NamedTuple):
         job = NewJob(self.id, self.task_name, self.payload, self.partition_key, msg_id=self.msg_id)
         return job._replace(receipt=self.token, enqueued_at=from_microseconds(self.created_at))
 
+    def details_without_delay(self) -> str | None:
+        """Return the new value of that column, or None if the job has no delay."""
+        details = json.loads(self.details)
+        rest = {name: value for name, value in details.items() if name not in ("delay", "due_at")}
+        return None if rest == details else json.dumps(rest)
+
     def load(self) -> Record:
         """Return the row's job, or raise DataRejected if the row is corrupt."""
         try:

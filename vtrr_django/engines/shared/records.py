@@ -133,6 +133,13 @@ class JobRecords:
         self.store.lock_for_writing()
         self.store.call(write)
 
+    def end_delays(self, ids: Sequence[str]) -> None:
+        """Remove the jobs' own delays and due times."""
+        self.store.lock_for_writing()
+        for row in self.find(ids):
+            if (details := row.details_without_delay()) is not None:
+                self.store.call(partial(self.update, seqs=[row.seq], details=details))
+
     # Reading
 
     def matches(self, jobs: Sequence[NewJob]) -> list[Row]:

@@ -227,7 +227,8 @@ class _Turn:
             return
         queue, jobs = self._queue, pluralize(count, "job")
         message = "Redis lost data of queue %s. Restored %s from the database."
-        logger.warning(message, queue.name, jobs, extra={"queue": queue.name})
+        if count or not verified.has_only_restarted:
+            logger.warning(message, queue.name, jobs, extra={"queue": queue.name})
         if (dispatcher := queue.dispatcher) is not None:
             dispatcher.dispatch_waiting()
 

@@ -24,7 +24,7 @@ local expires = text((now + tonumber(ARGV[2]) * 1e6) / 1e6)
 for index = 3, #ARGV, 5 do
   local id, token, ran = ARGV[index], ARGV[index + 1], tonumber(ARGV[index + 2])
   local count, fresh = tonumber(ARGV[index + 3]), ARGV[index + 4]
-  if quiet_until > now and fresh == '' then roll_call().take_back(id, token, expires) end
+  if quiet_until > now and fresh == '' then roll_call().renew(id, token, expires) end
   local current = call('HGET', key.lease, id)
   local ours = current and (current == token or current == fresh)
   -- The job may not have been restored yet. Its next renewal takes it back.

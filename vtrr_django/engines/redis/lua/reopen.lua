@@ -1,17 +1,18 @@
 -- Compare Redis with its QueueRecord. If it has lost data, empty the queue for a rebuild.
 --
--- NEEDS    meta
--- USES     intact roll_call
+-- NEEDS    partitions
+-- USES     intact
 -- KEYS     state task meta details scheduled receipts old_task old_meta old_details old_scheduled
 --          old_receipts inflight_task ended queue current_virtual_time partition_virtual_time
 --          inflight lease timeouts line backlog waiting due due_groups held partition round
 --          settings limits blocked lease_info lease_marks prefetched load load_member attempts
 --          msg_id fences
--- ARGV     2 the record's key, 3 its epoch, 4 its stamp, 5 seconds for the roll call, 6 "1" if the
---          caller has just raised the epoch, which a restart or a loss requires
+-- ARGV     2 the record's key, 3 its epoch, 4 its stamp, 5 "1" if the caller has just raised the
+--          epoch, which a restart or a loss requires
 --
 -- old_*    what the queue had before, until the jobs without a record have been saved
--- state    "stage" is the next step of a rebuild, "rebuild" names it, and "restored" counts its jobs
+-- state    "stage" is the next step of a rebuild, "rebuild" names it, and "restored" counts its
+--          jobs. A restart that has kept the stamp only needs the last stage.
 
 local function rename(where, old)
   call('UNLINK', old)
@@ -48,12 +49,13 @@ local record, epoch, stamp, server, stage = state[1], state[2], state[3], state[
 if record == ARGV[2] and tonumber(epoch or '0') > tonumber(ARGV[3]) then return end
 local is_behind = record ~= ARGV[2] or tonumber(stamp or '0') < tonumber(ARGV[4])
 local is_lost, has_restarted = is_behind or not intact().is_whole(), server ~= intact().server()
-if (is_lost or has_restarted) and ARGV[6] ~= '1' then return end
+if (is_lost or has_restarted) and ARGV[5] ~= '1' then return end
 
 if is_lost then
   empty(stage)
-elseif has_restarted then
-  roll_call().begin(tonumber(ARGV[5]))
+elseif has_restarted and not stage then
+  -- It may lack the latest jobs, whose records are unconfirmed, and their workers may be renewing.
+  call('HSET', key.state, 'stage', 'jobs', 'rebuild', 'restart ' .. text(now), 'restored', '0')
 end
 call('HSET', key.state, 'record', ARGV[2], 'epoch', ARGV[3], 'server', intact().server())
 if is_behind then call('HSET', key.state, 'stamp', ARGV[4]) end

@@ -90,6 +90,12 @@ class Receipts:
         with self._unless_database_is_down():
             self._rows.update_payloads(changes, tokens)
 
+    def end_delays(self, ids: Sequence[str]) -> None:
+        """Record that jobs have been made ready early."""
+        if ids and self._verifier.is_on:
+            with self._unless_database_is_down():
+                self._rows.end_delays(ids)
+
     # Deleting
 
     def delete_ended(self, verified: Verified, *, only_removed: bool = False) -> None:

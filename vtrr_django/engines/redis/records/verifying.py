@@ -36,6 +36,11 @@ class Verified(NamedTuple):
     stage: str = ""
     rebuild: str = ""
 
+    @property
+    def has_only_restarted(self) -> bool:
+        """Whether the rebuild only sends the newest jobs. ``reopen.lua`` names it."""
+        return self.rebuild.startswith("restart")
+
 
 def is_database_error(error: Exception) -> bool:
     """Return whether an outage is the database's, and not Redis's."""
@@ -134,7 +139,7 @@ class Verifier:
 
     def _reopen(self, record: QueueRecord, *, is_fenced: bool) -> None:
         expected = record.key, record.epoch, record.stamp
-        self._commands.run("reopen", *expected, record.silence, int(is_fenced))
+        self._commands.run("reopen", *expected, int(is_fenced))
 
     def report_silence(self, seconds: float) -> None:
         """Verify Redis, and record how long this process may take to report a running job."""

@@ -18,8 +18,16 @@ local function mark_running(id)
   local msg_id = records().read_details(id).msg_id
   local digest = string.match(msg_id, '^vtrr%-unique/waiting/([^/]+)')
     or string.match(msg_id, '^vtrr%-unique/draft/%a+/([^/]+)')
-  local running = digest and 'vtrr-unique/running/' .. digest
-  if running and call('HEXISTS', key.msg_id, running) == 0 then records().rename(id, running) end
+  -- The first key's holder may only be prefetched, or come from a snapshot. See second_key().
+  local keys = digest and
+    { 'vtrr-unique/running/' .. digest, 'vtrr-unique/draft/waiting/' .. digest .. '/running' }
+  for _, name in ipairs(keys or {}) do
+    if name == msg_id then break end
+    if call('HEXISTS', key.msg_id, name) == 0 then
+      records().rename(id, name)
+      break
+    end
+  end
   return string.find(msg_id, '^vtrr%-unique/waiting/') ~= nil
 end
 
@@ -39,4 +47,18 @@ local function take_back(id, token, expires)
   refresh(part)
 end
 
-return { begin = begin, take_back = take_back }
+-- Like take_back, but also replace a lease from an old snapshot that no worker has renewed.
+local function renew(id, token, expires)
+  local current = call('HGET', key.lease, id)
+  if not current then return take_back(id, token, expires) end
+  if call('ZSCORE', key.fences, token) then return end
+  if current ~= token and call('ZSCORE', key.fences, current) then return end
+  call('ZADD', key.fences, text(now / 1e6), token)
+  call('HSET', key.lease, id, token)
+  if mark_running(id) then -- The snapshot is from between its lease and its start.
+    local times = string.match(call('HGET', key.lease_info, id) or '', '^%d+ %S+ ')
+    call('HSET', key.lease_info, id, (times or text(now) .. ' 0 ') .. RUNS_AGAIN)
+  end
+end
+
+return { begin = begin, take_back = take_back, renew = renew }
