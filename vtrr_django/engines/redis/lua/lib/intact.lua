@@ -3,6 +3,7 @@
 -- NEEDS    clock
 -- KEYS     state receipts meta details msg_id settings limits partition task inflight inflight_task
 --          lease line scheduled staged queue waiting outbox_completed outbox_failed outbox_results
+--          backlog
 --
 -- A write recreates an evicted key, so the key's existence proves nothing. A hash therefore has a
 -- marker field, and a stream has an unused consumer group. The other keys must match their counts.
@@ -101,6 +102,8 @@ local function has_indexes()
   local waiting = count_waiting()
   if call('HLEN', key.task) > waiting and not has_arrivals() then return false end
   if call('EXISTS', key.line) == 1 and call('EXISTS', key.waiting) == 0 then return false end
+  local packed = tonumber(call('HGET', key.state, 'backlog') or '0')
+  if packed > 0 and call('EXISTS', key.backlog) == 0 then return false end
   for _, name in ipairs(call('ZRANGE', key.waiting, 0, 19)) do
     local head = string.match(call('HGET', key.partition, name) or '', '^%d+ %d+ %d+ %d+ %S+ (.+)$')
     if head and not call('ZSCORE', key.queue, head) then return false end
