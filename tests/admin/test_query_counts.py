@@ -91,7 +91,7 @@ def test_every_page(queue, client, few_queries):
     for url in [*all_urls(queue), queue_url(queue, "purge"), lookup_url("tenant"), *unknown]:
         # A tenant's page for all queues lists both ready and scheduled jobs.
         extra = EXPLAINING + 3 if url == tenant_url("acme") else EXPLAINING * ("/job/" in url)
-        with few_queries(extra):
+        with few_queries(extra + queue.config.reliable_enqueue):  # That counts the unsent jobs.
             response = client.get(url)
         assert response.status_code == 200, url
         assert "vtrr-trouble" not in response.text or url == QUEUES, url

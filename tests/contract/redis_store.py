@@ -190,7 +190,7 @@ class RedisStore(Store):
 
     def remembered(self, queue: str) -> set[str]:
         client, keys = self._client(queue)
-        return {text(one) for one in client.hkeys(keys["partition"])}
+        return {text(one) for one in client.hkeys(keys["partition"])} - {"\0counted"}
 
     def close(self) -> None:
         super().close()

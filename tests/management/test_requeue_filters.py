@@ -31,7 +31,7 @@ SELECTIONS = {
 def fail(queue, ids):
     for job_id in ids:
         key, task_name, error = FAILURES[job_id]
-        put(queue.engine, key, id=job_id, task_name=task_name)
+        put(queue.engine, key, id=job_id, given_id=True, task_name=task_name)
         assert queue.fail(*queue.lease(), error)
 
 

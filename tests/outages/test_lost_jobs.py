@@ -1,4 +1,4 @@
-"""Redis loses its data, or only seems to."""
+"""A Redis without ``RELIABLE_ENQUEUE`` loses its data, or only seems to."""
 
 import pytest
 from django.core.management import CommandError
@@ -15,12 +15,12 @@ from vtrr_django.models import StoreSighting
 
 pytestmark = pytest.mark.stores("sqlite")
 
-BACKLOG = "The last known backlog was {}."
+BACKLOG = "The last known backlog without records in the database was {}."
 
 
 @pytest.fixture
 def site(make_site):
-    return make_site("vtrr_worker")
+    return make_site("vtrr_worker", uploads={"RELIABLE_ENQUEUE": False})
 
 
 def cron():
@@ -81,7 +81,7 @@ def test_a_loss_is_logged_once_and_reported_for_a_day(site, caplog, fault):
     [logged] = errors(caplog)
     found = findings(site.queue)["lost"]
     assert (found.status, found.sentence) == ("warning", logged)
-    for part in (f"after {counted_at:%Y-%m-%d %H:%M:%S}", BACKLOG.format(200), "appendonly yes"):
+    for part in (f"after {counted_at:%Y-%m-%d %H:%M:%S}", BACKLOG.format(200), "RELIABLE_ENQUEUE"):
         assert part in logged
     StoreSighting.objects.update(lost_at=F("lost_at") - bigint(24 * 3600 * 1_000_000))
     assert "lost" not in findings(site.queue)

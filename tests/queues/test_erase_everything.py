@@ -14,12 +14,13 @@ from tests.admin.helpers import log_in, run
 from tests.contract.jobs import ack_all, end, job, put, take_prefetches
 from tests.races.roles import Note
 from vtrr_django.domain.job.progress import Report
+from vtrr_django.domain.job.receipts import with_receipts
 from vtrr_django.domain.leasing.steps_turns import Standing
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.enqueuing.insertion import Insertion
 from vtrr_django.enqueuing.unsent.saving import SavedCall
-from vtrr_django.models import RuntimeAverage
+from vtrr_django.models import RuntimeAverage, UnsentJob
 from vtrr_django.schedules.run import ScheduleRun
 from vtrr_django.steps.records import Saved
 
@@ -30,6 +31,7 @@ TENANT, NEIGHBOR = "erased-tenant", "its-neighbor"
 WITHOUT_TENANT_DATA = {
     "ImportedJob",  # Ids and hashes. They keep a repeated import from restoring erased jobs.
     "Nonce",
+    "QueueRecord",
     "QueueState",
     "QueueTotals",
     "RateBucket",
@@ -38,9 +40,12 @@ WITHOUT_TENANT_DATA = {
     "WorkerSighting",
     "addresses",
     "current_virtual_time",
+    "fences",  # Random tokens and generated ids.
     "lease_marks",  # Random tokens.
     "state",
 }
+IN_A_REBUILD = {key for key in KEYS if key.startswith("old_")}
+"""``erase()`` finishes a rebuild, which deletes these."""
 REPLACED_BY_REDIS = {"Job", "Partition", "RuntimeAverage"}
 
 _READ = {
@@ -138,9 +143,18 @@ def use_everything(store, queue, key, admin):
     queue.put_all([{"task": "work", "id": f"{key}-held", "partition_key": key, "lock": key}])
     put(engine, *[key] * 250, payload=payload)
     if queue.config.database == "default":
-        unsent = job(key, payload=payload)
-        SavedCall(Insertion(queue, [unsent]), [unsent.id], {}).save()
+        leave_unsent(queue, key, payload)
     return running
+
+
+def leave_unsent(queue, key, payload):
+    """Save an unsent job as this release does, and one as 0.6.0 does."""
+    [unsent, earlier] = with_receipts([job(key, payload=payload), job(key)])
+    call = SavedCall(Insertion(queue, [unsent]), [unsent.id], {})
+    call.save()
+    call.leave()
+    names = {"queue": queue.name, "id": earlier.id, "job_id": earlier.id, "partition_key": key}
+    UnsentJob.objects.create(**names, task_name="t", payload=payload, details="{}", created_at=0)
 
 
 def interrupt_bulk_enqueue(queue, key, monkeypatch):
@@ -169,10 +183,12 @@ def test_no_model_or_redis_key_holds_the_tenant(store, make_queue, monkeypatch, 
 
     before = dump(store, queue)
     unused = WITHOUT_TENANT_DATA | (
-        REPLACED_BY_REDIS if store.name == "redis" else {"StoreSighting"}
+        REPLACED_BY_REDIS | IN_A_REBUILD
+        if store.name == "redis"
+        else {"StoreSighting", "TenantRecord"}
     )
     if queue.config.database != "default":
-        unused.add("UnsentJob")
+        unused |= {"JobRecord", "UnsentJob"}
     assert {*runnable, *holding(TENANT, before)} == set(before) - unused
 
     assert queue.erase(TENANT).running == (running.id,)

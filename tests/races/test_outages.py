@@ -10,7 +10,7 @@ pytestmark = pytest.mark.extended
 def test_a_caller_gets_store_unavailable_and_can_continue_after_the_outage(
     store, make_queue, make_process_group
 ):
-    queue = make_queue()
+    queue = make_queue(RELIABLE_ENQUEUE=False)
     group = make_process_group(queue)
     process = group.start("use_through_an_outage")
     group.heard("in")

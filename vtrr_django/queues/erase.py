@@ -27,7 +27,7 @@ from vtrr_django.engines.shared.running_jobs import RunningJobs
 from vtrr_django.enqueuing.unsent.earlier import import_unsent
 from vtrr_django.enqueuing.unsent.removing import remove_all
 from vtrr_django.exceptions import ValidationError, count_progress
-from vtrr_django.limits.unsent import has_records, job_records
+from vtrr_django.limits.unsent import has_records, job_records, redis_records
 from vtrr_django.models import BulkAction, ScheduleState
 from vtrr_django.queues import left_behind
 from vtrr_django.queues.inspect import InspectMixin
@@ -111,10 +111,6 @@ def _chunks(
 ) -> Iterator[Mapping[str, int]]:
     engine = queue.engine
     yield from Batches(queue).erase(key)  # This comes first, or the batches would call back.
-    if has_records(engine):
-        import_unsent(queue)
-        yield from ({"waiting": len(ids)} for ids in remove_all(queue, key))
-        engine.on_rebuilding(math.inf)  # An old snapshot may have brought back the tenant's data.
     if queue.config.celery_queue:
         for ids in _job_ids(engine, State.LEASED, key):
             if tokens := tokens_of_retry_messages(queue, ids):
@@ -123,6 +119,11 @@ def _chunks(
     for state in (State.SCHEDULED, State.READY):  # In this order, because jobs become due.
         for ids in _job_ids(engine, state, key):
             yield {"waiting": len(engine.cancel(ids))}
+    if has_records(engine):
+        import_unsent(queue, partition_key=key)
+        yield from ({"waiting": len(ids)} for ids in remove_all(queue, key) if ids)
+    if (redis := redis_records(engine)) and redis.verifier.verify().stage:
+        engine.on_rebuilding(math.inf)  # An old snapshot may have brought back the tenant's data.
     yield from queue.locks.clear(key)
     yield from engine.erase(key)
     measure()  # Otherwise a later call would save the tenant's key again.

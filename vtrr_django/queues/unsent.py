@@ -96,7 +96,9 @@ def count(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = 
 def overdue(queue: BaseQueue, *, is_up: bool) -> Overdue:
     """Count the old jobs that are still unsent. Unless the store ``is_up``, those that may be."""
     records = job_records(queue.engine)
-    now = records.store.now()
+    now, oldest = records.oldest_unconfirmed()
+    if oldest is None or oldest >= now - OVERDUE_SECONDS * SECOND:
+        return Overdue(0, 0.0)
     old = records.unconfirmed().filter(created_at__lt=now - OVERDUE_SECONDS * SECOND)
     jobs, oldest = _measure(queue, old, is_up=is_up)
     return Overdue(jobs, (now - oldest) / SECOND if jobs else 0.0)

@@ -163,7 +163,9 @@ def test_hash_tag_is_required(cluster):
 def test_checks_accept_a_cluster_cache(cluster):
     with cluster_cache(cluster.url()):
         assert ids(deploy=True, CACHE="jobs") == []
-        assert ids(URL=cluster.nodes[1].url(), HASH_TAG=True) == ["vtrr.W008"]
+        assert ids(URL=cluster.nodes[1].url(), HASH_TAG=True, RELIABLE_ENQUEUE=False) == [
+            "vtrr.W008"
+        ]
 
 
 def deny(cluster, *commands):

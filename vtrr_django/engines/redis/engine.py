@@ -70,7 +70,7 @@ _RECLAIMS_PER_SCRIPT = 100
 
 _LEASES_PER_SCRIPT = 200
 
-_CHUNK = 250
+_CHUNK = 200
 """The number of jobs or partitions per script in other bulk operations."""
 
 _ARCHIVE_LIMIT = 5000

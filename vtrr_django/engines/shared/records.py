@@ -27,7 +27,7 @@ from vtrr_django.domain.job.msg_ids import duplicate_keys
 from vtrr_django.domain.job.receipts import GENERATED, RecordName
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.shared import record_format
-from vtrr_django.engines.shared.lookups import Lookup, list_seqs, rows_of_all
+from vtrr_django.engines.shared.lookups import Lookup, first_values, list_seqs, rows_of_all
 from vtrr_django.engines.shared.record_format import Record, Row
 from vtrr_django.models import JobRecord, UnsentJob
 from vtrr_django.models.records import CONFIRMED, LEFT, NEW, REMOVED, UNCONFIRMED
@@ -181,6 +181,15 @@ class JobRecords:
             rows = without_repeats(self.of(None).filter(partition_key__in=keys))
             counts.update(dict(self.read(rows.values_list("partition_key").annotate(Count("seq")))))
         return counts
+
+    def oldest_unconfirmed(self) -> tuple[int, int | None]:
+        """Return the database's time, and when the oldest such row was created."""
+        table = RECORD + self.store.dialect.hint("vtrr_record_order")
+        select = f"SELECT MIN(created_at) FROM {table} WHERE queue = %s AND stage = {UNCONFIRMED}"
+        [(_, now, oldest)] = self.store.call(
+            partial(first_values, keys=[self.queue], selects=[select])
+        )
+        return int(now), oldest
 
     def count_left(self, rows: QuerySet[JobRecord]) -> tuple[int, int]:
         """Count the rows that wait for maintenance, and return their earliest microseconds."""

@@ -22,12 +22,14 @@ from vtrr_django.models.records import LEFT, UNCONFIRMED
 _CHUNK: Final = 100
 
 
-def import_unsent(queue: BaseQueue, grace: float = 0.0) -> None:
+def import_unsent(queue: BaseQueue, grace: float = 0.0, partition_key: str | None = None) -> None:
     """Import the rows that no older process is sending, or has saved in the last ``grace``."""
     if queue.config.database != DEFAULT_DB_ALIAS:
         return
     records = job_records(queue.engine)
     store, rows = records.store, UnsentJob.objects.using(DEFAULT_DB_ALIAS).filter(queue=queue.name)
+    if partition_key is not None:
+        rows = rows.filter(partition_key=partition_key)
     if not store.with_retries(rows.exists):
         return
     now = store.now()
