@@ -9,7 +9,7 @@ local function begin(seconds)
   if seconds == 0 or call('EXISTS', key.task, key.inflight_task) == 0 then return end
   local ends = now + seconds * 1e6
   local throttled = tonumber(call('HGET', key.state, 'throttled_until') or '') or 0
-  call('HSET', key.state, 'quiet_until', text(ends), 'throttled_until',
+  call('HSET', key.state, 'quiet_since', text(now), 'quiet_until', text(ends), 'throttled_until',
     text(math.max(ends, throttled)))
 end
 
@@ -51,8 +51,9 @@ end
 local function renew(id, token, expires)
   local current = call('HGET', key.lease, id)
   if not current then return take_back(id, token, expires) end
-  if call('ZSCORE', key.fences, token) then return end
-  if current ~= token and call('ZSCORE', key.fences, current) then return end
+  local renewed = tonumber(call('ZSCORE', key.fences, current) or '0')
+  if renewed >= tonumber(call('HGET', key.state, 'quiet_since') or '0') / 1e6 then return end
+  if current ~= token and call('ZSCORE', key.fences, token) then return end
   call('ZADD', key.fences, text(now / 1e6), token)
   call('HSET', key.lease, id, token)
   if mark_running(id) then -- The snapshot is from between its lease and its start.
