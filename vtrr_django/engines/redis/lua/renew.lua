@@ -8,6 +8,7 @@
 -- RETURNS  "1" or "0" for each: whether the old or the new token was current
 
 call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
+if is_rebuilding then call('HSET', key.state, 'heard_at', text(now)) end -- See reopen.lua.
 
 local function set_attempts(job, count)
   local created, details = created_at(job), records().read_details(job.id)

@@ -12,7 +12,8 @@
 --
 -- old_*    what the queue had before, until the jobs without a record have been saved
 -- state    "stage" is the next step of a rebuild, "rebuild" names it, and "restored" counts its
---          jobs. A restart that has kept the stamp only needs the last stage.
+--          jobs. A restart that has kept the stamp only needs the last stage. "heard_at" is when
+--          it began, or when a worker last renewed a lease during it.
 
 local function rename(where, old)
   call('UNLINK', old)
@@ -57,5 +58,6 @@ elseif has_restarted and not stage then
   -- It may lack the latest jobs, whose records are unconfirmed, and their workers may be renewing.
   call('HSET', key.state, 'stage', 'jobs', 'rebuild', 'restart ' .. text(now), 'restored', '0')
 end
+if is_lost or has_restarted then call('HSET', key.state, 'heard_at', text(now)) end
 call('HSET', key.state, 'record', ARGV[2], 'epoch', ARGV[3], 'server', intact().server())
 if is_behind then call('HSET', key.state, 'stamp', ARGV[4]) end

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -24,6 +26,9 @@ from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models.records import REMOVED
 
 CHUNK: Final = 500
+
+_MAX_WAIT_SECONDS: Final = 20
+"""How long a removal waits for workers to report their running jobs."""
 
 
 class Receipts:
@@ -118,9 +123,10 @@ class Receipts:
         """Delete the records of the jobs that the block removes. Yield the Redis's addresses.
 
         Raises:
-            StoreUnavailable: Redis has lost data meanwhile, so those jobs may return.
+            StoreUnavailable: Redis has lost data meanwhile, so those jobs may return, or it
+                doesn't know yet which jobs are running.
         """
-        verified = self._verifier.verify_unless_down(self.on_left_undone) if has_jobs else None
+        verified = self._wait_for_workers() if has_jobs else None
         yield verified.addresses if verified else [self._commands.store_id]
         if verified is None:
             return
@@ -140,6 +146,22 @@ class Receipts:
                 delete(verified)
             except Unverified:
                 self._verifier.repeat(delete)
+
+    def _wait_for_workers(self) -> Verified | None:
+        """Verify Redis. After a loss, wait until no running job can be taken for a waiting one."""
+        # A transaction's locks could block other requests, or the rebuild itself.
+        patience = 0 if self._rows.store.in_transaction else _MAX_WAIT_SECONDS
+        deadline = time.monotonic() + patience
+        while True:
+            verified = self._verifier.verify_unless_down(self.on_left_undone)
+            if verified is None or not (seconds := verified.unsure_seconds):
+                return verified
+            if time.monotonic() + seconds > deadline:
+                raise StoreUnavailable(
+                    f"Redis has restarted or lost data of queue {self._rows.queue!r}, and doesn't "
+                    f"know yet which jobs are running. Try again in {math.ceil(seconds)} s."
+                )
+            time.sleep(seconds)
 
     def _delete_removed(self, verified: Verified) -> None:
         store, offset = self._rows.store, 0

@@ -17,6 +17,7 @@ from django.db.models import QuerySet
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands, Unverified
 from vtrr_django.engines.redis.records.settings import SavedSettings
@@ -29,12 +30,16 @@ _MAX_STEPS: Final = 30
 
 
 class Verified(NamedTuple):
-    """A check's result. ``stage`` is the next step of the ``rebuild``, or "" if there is none."""
+    """A check's result. ``stage`` is the next step of the ``rebuild``, or "" if there is none.
+
+    For ``unsure_seconds``, a job that seems to be waiting may really be running.
+    """
 
     record: QueueRecord | None
     addresses: Sequence[str]
     stage: str = ""
     rebuild: str = ""
+    unsure_seconds: float = 0.0
 
     @property
     def has_only_restarted(self) -> bool:
@@ -45,6 +50,15 @@ class Verified(NamedTuple):
 def is_database_error(error: Exception) -> bool:
     """Return whether an outage is the database's, and not Redis's."""
     return isinstance(error, Error) or isinstance(error.__cause__, Error)
+
+
+def _unsure_seconds(state: Mapping[str, str], silence: float, now: float) -> float:
+    """Return how long workers can still take to report the jobs whose leases were lost."""
+    if state.get("stage"):
+        ends = float(state.get("heard_at", 0)) + silence * SECOND
+    else:
+        ends = float(state.get("quiet_until", 0))
+    return max(0.0, (ends - now) / SECOND)
 
 
 class Verifier:
@@ -77,7 +91,8 @@ class Verifier:
         # The record comes first, or its stamp could be newer than the one read from Redis.
         records: list[QueueRecord] = self._store.with_retries(partial(list, self._records))
         record = next((one for one in records if address in one.addresses), None)
-        has_problem, fields = self._commands.run("verify", "" if record else secrets.token_hex(16))
+        new_key = "" if record else secrets.token_hex(16)
+        has_problem, fields, now = self._commands.run("verify", new_key)
         state = {text(name): text(value) for name, value in chunked(fields, 2)}
         named = next((one for one in records if one.key == state.get("record")), None)
         if (record := record or named) is None:
@@ -97,7 +112,8 @@ class Verifier:
             self._settings.restore(record, state["rebuild"])
         else:
             stage, rebuild = state.get("stage", ""), state.get("rebuild", "")
-            return Verified(record, record.addresses, stage, rebuild)
+            unsure_seconds = _unsure_seconds(state, record.silence, float(now))
+            return Verified(record, record.addresses, stage, rebuild, unsure_seconds)
         return None
 
     def _create(self, state: Mapping[str, str]) -> None:

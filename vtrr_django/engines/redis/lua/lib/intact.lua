@@ -9,8 +9,8 @@
 -- marker field, and a stream has an unused consumer group. The other keys must match their counts.
 --
 -- state    also has "record", "epoch" and "stamp" (see models/records.py), "server" (its run_id),
---          "stage", "rebuild" and "restored" (see reopen.lua), "quiet_until" (see roll_call.lua),
---          and "@" + each address under which jobs were pushed
+--          "stage", "rebuild", "restored" and "heard_at" (see reopen.lua), "quiet_since" and
+--          "quiet_until" (see roll_call.lua), and "@" + each address that jobs were pushed to
 
 local MARKER = '\0intact'
 local COUNTED = '\0counted' -- Earlier releases prune this, with the settings of the same name.
