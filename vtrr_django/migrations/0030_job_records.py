@@ -1,5 +1,7 @@
 """Add the records of Redis queues. Workers can keep running."""
 
+from typing import Any
+
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections, migrations, models
 
@@ -9,7 +11,7 @@ from vtrr_django.db import fields
 class CreateInDefault(migrations.CreateModel):
     """Also create a table in the default database if the routers would keep this app out of it."""
 
-    def allow_migrate_model(self, connection_alias: str, model: type[models.Model]) -> bool:
+    def allow_migrate_model(self, connection_alias: Any, model: type[models.Model]) -> bool:
         connection = connections[connection_alias]
         public = getattr(settings, "PUBLIC_SCHEMA_NAME", "public")  # For django-tenants.
         is_default = (
