@@ -29,7 +29,7 @@ for at = 11, quiet_until > now and #ARGV or 0, OUTCOME do
 end
 
 local was_full = room() <= 0
-local done = finish_all(11, tonumber(ARGV[2]))
+local done = finish_all(11, tonumber(ARGV[2]), ARGV[6])
 local reclaimed, leased, busy, again_at, throttled, unknown = {}, {}, nil, nil, false, {}
 local needs_check, task_pauses = false, false
 if ARGV[3] ~= '0' then

@@ -178,7 +178,7 @@ end
 local OUTCOME = 11
 
 -- Apply the outcomes starting at ARGV[from]. Return a string with "1" or "0" for each.
-local function finish_all(from, count)
+local function finish_all(from, count, worker)
   if count == 0 then return '' end
   local asked, done, ids, at, gone = {}, {}, {}, {}, {}
   for index = 1, count do asked[index] = ARGV[from + (index - 1) * OUTCOME + 1] end
@@ -194,6 +194,8 @@ local function finish_all(from, count)
   if #ids == 0 then return table.concat(done) end
   for _, job in ipairs(end_leases(ids)) do
     local first = at[job.id]
+    -- A lease that was taken back after a loss of data doesn't name its worker.
+    if string.find(job.info, '^%d+ %S+ $') then job.info = job.info .. worker end
     if finish(job, ARGV[first], unpack(ARGV, first + 3, first + OUTCOME - 1)) then
       gone[#gone + 1] = job.id
     end
