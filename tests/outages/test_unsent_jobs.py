@@ -7,7 +7,6 @@ import pytest
 @pytest.mark.parametrize("runner", ["celery", "vtrr_worker"])
 def test_an_idle_worker_sends_them_when_redis_is_back(make_site, runner):
     site = make_site(runner, uploads={"RECLAIM_INTERVAL": 1})
-    site.settings["VTRR"]["QUEUES"]["uploads"]["RELIABLE_ENQUEUE"] = True
     site.worker()
     site.enqueue("pass", "A")
     site.wait_for_ends("A")

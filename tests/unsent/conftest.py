@@ -34,7 +34,7 @@ def configure(server, settings):
 
     def configure(**more):
         redis = {"ENGINE": "redis", "URL": f"{server.url()}?socket_timeout=1"}
-        own = {**redis, "RELIABLE_ENQUEUE": True, "RETRY": None, "LEASE_SECONDS": 3600, **more}
+        own = {**redis, "RETRY": None, "LEASE_SECONDS": 3600, **more}
         settings.VTRR = {"QUEUES": {queue.name: own}}
         return queue
 

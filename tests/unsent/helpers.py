@@ -6,10 +6,16 @@ from unittest import mock
 from django.db import connection, transaction
 from vtrr_django.engines.shared.unsent import CLAIM_SECONDS
 
+from vtrr_django import get_queue
 from vtrr_django.db.transactions import take_callbacks
+<<<<<<< HEAD
 from vtrr_django.models import UnsentJob
 
 CLAIM_EXPIRY = CLAIM_SECONDS + 5
+=======
+from vtrr_django.models import JobRecord
+from vtrr_django.queues.unsent import count
+>>>>>>> f637cb4b (Port the tests of unsent jobs to job records)
 
 
 class Killed(BaseException):
@@ -65,4 +71,9 @@ def ready(queue, key="a"):
 
 
 def unsent():
-    return UnsentJob.objects.count()
+    """Count the jobs that Redis lacks."""
+    return count(get_queue("unsent"), None)
+
+
+def records():
+    return JobRecord.objects.count()

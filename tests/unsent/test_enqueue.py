@@ -1,6 +1,5 @@
 """An enqueue that returns and commits keeps its jobs, and any error comes before the commit."""
 
-import logging
 import threading
 from contextlib import nullcontext
 from datetime import timedelta
@@ -14,20 +13,22 @@ from vtrr_django.engines.shared.unsent import UnsentRows
 
 from tests.backend import tasks as django_tasks
 from tests.backend.helpers import on
-from tests.races.threads import Background
 from tests.races.waiting import until
-from tests.relay import Relay
 from tests.unsent.helpers import (
-    CLAIM_EXPIRY,
     down,
     frozen,
     killed_after_the_push,
     killed_before_the_push,
     put,
     ready,
+    records,
     unsent,
 )
 from vtrr_django import DuplicateJobError, QuotaExceeded, StoreUnavailable, get_queue, signals
+<<<<<<< HEAD
+=======
+from vtrr_django.engines.shared.records import JobRecords
+>>>>>>> f637cb4b (Port the tests of unsent jobs to job records)
 from vtrr_django.testing import isolate_queues, run_jobs
 
 anywhere = pytest.mark.parametrize("block", [transaction.atomic, nullcontext])
@@ -65,9 +66,10 @@ def test_every_entry_point_survives_an_outage(tasks, server, settings, block, li
     queue.reclaim()
     assert enqueued.call_args.kwargs["ids"] == [*ids, result.id]
     run_jobs(queue)
+    queue.archive()
     result.refresh()
     assert tasks.ran == ["enqueue", "aenqueue", "queue", "put_each"]
-    assert (result.status, unsent()) == ("SUCCESSFUL", 0)
+    assert (result.status, records()) == ("SUCCESSFUL", 0)
 
 
 def test_a_rollback_during_an_outage_leaves_nothing(tasks, server):
@@ -75,7 +77,7 @@ def test_a_rollback_during_an_outage_leaves_nothing(tasks, server):
         put(tasks.queue, "A", lock="x")
         tasks.batch("ok")
         transaction.set_rollback(True)
-    assert (unsent(), tasks.queue.batches(), tasks.queue.locks.has_requests()) == (0, [], False)
+    assert (records(), tasks.queue.batches(), tasks.queue.locks.has_requests()) == (0, [], False)
 
 
 def test_a_job_keeps_all_of_its_fields(queue, server):
@@ -112,10 +114,9 @@ def test_an_earlier_callback_that_raises_loses_nothing(queue):
     assert ready(queue) == ["A"]
 
 
-@pytest.mark.parametrize("method", ["claim_own", "delete"])
-def test_a_database_that_fails_after_the_commit(queue, method):
-    failing = mock.patch.object(UnsentRows, method, side_effect=OperationalError)
-    with failing, transaction.atomic():
+def test_redis_and_the_database_fail_after_the_commit(queue, server):
+    failing = mock.patch.object(JobRecords, "update_named", side_effect=OperationalError)
+    with down(server), failing, transaction.atomic():
         put(queue, "A")
     queue.reclaim()
     assert (ready(queue), unsent()) == (["A"], 0)
@@ -123,7 +124,7 @@ def test_a_database_that_fails_after_the_commit(queue, method):
 
 @pytest.mark.parametrize("count", [1, 100])
 @pytest.mark.parametrize("state", ["waiting", "running", "finished", "archived"])
-def test_a_job_that_was_pushed_is_not_sent_again(queue, clock, state, count):
+def test_a_job_that_was_pushed_is_not_sent_again(queue, state, count):
     with killed_after_the_push():
         put(queue, range(count))
     leased = [] if state == "waiting" else queue.lease(count)
@@ -131,7 +132,6 @@ def test_a_job_that_was_pushed_is_not_sent_again(queue, clock, state, count):
         assert queue.ack(job)
     if state == "archived":
         queue.archive()
-    clock.advance(CLAIM_EXPIRY)
     queue.reclaim()
     assert (queue.depth().ready, unsent()) == (count - len(leased), 0)
 
@@ -179,26 +179,6 @@ def test_a_backlog_limit_counts_the_unsent_jobs_during_an_outage(configure, serv
     assert (ready(queue), ready(queue, "b")) == (list("ABCDE"), list("GHI"))
 
 
-@anywhere
-@pytest.mark.parametrize("key", ["id", "msg_id"])
-def test_an_own_key_needs_redis(queue, server, block, key):
-    with down(server), block(), pytest.raises(StoreUnavailable, match="own id or msg_id"):
-        put(queue, "A", **{key: "k"})
-    assert unsent() == 0
-
-
-def test_an_own_key_does_not_fail_because_a_distant_redis_was_down(configure, server, patience):
-    with Relay("127.0.0.1", server.port) as relay:
-        queue = configure(URL=f"redis://127.0.0.1:{relay.port}")
-        with down(server):
-            put(queue, "A")
-        patience()
-        relay.delay = 0.03
-        with transaction.atomic():
-            put(queue, "B", msg_id="m")
-        assert ready(queue) == ["B"]
-
-
 def test_on_commit_false_needs_redis_in_a_transaction(tasks, server):
     task = tasks.work.using(partition_key="a", on_commit=False)
     with transaction.atomic():
@@ -227,20 +207,6 @@ def test_a_later_call_does_not_win_over_an_unsent_job(queue, server, block, key,
     assert (ready(queue), unsent()) == (["A"], 0)
 
 
-def test_losing_a_race_for_a_key_raises_nothing_and_holds_back_nothing(queue, caplog):
-    def other_request():
-        return put(queue, "X", id="k") + put(queue, "Y", msg_id="m")
-
-    with transaction.atomic():
-        items = [{"args": ["A"]}, {"args": ["B"], "id": "k"}, {"args": ["C"], "msg_id": "m"}]
-        *_, lost = queue.put_all([{"task": "work", "partition_key": "a", **one} for one in items])
-        _, winner = Background(other_request).result()
-    queue.reclaim()
-    assert (ready(queue), unsent(), queue.find(lost).id) == (list("XYA"), 0, winner)
-    [error] = [record for record in caplog.records if record.levelno == logging.ERROR]
-    assert "Unsent job k " in error.getMessage()
-
-
 @anywhere
 @pytest.mark.parametrize("kind", ["until_started", "until_finished"])
 def test_unique_jobs_are_merged_after_an_outage(tasks, server, block, kind, clock):
@@ -262,7 +228,7 @@ def test_an_isolated_queue_saves_nothing(tasks):
     with isolate_queues(), transaction.atomic():
         tasks.batch("ok")
         put(tasks.queue, ["ok"])
-        assert (unsent(), tasks.queue.depth().ready) == (0, 2)
+        assert (records(), tasks.queue.depth().ready) == (0, 2)
 
 
 def test_jobs_wait_for_a_replica_that_is_required(configure, server, own_redis):

@@ -8,12 +8,12 @@ from django.db import transaction
 from tests.batches.helpers import Tasks, counts, summary
 from tests.locks.helpers import run
 from tests.unsent.helpers import (
-    CLAIM_EXPIRY,
     down,
     killed_after_the_push,
     killed_before_the_push,
     put,
     ready,
+    records,
     unsent,
 )
 from vtrr_django import get_queue
@@ -38,7 +38,7 @@ def maintain_without_sending(queue):
 
 
 @pytest.mark.parametrize("block", [transaction.atomic, nullcontext])
-def test_later_jobs_wait_for_an_unsent_one(queue, clock, fault, block, caplog):
+def test_later_jobs_wait_for_an_unsent_one(queue, fault, block, caplog):
     with fault():
         put(queue, "AB", **ORDERED)
     with block():
@@ -46,7 +46,6 @@ def test_later_jobs_wait_for_an_unsent_one(queue, clock, fault, block, caplog):
     maintain_without_sending(queue)
     assert ready(queue) in ([], ["A"])
     assert "another store" not in caplog.text
-    clock.advance(CLAIM_EXPIRY)
     queue.reclaim()
     run(queue, "A", "B", "C")
 
@@ -77,13 +76,12 @@ def test_cancelling_an_unsent_job_passes_its_lock_on(queue, server):
     run(queue, "B")
 
 
-def test_a_batch_waits_for_its_unsent_members(tasks, clock, fault):
+def test_a_batch_waits_for_its_unsent_members(tasks, fault):
     queue = tasks.queue
     with fault():
         batch, _ = tasks.batch("ok", "fail")
     maintain_without_sending(queue)
     assert counts(queue, batch) == summary(batch, pending=2)
-    clock.advance(CLAIM_EXPIRY)
     queue.reclaim()
     run_jobs(queue)
     assert (tasks.calls, unsent()) == ([summary(batch, completed=1, failed=1)], 0)
@@ -184,4 +182,4 @@ def test_changing_the_settings_strands_no_job(configure, server, change):
     put(queue, "C", **ORDERED)
     queue.worker(burst=True, concurrency=3).run()
     assert (tasks.ran, tasks.calls) == (list("ABC"), [summary(batch.id, completed=2)])
-    assert (unsent(), LockRequest.objects.count()) == (0, 0)
+    assert (records(), LockRequest.objects.count()) == (0, 0)

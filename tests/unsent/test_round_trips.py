@@ -11,8 +11,8 @@ from django.test.utils import CaptureQueriesContext
 from tests.contract.rows_read import rows_read
 from tests.relay import Relay
 from tests.unsent.helpers import killed_before_the_push, put, unsent
-from vtrr_django.limits.unsent import count_unsent
-from vtrr_django.models.tables import UNSENT
+from vtrr_django.limits.unsent import count_recorded
+from vtrr_django.models.tables import RECORD
 
 
 @pytest.fixture
@@ -26,9 +26,10 @@ def count(server, configure):
             with CaptureQueriesContext(connection) as queries, block():
                 connection.cursor().execute("SELECT 1")  # The upload's own statement.
                 queue.put_all(items())
-        assert unsent() == 0
         own = len(queries) if connection.vendor == "sqlite" else database.round_trips - before[0]
-        return own, redis.round_trips - before[1]
+        trips = own, redis.round_trips - before[1]
+        assert unsent() == 0
+        return trips
 
     with ExitStack() as stack:
         redis = database = stack.enter_context(Relay("127.0.0.1", server.port))
@@ -42,20 +43,13 @@ def count(server, configure):
 
 
 @pytest.mark.parametrize("jobs", [1, 100])
-@pytest.mark.parametrize(
-    ("block", "key", "extra"),
-    [
-        (transaction.atomic, None, 3),
-        (transaction.atomic, "msg_id", 4),
-        (transaction.atomic, "unique", 4),
-        (nullcontext, None, 0),
-    ],
-)
+@pytest.mark.parametrize("block", [transaction.atomic, nullcontext])
+@pytest.mark.parametrize(("key", "extra"), [(None, 1), ("id", 2), ("msg_id", 2), ("unique", 2)])
 def test_extra_round_trips(count, jobs, block, key, extra):
     def item():
         name = uuid4().hex
-        options = {"msg_id": {"msg_id": name}, "unique": {"unique": "until_started"}}
-        return {"task": "work", "partition_key": "a", "args": [name], **options.get(key, {})}
+        options = {key: "until_started" if key == "unique" else name} if key else {}
+        return {"task": "work", "partition_key": "a", "args": [name], **options}
 
     def items():
         return [item() for _ in range(jobs)]
@@ -68,7 +62,7 @@ def test_an_upload_reads_none_of_another_tenants_unsent_jobs(configure):
     queue = configure(PARTITION_BACKLOG=10_000)
     if connection.vendor != "sqlite":  # The statistics then show an empty table.
         keyword = "TABLE" if connection.vendor == "mysql" else ""
-        connection.cursor().execute(f"ANALYZE {keyword} {UNSENT}")
+        connection.cursor().execute(f"ANALYZE {keyword} {RECORD}")
     with killed_before_the_push():
         put(queue, range(3000), partition_key="flood")
     with rows_read("default") as statements:
@@ -76,6 +70,6 @@ def test_an_upload_reads_none_of_another_tenants_unsent_jobs(configure):
             put(queue, "A", msg_id="m")
         with killed_before_the_push():
             [job_id] = put(queue, "B")
-        assert count_unsent(queue.engine, ["a"]) == {"a": 1}
+        assert count_recorded(queue.engine, ["a"]) == {"a": 2}
         assert queue.cancel(queue.find(job_id).id) == [job_id]
     assert [sql for rows, sql in statements if rows > 200] == []

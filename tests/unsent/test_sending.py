@@ -7,17 +7,21 @@ from django.core.management import call_command
 from django.db import connection, transaction
 from vtrr_django.engines.shared.unsent import UnsentRows
 
+from tests.batches.helpers import Tasks
 from tests.races.threads import Background, Halt, together
 from tests.unsent.helpers import (
-    CLAIM_EXPIRY,
     down,
-    killed_after_the_push,
     killed_before_the_push,
     put,
     ready,
+    records,
     unsent,
 )
 from vtrr_django import QuotaExceeded, StoreUnavailable, signals
+<<<<<<< HEAD
+=======
+from vtrr_django.engines.shared.records import JobRecords
+>>>>>>> f637cb4b (Port the tests of unsent jobs to job records)
 from vtrr_django.enqueuing.unsent.sending import CHUNK_JOBS, FEW_JOBS, Sender
 from vtrr_django.execution.maintenance import create_steps
 from vtrr_django.limits.availability import NO_ROOM
@@ -62,32 +66,15 @@ def test_racing_senders_keep_the_order_and_send_each_job_once(queue, server, mon
     assert (ready(queue), ready(queue, "b"), unsent()) == (list(range(400)),) * 2 + (0,)
 
 
-def test_a_dead_senders_claim_only_delays_its_own_tenant(queue, server, clock):
-    with killed_after_the_push():
-        put(queue, "A")
-    with down(server):
-        put(queue, "B")
-        put(queue, "C", partition_key="b")
-    queue.reclaim()
-    assert (ready(queue), ready(queue, "b")) == (["A"], ["C"])
-    clock.advance(CLAIM_EXPIRY)
-    queue.reclaim()
-    assert ready(queue) == ["A", "B"]
-
-
-def test_a_process_leaves_the_jobs_that_a_sender_has_taken(queue, monkeypatch):
+def test_a_process_pushes_only_the_jobs_that_maintenance_has_not_sent(queue, monkeypatch, listen):
     monkeypatch.setattr("vtrr_django.enqueuing.unsent.sending.CHUNK_BYTES", 1)
-    sender = Sender(queue)
-
-    def send_one():
-        chunk, _ = sender._choose(UnsentRows(queue.name).candidates(None, 10, 0))
-        sender._send_rows(chunk)
-
+    enqueued = listen(signals.job_enqueued, queue)
     with transaction.atomic():
-        transaction.on_commit(send_one)
-        put(queue, "AB")
+        transaction.on_commit(lambda: Sender(queue).send(0, grace=0))
+        first, second = put(queue, "AB")
     queue.reclaim()
     assert (ready(queue), unsent()) == (["A", "B"], 0)
+    assert [call.kwargs["ids"] for call in enqueued.call_args_list] == [[first], [second]]
 
 
 def test_workers_leave_a_new_job_to_its_own_process(queue, server, clock):
@@ -116,7 +103,7 @@ def test_a_failure_in_the_middle_of_a_chunk_keeps_its_jobs(queue, server):
 
 @pytest.mark.parametrize("is_on", [True, False])
 def test_only_a_queue_with_the_setting_logs_that_it_cannot_send(configure, is_on, caplog):
-    with mock.patch.object(UnsentRows, "candidates", side_effect=StoreUnavailable):
+    with mock.patch.object(JobRecords, "page", side_effect=StoreUnavailable):
         configure(RELIABLE_ENQUEUE=is_on).reclaim()
     assert ("Could not send the unsent jobs" in caplog.text) == is_on
 
@@ -228,19 +215,28 @@ def test_a_transaction_that_has_cancelled_a_job_only_delays_its_tenant(queue, se
 
 
 @pytest.mark.parametrize("count", [1, 100])
-def test_a_process_that_was_frozen_beyond_its_claim(tasks, clock, count):
-    queue, halt = tasks.queue, Halt()
+@pytest.mark.parametrize("key", [None, "id"])
+@pytest.mark.parametrize("fate", ["waiting", "finished", "cancelled"])
+def test_a_late_push_repeats_nothing(configure, count, key, fate):
+    tasks, halt = Tasks(queue := configure(COMPLETED_RETENTION=0)), Halt()
+    items = [{"args": [label]} | ({key: f"k{label}"} if key else {}) for label in range(count)]
 
     def upload():
         with transaction.atomic():
-            put(queue, range(count))
+            tasks.work.queue("a", items)
 
     with mock.patch.object(queue.engine, "enqueue", halt.before(queue.engine.enqueue)):
         frozen = Background(upload)
         halt.reached()
-        clock.advance(CLAIM_EXPIRY)
+        if fate == "cancelled":
+            assert queue.purge() == count
         queue.reclaim()
+        if fate == "finished":
+            run_jobs(queue)
+            queue.archive()
         halt.go_on()
         frozen.result()
     run_jobs(queue)
-    assert (tasks.ran, queue.partitions(), unsent()) == (list(range(count)), [], 0)
+    queue.archive()
+    assert tasks.ran == ([] if fate == "cancelled" else list(range(count)))
+    assert (queue.partitions(), records()) == ([], 0)

@@ -1,7 +1,6 @@
 """Unsent jobs can be found, monitored and removed."""
 
 import json
-import time
 from contextlib import nullcontext, suppress
 from io import StringIO
 from unittest import mock
@@ -11,25 +10,22 @@ from django.contrib.auth.models import User
 from django.core.management import CommandError, call_command
 from django.db import transaction
 from django.urls import reverse
-from vtrr_django.engines.shared.unsent import UnsentRows
 
 from tests.admin.helpers import job_url, log_in, lookup_url, queue_url
-from tests.races.threads import Background
-from tests.races.waiting import until
 from tests.unsent.helpers import (
-    CLAIM_EXPIRY,
     down,
     killed_after_the_push,
     killed_before_the_push,
     put,
     ready,
+    records,
     unsent,
 )
 from vtrr_django import ConfigurationError, StoreUnavailable, conf, get_queue
 from vtrr_django.contrib.prometheus import VTRRCollector
-from vtrr_django.enqueuing.unsent import removing
 from vtrr_django.health import check_health
 from vtrr_django.models import LockRequest
+from vtrr_django.queues.unsent import overdue
 from vtrr_django.reports import orphans
 
 up_or_down = pytest.mark.parametrize("redis", [down, nullcontext])
@@ -78,8 +74,8 @@ def test_a_purge_asks_about_unsent_jobs(queue, admin):
     assert "unknown" not in output("vtrr_purge", "--tenant=b", "--no-input")
 
 
-def test_another_queues_job_is_not_found(queue, settings):
-    with killed_before_the_push():
+def test_another_queues_job_is_not_found(queue, server, settings):
+    with down(server):
         ids = put(queue, "A", msg_id="m")
     settings.VTRR = {"QUEUES": {"unsent-other": settings.VTRR["QUEUES"]["unsent"]}}
     other = get_queue("unsent-other")
@@ -89,8 +85,7 @@ def test_another_queues_job_is_not_found(queue, settings):
     assert "Queue unsent has orphaned jobs in the unsent jobs of database 'default'" in warning
 
 
-def test_a_job_that_was_pushed_has_its_real_status(queue, monkeypatch):
-    monkeypatch.setattr(removing, "WAIT_SECONDS", 0.05)
+def test_a_job_that_was_pushed_has_its_real_status(queue):
     with killed_after_the_push():
         ids = put(queue, "ABC")
     finished, _ = queue.lease(2)
@@ -133,24 +128,6 @@ def test_a_job_that_its_transaction_has_cancelled_can_be_enqueued_again(configur
     assert ([job.id for job in queue.jobs().jobs], unsent()) == (ids, 0)
 
 
-def test_cancel_waits_for_a_push_that_is_under_way(queue, monkeypatch):
-    enqueue, sleep, waiting, cancels = queue.engine.enqueue, removing.time.sleep, [], []
-
-    def cancel_then_enqueue(jobs, shares):
-        cancels.append(Background(lambda: queue.cancel(ids)))
-        until(lambda: waiting, "cancel() to wait")
-        return enqueue(jobs, shares)
-
-    monkeypatch.setattr(removing, "WAIT_SECONDS", 60)
-    monkeypatch.setattr(
-        removing, "time", mock.Mock(wraps=time, sleep=lambda s: waiting.append(sleep(s)))
-    )
-    monkeypatch.setattr(queue.engine, "enqueue", cancel_then_enqueue)
-    with transaction.atomic():
-        ids = put(queue, "A")
-    assert (cancels[0].result(), ready(queue)) == (ids, [])
-
-
 def test_purge(queue, server):
     put(queue, "A")
     with down(server):
@@ -160,7 +137,7 @@ def test_purge(queue, server):
             queue.purge("c")
     assert raised.value.done == 500
     assert (queue.for_tenant("a").purge(), unsent()) == (501, 500)
-    assert (queue.purge(), unsent(), LockRequest.objects.count()) == (500, 0, 0)
+    assert (queue.purge(), records(), LockRequest.objects.count()) == (500, 0, 0)
 
 
 def test_purging_a_task(queue):
@@ -221,24 +198,18 @@ def test_overdue_jobs_are_reported(queue, server, clock, admin, redis):
     assert reported(queue, admin) == 0
 
 
-def test_a_long_transactions_jobs_are_not_overdue_while_they_are_sent(queue, clock):
-    with killed_after_the_push():
-        put(queue, "A")
-        clock.advance(600)
-    assert UnsentRows(queue.name).overdue().jobs == 0
-    clock.advance(CLAIM_EXPIRY)
-    assert UnsentRows(queue.name).overdue().jobs == 1
+def test_a_job_that_redis_has_is_not_overdue_before_maintenance_confirms_it(queue, clock):
+    put(queue, "A")
+    clock.advance(600)
+    assert overdue(queue).jobs == 0
 
 
-@pytest.mark.parametrize(
-    ("more", "reason"),
-    [
-        ({"DATABASE": "jobs"}, "same transaction as your data, so DATABASE must be 'default'"),
-        ({"ENQUEUE_ON_COMMIT": False}, "but ENQUEUE_ON_COMMIT is False"),
-        ({"ENGINE": "mysite.Engine"}, "Only the built-in engines"),
-    ],
-)
-def test_settings_that_cannot_keep_the_promise(more, reason):
-    conf.parse({"QUEUES": {"q": {"ENGINE": "redis", **more}, "sql": {"RELIABLE_ENQUEUE": True}}})
-    with pytest.raises(ConfigurationError, match=rf"\['RELIABLE_ENQUEUE'\]: .*{reason}"):
-        conf.parse({"QUEUES": {"q": {"ENGINE": "redis", "RELIABLE_ENQUEUE": True, **more}}})
+@pytest.mark.parametrize("more", [{}, {"DATABASE": "jobs"}, {"ENQUEUE_ON_COMMIT": False}])
+def test_it_is_the_default_for_redis(more):
+    assert conf.parse({"QUEUES": {"q": {"ENGINE": "redis", **more}}}).queues["q"].reliable_enqueue
+
+
+def test_a_custom_engine_cannot_keep_the_promise():
+    assert not conf.parse({"QUEUES": {"q": {"ENGINE": "my.Engine"}}}).queues["q"].reliable_enqueue
+    with pytest.raises(ConfigurationError, match=r"\['RELIABLE_ENQUEUE'\]: Only the built-in"):
+        conf.parse({"QUEUES": {"q": {"ENGINE": "my.Engine", "RELIABLE_ENQUEUE": True}}})
