@@ -1,7 +1,11 @@
+from contextlib import closing
+
 import pytest
 
+from tests import services
 from tests.batches.helpers import Tasks
 from tests.combined.clock import Clock
+from tests.own_redis import PROGRAM, OwnRedis
 from tests.races.waiting import WAIT_TIMEOUT
 from vtrr_django import get_queue
 from vtrr_django.limits import availability
@@ -25,6 +29,21 @@ def patience(monkeypatch):
 @pytest.fixture
 def server(disposable_redis):
     return disposable_redis
+
+
+@pytest.fixture(scope="session")
+def _forgetful_redis():
+    services.need_program(PROGRAM)
+    with closing(OwnRedis()) as server:
+        yield server
+
+
+@pytest.fixture
+def forgetful(_forgetful_redis):
+    """A server without persistence. A module that needs it overrides ``server``."""
+    with _forgetful_redis.restored():
+        yield _forgetful_redis
+        (_forgetful_redis.folder / "dump.rdb").unlink(missing_ok=True)
 
 
 @pytest.fixture

@@ -9,7 +9,6 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.db import OperationalError, connection, transaction
 from django.utils import timezone
-from vtrr_django.engines.shared.unsent import UnsentRows
 
 from tests.backend import tasks as django_tasks
 from tests.backend.helpers import on
@@ -25,10 +24,7 @@ from tests.unsent.helpers import (
     unsent,
 )
 from vtrr_django import DuplicateJobError, QuotaExceeded, StoreUnavailable, get_queue, signals
-<<<<<<< HEAD
-=======
 from vtrr_django.engines.shared.records import JobRecords
->>>>>>> f637cb4b (Port the tests of unsent jobs to job records)
 from vtrr_django.testing import isolate_queues, run_jobs
 
 anywhere = pytest.mark.parametrize("block", [transaction.atomic, nullcontext])
@@ -165,8 +161,8 @@ def test_only_one_upload_waits_for_a_frozen_redis(
 
 
 @anywhere
-def test_a_backlog_limit_counts_the_unsent_jobs_during_an_outage(configure, server, block):
-    queue = configure(PARTITION_BACKLOG=3)
+def test_a_backlog_limit_counts_the_records_during_an_outage(configure, server, block):
+    queue = configure(PARTITION_BACKLOG=5)
     put(queue, "AB")
     with down(server), block():
         put(queue, "CD")

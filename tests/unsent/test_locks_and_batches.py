@@ -14,10 +14,11 @@ from tests.unsent.helpers import (
     put,
     ready,
     records,
+    recover,
     unsent,
 )
 from vtrr_django import get_queue
-from vtrr_django.models import BatchMember, LockRequest
+from vtrr_django.models import LockRequest
 from vtrr_django.queues import left_behind
 from vtrr_django.testing import run_jobs
 
@@ -85,10 +86,9 @@ def test_a_batch_waits_for_its_unsent_members(tasks, fault):
     queue.reclaim()
     run_jobs(queue)
     assert (tasks.calls, unsent()) == ([summary(batch, completed=1, failed=1)], 0)
-    assert {member.store for member in BatchMember.objects.all()} == {queue.engine.store_id}
 
 
-def test_a_member_extends_its_batch_during_an_outage(tasks, server):
+def test_a_member_extends_its_batch_during_an_outage(tasks, server, clock):
     queue = tasks.queue
 
     @queue.task(name="split", bind=False)
@@ -99,8 +99,9 @@ def test_a_member_extends_its_batch_during_an_outage(tasks, server):
     split.enqueue(partition_key="a")  # It has no batch.
     with queue.batch(then=tasks.then, partition_key="a") as batch:
         split.enqueue()
-    run_jobs(queue)
-    queue.reclaim()
+    for _ in range(2):
+        run_jobs(queue)
+        recover(queue, clock)
     run_jobs(queue)
     assert (tasks.ran, tasks.calls) == (["ok", "ok"], [summary(batch.id, completed=2)])
 

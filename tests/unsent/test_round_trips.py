@@ -1,6 +1,6 @@
 """What the setting costs while Redis is healthy."""
 
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from unittest import mock
 from uuid import uuid4
 
@@ -10,7 +10,8 @@ from django.test.utils import CaptureQueriesContext
 
 from tests.contract.rows_read import rows_read
 from tests.relay import Relay
-from tests.unsent.helpers import killed_before_the_push, put, unsent
+from tests.unsent.helpers import down, flush, killed_before_the_push, put, records, unsent
+from vtrr_django.db.cursor import Cursor
 from vtrr_django.limits.unsent import count_recorded
 from vtrr_django.models.tables import RECORD
 
@@ -58,6 +59,23 @@ def test_extra_round_trips(count, jobs, block, key, extra):
     assert count(block, items, PARTITION_BACKLOG=10_000) == (database + extra, redis)
 
 
+def test_running_a_job_adds_no_query(configure):
+    def queries(jobs):
+        queue = configure()
+        put(queue, range(jobs))
+        with CaptureQueriesContext(connection) as running:
+            for _ in range(jobs):
+                assert queue.ack(*queue.lease())
+        with CaptureQueriesContext(connection) as maintaining:
+            queue.reclaim()
+            queue.archive()
+        assert records() == 0
+        return len(running), len(maintaining)
+
+    queries(1)
+    assert queries(2) == queries(30)
+
+
 def test_an_upload_reads_none_of_another_tenants_unsent_jobs(configure):
     queue = configure(PARTITION_BACKLOG=10_000)
     if connection.vendor != "sqlite":  # The statistics then show an empty table.
@@ -73,3 +91,53 @@ def test_an_upload_reads_none_of_another_tenants_unsent_jobs(configure):
         assert count_recorded(queue.engine, ["a"]) == {"a": 2}
         assert queue.cancel(queue.find(job_id).id) == [job_id]
     assert [sql for rows, sql in statements if rows > 200] == []
+
+
+def test_repeated_requests_for_a_unique_job_read_few_rows(tasks):
+    task = tasks.work.using(partition_key="a", unique="until_started")
+    with transaction.atomic():
+        first = task.enqueue("A")
+        tasks.work.queue("a", [{"args": ["A"], "unique": "until_started"}] * 1000)
+        with rows_read("default") as statements:
+            assert task.enqueue("A") == first
+    assert [sql for rows, sql in statements if rows > 100] == []
+    tasks.queue.reclaim()
+    assert (tasks.queue.depth().ready, records()) == (1, 1)
+
+
+@contextmanager
+def characters_read():
+    """Collect the length of each query's result."""
+    sizes, rows = [], Cursor.rows
+
+    def measure(*args, **kwargs):
+        found = rows(*args, **kwargs)
+        sizes.append(len(str(found)))
+        return found
+
+    with mock.patch.object(Cursor, "rows", measure):
+        yield sizes
+
+
+def test_sending_large_jobs_reads_each_once(queue, server):
+    with down(server):
+        put(queue, ["x" * 300_000] * 20)
+    with characters_read() as sizes:
+        queue.reclaim()
+    assert (queue.depth().ready, sum(sizes) // 300_000) == (20, 20)
+
+
+def test_a_restore_reads_a_linear_number_of_rows(queue, server):
+    def read(tenants):
+        items = [{"task": "work", "partition_key": str(key)} for key in tenants for _ in range(20)]
+        queue.put_all(items)
+        queue.reclaim()
+        flush(server)
+        with rows_read("default") as statements:
+            queue.reclaim()
+        assert queue.depth().ready == 20 * tenants.stop
+        return sum(rows for rows, _ in statements)
+
+    with mock.patch("vtrr_django.enqueuing.unsent.sending.CHUNK_JOBS", 50):
+        small, large = read(range(25)), read(range(25, 100))
+    assert large < 6 * small

@@ -4,12 +4,12 @@ from unittest import mock
 
 import pytest
 from django.core.management import call_command
-from django.db import connection, transaction
-from vtrr_django.engines.shared.unsent import UnsentRows
+from django.db import transaction
 
 from tests.batches.helpers import Tasks
 from tests.races.threads import Background, Halt, together
 from tests.unsent.helpers import (
+    concurrent,
     down,
     killed_before_the_push,
     put,
@@ -18,16 +18,11 @@ from tests.unsent.helpers import (
     unsent,
 )
 from vtrr_django import QuotaExceeded, StoreUnavailable, signals
-<<<<<<< HEAD
-=======
 from vtrr_django.engines.shared.records import JobRecords
->>>>>>> f637cb4b (Port the tests of unsent jobs to job records)
 from vtrr_django.enqueuing.unsent.sending import CHUNK_JOBS, FEW_JOBS, Sender
 from vtrr_django.execution.maintenance import create_steps
 from vtrr_django.limits.availability import NO_ROOM
 from vtrr_django.testing import run_jobs
-
-concurrent = pytest.mark.skipif(connection.vendor == "sqlite", reason="SQLite has one writer.")
 
 
 def chunks_of(receiver):
@@ -66,15 +61,12 @@ def test_racing_senders_keep_the_order_and_send_each_job_once(queue, server, mon
     assert (ready(queue), ready(queue, "b"), unsent()) == (list(range(400)),) * 2 + (0,)
 
 
-def test_a_process_pushes_only_the_jobs_that_maintenance_has_not_sent(queue, monkeypatch, listen):
+def test_a_process_pushes_only_the_jobs_that_maintenance_has_not_sent(queue, monkeypatch):
     monkeypatch.setattr("vtrr_django.enqueuing.unsent.sending.CHUNK_BYTES", 1)
-    enqueued = listen(signals.job_enqueued, queue)
     with transaction.atomic():
         transaction.on_commit(lambda: Sender(queue).send(0, grace=0))
-        first, second = put(queue, "AB")
-    queue.reclaim()
+        put(queue, "AB")
     assert (ready(queue), unsent()) == (["A", "B"], 0)
-    assert [call.kwargs["ids"] for call in enqueued.call_args_list] == [[first], [second]]
 
 
 def test_workers_leave_a_new_job_to_its_own_process(queue, server, clock):

@@ -1,13 +1,11 @@
 """Unsent jobs can be found, monitored and removed."""
 
 import json
-from contextlib import nullcontext, suppress
-from io import StringIO
+from contextlib import nullcontext
 from unittest import mock
 
 import pytest
 from django.contrib.auth.models import User
-from django.core.management import CommandError, call_command
 from django.db import transaction
 from django.urls import reverse
 
@@ -16,6 +14,7 @@ from tests.unsent.helpers import (
     down,
     killed_after_the_push,
     killed_before_the_push,
+    output,
     put,
     ready,
     records,
@@ -137,7 +136,9 @@ def test_purge(queue, server):
             queue.purge("c")
     assert raised.value.done == 500
     assert (queue.for_tenant("a").purge(), unsent()) == (501, 500)
-    assert (queue.purge(), records(), LockRequest.objects.count()) == (500, 0, 0)
+    assert (queue.purge(), LockRequest.objects.count()) == (500, 0)
+    queue.reclaim()
+    assert (queue.depth().ready, records()) == (0, 0)
 
 
 def test_purging_a_task(queue):
@@ -162,13 +163,6 @@ def test_erase(tasks, server, configure, clock):
     queue.reclaim()
     queue.finish_batches()
     assert (ready(queue), ready(queue, "b")) == ([], ["B"])
-
-
-def output(*command):
-    out = StringIO()
-    with suppress(CommandError):  # A queue is unavailable.
-        call_command(*command, stdout=out, stderr=out)
-    return out.getvalue()
 
 
 def reported(queue, admin):
