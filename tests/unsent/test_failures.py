@@ -15,6 +15,7 @@ from tests.unsent.helpers import (
     drain,
     flush,
     killed_after_the_push,
+    killed_before_the_push,
     put,
     ready,
     records,
@@ -55,7 +56,8 @@ def test_an_unreadable_row_fails_alone(queue, server, damage, is_lost):
     assert queue.find(failed.id).status == "failed"
 
 
-def test_a_job_that_is_too_large_for_redis_fails_alone(queue, server):
+def test_a_job_that_is_too_large_for_redis_fails_alone(configure, server):
+    queue = configure(MAX_PAYLOAD_BYTES=2_000_000)
     with down(server):
         _, large, _ = put(queue, ["A", "x" * 1_100_000, "B"])
     with server.client() as client:
@@ -130,9 +132,9 @@ def role():
 @pytest.mark.parametrize("block", [transaction.atomic, nullcontext])
 @pytest.mark.parametrize("options", [{}, {"id": "k"}, {"unique": "until_started"}])
 def test_the_error_names_the_grant_that_is_enough(queue, server, role, block, options):
-    with pytest.raises((DatabaseError, StoreUnavailable), match=f"GRANT .* ON {RECORD}") as raised:
-        with block():
-            put(queue, "A", **options)
+    refused = pytest.raises((DatabaseError, StoreUnavailable), match=f"GRANT .* ON {RECORD}")
+    with refused as raised, block():
+        put(queue, "A", **options)
     grant = str(raised.value).partition("Run: ")[2].replace("<the current role>", role)
     execute(f"RESET ROLE; {grant}; SET ROLE {role}")
     with block():
@@ -169,9 +171,8 @@ def test_a_transaction_that_commits_after_a_rebuild(queue, server):
         flush(server)
         queue.reclaim()
 
-    with killed_after_the_push():
+    with killed_before_the_push():
         put(queue, "A")  # Its row has the lower sequence number.
         Background(others).result()
-    flush(server)
     queue.reclaim()
-    assert drain(queue) == ["A", "B"]
+    assert drain(queue) == ["B", "A"]

@@ -47,6 +47,7 @@ def test_while_redis_is_down(queue, server, block, key):
 @either_key
 def test_while_the_database_is_down(queue, server, key, caplog):
     waiting = put(queue, "A", **{key: "waiting"})
+    queue.reclaim()
     with database_down():
         assert put(queue, "A", **{key: "waiting"}) == waiting
         assert put(queue, "B", **{key: "new"}) == put(queue, "B", **{key: "new"})

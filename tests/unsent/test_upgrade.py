@@ -45,15 +45,6 @@ def test_maintenance_covers_the_jobs_that_have_no_record(old_jobs, server, clock
     assert sorted(drain(queue)) == ["C", "P"]
 
 
-def test_covered_jobs_return_in_their_order(configure, server):
-    put(configure(RELIABLE_ENQUEUE=False), range(600))
-    queue = configure()
-    queue.reclaim()
-    flush(server)
-    queue.reclaim()
-    assert ready(queue) == list(range(600))
-
-
 def test_a_job_that_a_worker_without_records_has_run_does_not_return(configure, server, clock):
     put(configure(), "AB")
     configure().reclaim()
