@@ -18,6 +18,7 @@ from tests.unsent.helpers import (
     frozen,
     killed_after_the_push,
     killed_before_the_push,
+    once,
     put,
     ready,
     records,
@@ -227,17 +228,21 @@ def test_an_isolated_queue_saves_nothing(tasks):
         assert (records(), tasks.queue.depth().ready) == (0, 2)
 
 
+@once
 def test_jobs_wait_for_a_replica_that_is_required(configure, server, own_redis):
     queue = configure(MIN_REPLICAS=1, URL=f"{server.url()}?socket_timeout=5")
     with transaction.atomic():
         put(queue, "A")  # Redis has it, but no replica has confirmed that.
     put(queue, "B")
     assert unsent() == 2
+    with server.client() as client:
+        client.config_set("repl-diskless-sync-delay", 0)
     own_redis({"replicaof": f"127.0.0.1 {server.port}"})
     until(lambda: not (queue.reclaim() or unsent()), "the replica")
     assert ready(queue) == ["A", "B"]
 
 
+@once
 @pytest.mark.parametrize("where", ["atomic", "outside", "other queue"])
 @pytest.mark.parametrize("script", ["bulk_commit", "bulk_store"])
 def test_redis_fails_in_the_middle_of_a_large_push(tasks, settings, where, script):

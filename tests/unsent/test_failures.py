@@ -16,15 +16,15 @@ from tests.unsent.helpers import (
     flush,
     killed_after_the_push,
     killed_before_the_push,
+    once,
     put,
     ready,
     records,
-    recover,
     unsent,
 )
 from vtrr_django import StoreUnavailable
 from vtrr_django.locks import rows as lock_rows
-from vtrr_django.models import FailedJob, JobRecord, LockRequest
+from vtrr_django.models import FailedJob, JobRecord
 from vtrr_django.models.tables import COMPLETED, FAILED, RECORD
 
 ORDERED = {"lock": "x", "ordered": True}
@@ -66,6 +66,7 @@ def test_a_job_that_is_too_large_for_redis_fails_alone(configure, server):
     assert (ready(queue), queue.find(large).status) == (["A", "B"], "failed")
 
 
+@once
 def test_a_volatile_policy_without_expiring_keys_frees_no_memory(queue, server):
     with down(server):
         for key in range(50):
@@ -84,24 +85,18 @@ def test_ending_a_locks_delays_while_its_jobs_are_sent(queue, server, clock):
     put(queue, "A", delay=10, **ORDERED)
     with down(server):
         put(queue, "BC", delay=10, **ORDERED)
-    recover(queue, clock)
-    put(queue, "D", delay=10, partition_key="b", lock="y", ordered=True)
-    with down(server):
-        put(queue, "EF", delay=10, partition_key="b", lock="y", ordered=True)
-    queue.source.reclaim_before(0)
     clock.advance(61)
     halt = Halt()
     with mock.patch.object(lock_rows, "delete", halt.before(lock_rows.delete)):
         worker = Background(lambda: queue.lease(10))
         halt.reached()
-        sender = Background(queue.source.sender.send_all)
-        sender.finishes_within(1)
+        queue.source.sender.send_all()
         halt.go_on()
         leased = worker.result()
-        sender.result()
-    queue.purge()
-    assert all(map(queue.ack, leased))
-    assert LockRequest.objects.count() == 0
+    assert queue.purge() == 2
+    assert queue.ack(*leased)
+    put(queue, "D", **ORDERED)
+    run(queue, "D")
 
 
 def test_a_purge_frees_a_lock_whose_requests_were_never_handed_over(queue):

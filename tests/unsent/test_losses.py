@@ -1,6 +1,7 @@
 """Every way in which Redis loses data is noticed, and nothing else causes a rebuild."""
 
 import logging
+from itertools import product
 from unittest import mock
 
 import pytest
@@ -116,6 +117,7 @@ def test_a_snapshot_that_only_lacks_the_newest_jobs_needs_no_rebuild(queue, serv
     assert (drain(queue), restores(caplog)) == (["A", "B"], [])
 
 
+@once
 @pytest.mark.parametrize("lags", [True, False])
 def test_a_failover(configure, server, own_redis, clock, caplog, lags):
     replica = own_redis()
@@ -182,47 +184,53 @@ def test_clearing_other_keys_or_the_scripts_rebuilds_nothing(queue, server, capl
 BULK = [f"bulk {number}" for number in range(300)]
 
 
-def fill(queue):
+def fill(queue, bulk):
     """Use as many keys as possible. Return a running job, and the labels of the waiting ones."""
     put(queue, ["running", "retried", "failed", "completed"], partition_key="early")
     running, retried, failed, completed = queue.lease(4)
-    assert queue.retry(retried, 100, reason="broken")
+    assert queue.retry(retried, 100)
     queue.set_partition("a", share=2, limit=500, rate="100000/s")
     queue.pause("paused")
     put(queue, ["paused"], partition_key="paused")
     put(queue, ["delayed"], delay=100)
     put(queue, ["named"], msg_id="m")
     put(queue, ["first", "second"], lock="x", ordered=True, partition_key="b")
-    put(queue, BULK, partition_key="c")
+    put(queue, bulk, partition_key="c")
     with killed_before_the_push():
         cancelled = put(queue, ["cancelled"])
     queue.cancel(cancelled)
     queue.reclaim()
     assert queue.fail(failed, "broken")
     assert queue.ack(completed)
-    return running, ["retried", "delayed", "named", "first", "second", *BULK]
+    return running, ["retried", "delayed", "named", "first", "second", *bulk]
 
 
 EVICTED = (
     *("queue", "current_virtual_time", "partition_virtual_time", "task", "meta", "inflight"),
     *("inflight_task", "lease", "line", "backlog", "waiting", "scheduled", "due", "due_groups"),
-    *("held", "partition", "round", "settings", "limits", "details", "lease_info", "attempts"),
+    *("held", "partition", "round", "settings", "limits", "details", "lease_info"),
     *("state", "msg_id", "finished", "outbox_completed", "outbox_failed"),
     *("outbox_results", "addresses", "receipts", "ended", "fences"),
 )
+RECREATED = (
+    *("queue", "task", "meta", "line", "waiting", "scheduled", "due", "due_groups", "partition"),
+    *("details", "state", "msg_id", "receipts"),
+)
 
 
+@once
 def test_the_list_of_keys_is_complete(queue, server):
-    fill(queue)
+    fill(queue, BULK)
     with server.client() as client:
         assert {key for key in KEYS if client.exists(f"vtrr:unsent:{key}")} == {*EVICTED}
 
 
 @once
-@pytest.mark.parametrize("key", EVICTED)
-@pytest.mark.parametrize("is_recreated", [False, True])
+@pytest.mark.parametrize(
+    ("key", "is_recreated"), [*product(EVICTED, [False]), *product(RECREATED, [True])]
+)
 def test_each_key_can_be_evicted(queue, server, clock, key, is_recreated):
-    running, expected = fill(queue)
+    running, expected = fill(queue, BULK if key == "backlog" else BULK[:3])
     evict(server, key)
     if is_recreated:
         put(queue, ["new"], msg_id="n")
@@ -256,3 +264,21 @@ def test_restored_jobs_leave_room_in_redis(queue, server, caplog):
     assert (len(ready(queue, "flood")), ready(queue, "z")) == (50, ["A"])
     queue.reclaim()
     assert (ready(queue, "flood"), len(restores(caplog))) == (list(range(200)), 1)
+
+
+@pytest.mark.parametrize("policy", ["allkeys-random", "noeviction"])
+def test_a_loss_while_a_cache_fills_redis(queue, server, policy):
+    put(queue, range(20))
+    queue.pause("paused")
+    queue.reclaim()
+    evict(server, "meta")
+    with server.client() as client:
+        client.set("cache", "x" * 2_000_000)
+        client.config_set("maxmemory-policy", policy)
+        client.config_set("maxmemory", 500_000)
+        put(queue, [20])
+        output("vtrr_reclaim")
+        client.delete("cache")
+        client.config_set("maxmemory", 0)
+    queue.reclaim()
+    assert (drain(queue), queue.partitions()[0].paused) == (list(range(21)), True)

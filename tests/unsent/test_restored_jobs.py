@@ -7,8 +7,8 @@ from django.utils import timezone
 
 from tests.batches.helpers import counts, summary
 from tests.locks.helpers import run, take
-from tests.races.waiting import until
-from tests.unsent.helpers import drain, flush, put, ready, records, recover, snapshot
+from tests.races.waiting import WAIT_TIMEOUT, until
+from tests.unsent.helpers import down, drain, evict, flush, put, records, recover, snapshot
 from vtrr_django import DuplicateJobError, JobStopped, Snooze
 from vtrr_django.testing import run_jobs
 
@@ -150,20 +150,24 @@ def test_a_waiting_callback_returns(tasks, lose):
     assert tasks.calls == [summary(batch, completed=1)]
 
 
-def test_a_schedules_job_returns_and_the_schedule_goes_on(tasks, clock, lose, request):
+def test_a_schedule_keeps_its_jobs_and_goes_on(tasks, server, clock, lose, request):
     queue = tasks.queue
     request.addfinalizer(queue.schedules.clear)
     queue.schedule("hourly", tasks.work, every=3600, partition_key="a")
 
     def fire(count):
-        clock.advance(3600)
-        until(lambda: (queue.scheduler.tick(), queue.depth().ready == count)[1], "a job", 20)
-        queue.scheduler.close(20)
+        until(lambda: (queue.scheduler.tick(), queue.depth().ready == count)[1], "a job")
+        queue.scheduler.close(WAIT_TIMEOUT)
 
     queue.scheduler.tick()
+    clock.advance(3600)
     fire(1)
     lose()
     assert queue.depth().ready == 1
+    clock.advance(3600)
+    with down(server):
+        queue.scheduler.tick()
+        until(lambda: not queue.scheduler.is_busy, "the attempt to fail")
     fire(2)
 
 
@@ -189,12 +193,23 @@ def test_a_request_before_the_loss_is_noticed_does_not_overlap_a_unique_job(queu
     assert len(queue.lease(10)) == 1
 
 
-def test_a_request_that_made_a_unique_job_due_is_kept(tasks, lose):
-    task = tasks.work.using(partition_key="a", unique="until_started")
-    assert task.using(delay=3000).enqueue("A") == task.enqueue("A")
-    assert ready(tasks.queue) == ["A"]
-    lose()
-    assert ready(tasks.queue) == ["A"]
+@pytest.mark.parametrize("kind", ["until_started", "until_finished"])
+def test_a_retrying_unique_job_is_not_a_duplicate_of_itself(queue, server, clock, kind):
+    ids = put(queue, "A", unique=kind)
+    assert queue.retry(*queue.lease(), 3000)
+    evict(server, "task")  # Redis still has its unique key.
+    recover(queue, clock)
+    assert (put(queue, "A", unique=kind), drain(queue)) == (ids, ["A"])
+
+
+def test_a_job_that_was_running_in_a_snapshot_runs_again(queue, server, clock):
+    put(queue, "AB")
+    queue.lease()  # Its worker dies.
+    restart = snapshot(server)
+    queue.reclaim()
+    restart()
+    recover(queue, clock)
+    assert drain(queue) == ["A", "B"]
 
 
 def test_a_resumable_job_keeps_its_steps(queue, server, clock):

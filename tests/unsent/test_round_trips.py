@@ -55,6 +55,8 @@ def test_extra_round_trips(count, jobs, block, key, extra):
     def items():
         return [item() for _ in range(jobs)]
 
+    if key and block is transaction.atomic and connection.vendor == "postgresql":
+        extra += 2  # The search for duplicates changes the planner's settings, and restores them.
     database, redis = count(block, items, PARTITION_BACKLOG=10_000, RELIABLE_ENQUEUE=False)
     assert count(block, items, PARTITION_BACKLOG=10_000) == (database + extra, redis)
 

@@ -12,6 +12,7 @@ from tests.unsent.helpers import (
     concurrent,
     down,
     killed_before_the_push,
+    once,
     put,
     ready,
     records,
@@ -105,6 +106,7 @@ def limit_memory(server, spare):
         client.config_set("maxmemory", client.info("memory")["used_memory"] + spare)
 
 
+@once
 def test_sending_leaves_room_in_redis(tasks, server):
     queue = tasks.queue
     with down(server):
@@ -112,6 +114,8 @@ def test_sending_leaves_room_in_redis(tasks, server):
     limit_memory(server, 5_000_000)
     queue.reclaim()
     assert 0.75 < queue.engine.memory_use() < 0.9
+    with server.client() as client:  # Redis frees its buffers, and may then be just below 80%.
+        client.config_set("maxmemory", round(client.info("memory")["used_memory"] / 0.87))
     with killed_before_the_push():
         put(queue, range(2 * FEW_JOBS))
     queue.reclaim()
@@ -124,6 +128,7 @@ def test_sending_leaves_room_in_redis(tasks, server):
     assert (count, unsent()) == (2000 + 2 * FEW_JOBS, 0)
 
 
+@once
 def test_delayed_jobs_leave_room_for_other_tenants(queue, server):
     with down(server):
         put(queue, ["x" * 2000] * 4000, partition_key="flood", delay=3600)
@@ -135,6 +140,7 @@ def test_delayed_jobs_leave_room_for_other_tenants(queue, server):
     assert (ready(queue), unsent() > 0) == (["A"], True)
 
 
+@once
 def test_a_redis_that_is_full_of_a_caches_keys_has_room(queue, server):
     with down(server):
         put(queue, "A")
