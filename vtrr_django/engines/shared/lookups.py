@@ -41,6 +41,7 @@ _INDEXES = {
     (AVERAGE, "partition_key"): "vtrr_average_key",
     (RECORD, "id"): "vtrr_record_id",
     (RECORD, "msg_id"): "vtrr_record_msg_id",
+    (RECORD, "partition_key"): "vtrr_record_order",
 }
 
 

@@ -176,11 +176,14 @@ class JobRecords:
 
     def count(self, partition_keys: Collection[str]) -> Counter[str]:
         """Count these tenants' unfinished jobs."""
-        counts: Counter[str] = Counter()
-        for keys in chunked(list(partition_keys), MAX_KEYS):
-            rows = without_repeats(self.of(None).filter(partition_key__in=keys))
-            counts.update(dict(self.read(rows.values_list("partition_key").annotate(Count("seq")))))
-        return counts
+        repeat = record_format.repeat_key("")
+        where = (
+            f" AND stage IN ({UNCONFIRMED}, {CONFIRMED})"
+            f" AND (msg_id IS NULL OR SUBSTR(msg_id, 1, {len(repeat)}) <> '{repeat}')"
+        )
+        lookup = Lookup(RECORD, "partition_key", "partition_key, COUNT(*)", where, group=True)
+        read = partial(lookup.rows, queue=self.queue, values=partition_keys)
+        return Counter(dict(self.store.call(read)))
 
     def oldest_unconfirmed(self) -> tuple[int, int | None]:
         """Return the database's time, and when the oldest such row was created."""
