@@ -107,14 +107,14 @@ def test_an_old_snapshot(configure, server, own_redis, clock, caplog, can_info):
     assert (drain(queue), restores(caplog)) == (["B", "C"], [2])
 
 
-def test_a_snapshot_that_only_lacks_the_newest_jobs_needs_no_rebuild(queue, server, caplog):
+def test_a_snapshot_that_only_lacks_the_newest_jobs_gets_only_those(queue, server, caplog):
     put(queue, "A")
     queue.reclaim()
     restart = snapshot(server)
     put(queue, "B")
     restart()
     queue.reclaim()
-    assert (drain(queue), restores(caplog)) == (["A", "B"], [])
+    assert (drain(queue), restores(caplog)) == (["A", "B"], [1])
 
 
 @once

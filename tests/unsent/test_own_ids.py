@@ -2,6 +2,7 @@
 
 from contextlib import nullcontext
 from unittest import mock
+from uuid import uuid4
 
 import pytest
 from django.db import transaction
@@ -76,6 +77,12 @@ def test_a_job_that_redis_has_lost_is_still_a_duplicate(queue, server, key):
     assert drain(queue) == ["A"]
 
 
+@pytest.fixture
+def unused():
+    """An id that no test has used. InnoDB locks the gap next to a deleted row with the same key."""
+    return uuid4().hex
+
+
 def race(queue, first, second):
     """Enqueue in two transactions, where the second has checked before the first commits."""
     halt = Halt()
@@ -94,8 +101,8 @@ def race(queue, first, second):
 
 
 @concurrent
-def test_the_second_of_two_different_jobs_is_refused_before_its_commit(queue):
-    _, other = race(queue, {"labels": "A", "id": "17"}, {"labels": "B", "id": "17"})
+def test_the_second_of_two_different_jobs_is_refused_before_its_commit(queue, unused):
+    _, other = race(queue, {"labels": "A", "id": unused}, {"labels": "B", "id": unused})
     with pytest.raises(DuplicateJobError):
         other.result()
     queue.reclaim()
@@ -104,8 +111,8 @@ def test_the_second_of_two_different_jobs_is_refused_before_its_commit(queue):
 
 @concurrent
 @either_key
-def test_two_identical_jobs_both_commit_and_run_once(queue, key):
-    job = {"labels": "A", key: "17"}
+def test_two_identical_jobs_both_commit_and_run_once(queue, key, unused):
+    job = {"labels": "A", key: unused}
     ids, other = race(queue, job, job)
     found = {queue.find(job_id).id for job_id in (*ids, other.result()[1])}
     queue.reclaim()

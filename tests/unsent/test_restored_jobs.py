@@ -8,7 +8,7 @@ from django.utils import timezone
 from tests.batches.helpers import counts, summary
 from tests.locks.helpers import run, take
 from tests.races.waiting import WAIT_TIMEOUT, until
-from tests.unsent.helpers import down, drain, evict, flush, put, records, recover, snapshot
+from tests.unsent.helpers import down, drain, evict, flush, put, ready, records, recover, snapshot
 from vtrr_django import DuplicateJobError, JobStopped, Snooze
 from vtrr_django.testing import run_jobs
 
@@ -168,6 +168,7 @@ def test_a_schedule_keeps_its_jobs_and_goes_on(tasks, server, clock, lose, reque
     with down(server):
         queue.scheduler.tick()
         until(lambda: not queue.scheduler.is_busy, "the attempt to fail")
+    clock.advance(600)
     fire(2)
 
 
@@ -210,6 +211,12 @@ def test_a_job_that_was_running_in_a_snapshot_runs_again(queue, server, clock):
     restart()
     recover(queue, clock)
     assert drain(queue) == ["A", "B"]
+
+
+def test_run_now_is_kept(queue, lose):
+    assert queue.run_now(*put(queue, "A", delay=3000))
+    lose()
+    assert ready(queue) == ["A"]
 
 
 def test_a_resumable_job_keeps_its_steps(queue, server, clock):

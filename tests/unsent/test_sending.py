@@ -200,14 +200,15 @@ def test_nothing_waits_for_an_open_transaction(tasks, server):
 
 
 @concurrent
-def test_a_transaction_that_has_cancelled_a_job_only_delays_its_tenant(queue, server):
+def test_a_transaction_that_has_cancelled_a_job_delays_no_other(queue, server):
     with down(server):
         _, cancelled, _ = put(queue, "ABC")
         put(queue, "D", partition_key="b")
+    queue.engine.verify()  # After a restart, the first check locks the queue's record.
     with transaction.atomic():
         queue.cancel(cancelled)
         Background(queue.reclaim).result()
-        assert (ready(queue), ready(queue, "b")) == (["A"], ["D"])
+        assert (ready(queue), ready(queue, "b")) == (["A", "C"], ["D"])
     queue.reclaim()
     assert ready(queue) == ["A", "C"]
 

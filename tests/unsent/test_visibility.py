@@ -195,7 +195,7 @@ def test_overdue_jobs_are_reported(queue, server, clock, admin, redis):
 def test_a_job_that_redis_has_is_not_overdue_before_maintenance_confirms_it(queue, clock):
     put(queue, "A")
     clock.advance(600)
-    assert overdue(queue).jobs == 0
+    assert overdue(queue, is_up=True).jobs == 0
 
 
 @pytest.mark.parametrize("more", [{}, {"DATABASE": "jobs"}, {"ENQUEUE_ON_COMMIT": False}])
