@@ -156,7 +156,7 @@ def test_a_schedule_keeps_its_jobs_and_goes_on(tasks, server, clock, lose, reque
     queue.schedule("hourly", tasks.work, every=3600, partition_key="a")
 
     def fire(count):
-        until(lambda: (queue.scheduler.tick(), queue.depth().ready == count)[1], "a job")
+        until(lambda: (queue.scheduler.tick(), records() == count)[1], "a job")
         queue.scheduler.close(WAIT_TIMEOUT)
 
     queue.scheduler.tick()
@@ -170,6 +170,8 @@ def test_a_schedule_keeps_its_jobs_and_goes_on(tasks, server, clock, lose, reque
         until(lambda: not queue.scheduler.is_busy, "the attempt to fail")
     clock.advance(600)
     fire(2)
+    queue.reclaim()
+    assert queue.depth().ready == 2
 
 
 @pytest.mark.parametrize("kind", ["until_started", "until_finished"])
