@@ -24,7 +24,7 @@ class Killed(BaseException):
 
 @contextmanager
 def down(server):
-    server.stop()
+    server.kill()
     try:
         yield
     finally:

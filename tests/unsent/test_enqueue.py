@@ -119,6 +119,7 @@ def test_redis_and_the_database_fail_after_the_commit(queue, server):
     assert (ready(queue), unsent()) == (["A"], 0)
 
 
+@once
 @pytest.mark.parametrize("count", [1, 100])
 @pytest.mark.parametrize("state", ["waiting", "running", "finished", "archived"])
 def test_a_job_that_was_pushed_is_not_sent_again(queue, state, count):

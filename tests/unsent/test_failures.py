@@ -56,6 +56,7 @@ def test_an_unreadable_row_fails_alone(queue, server, damage, is_lost):
     assert queue.find(failed.id).status == "failed"
 
 
+@once
 def test_a_job_that_is_too_large_for_redis_fails_alone(configure, server):
     queue = configure(MAX_PAYLOAD_BYTES=2_000_000)
     with down(server):

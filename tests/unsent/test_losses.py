@@ -40,6 +40,7 @@ def crash(server):
     server.start()
 
 
+@once
 @pytest.mark.parametrize("lose", [flush, crash])
 @pytest.mark.parametrize("notice", ["vtrr_reclaim", "lease"])
 def test_all_jobs_return_in_order(queue, server, lose, notice, clock, caplog, listen):
@@ -91,6 +92,7 @@ def test_a_second_loss_during_a_rebuild(queue, server, monkeypatch):
     assert drain(queue) == list("ABCDEF")
 
 
+@once
 @pytest.mark.parametrize("can_info", [True, False])
 def test_an_old_snapshot(configure, server, own_redis, clock, caplog, can_info):
     if not can_info:
@@ -151,6 +153,7 @@ def test_a_failover(configure, server, own_redis, clock, caplog, lags):
         assert (drain(queue), restores(caplog)) == (["C", "D"], [2] if lags else [])
 
 
+@once
 def test_a_restart_that_lost_nothing_keeps_retries(configure, disposable_redis, clock, caplog):
     queue = configure(URL=disposable_redis.url())
     put(queue, "A")
@@ -165,6 +168,7 @@ def test_a_restart_that_lost_nothing_keeps_retries(configure, disposable_redis, 
     assert (job.delivery_count, restores(caplog)) == (1, [])
 
 
+@once
 def test_clearing_other_keys_or_the_scripts_rebuilds_nothing(queue, server, caplog):
     put(queue, "AB")
     assert queue.ack(*queue.lease())
@@ -254,6 +258,7 @@ def test_each_key_can_be_evicted(queue, server, clock, key, is_recreated):
     assert (drain(queue), records()) == (["paused"], 0)
 
 
+@once
 def test_restored_jobs_leave_room_in_redis(queue, server, caplog):
     put(queue, range(200), partition_key="flood")
     put(queue, "A", partition_key="z")
@@ -266,6 +271,7 @@ def test_restored_jobs_leave_room_in_redis(queue, server, caplog):
     assert (ready(queue, "flood"), len(restores(caplog))) == (list(range(200)), 1)
 
 
+@once
 @pytest.mark.parametrize("policy", ["allkeys-random", "noeviction"])
 def test_a_loss_while_a_cache_fills_redis(queue, server, policy):
     put(queue, range(20))

@@ -8,7 +8,18 @@ from django.utils import timezone
 from tests.batches.helpers import counts, summary
 from tests.locks.helpers import run, take
 from tests.races.waiting import WAIT_TIMEOUT, until
-from tests.unsent.helpers import down, drain, evict, flush, put, ready, records, recover, snapshot
+from tests.unsent.helpers import (
+    down,
+    drain,
+    evict,
+    flush,
+    once,
+    put,
+    ready,
+    records,
+    recover,
+    snapshot,
+)
 from vtrr_django import DuplicateJobError, JobStopped, Snooze
 from vtrr_django.testing import run_jobs
 
@@ -150,6 +161,7 @@ def test_a_waiting_callback_returns(tasks, lose):
     assert tasks.calls == [summary(batch, completed=1)]
 
 
+@once
 def test_a_schedule_keeps_its_jobs_and_goes_on(tasks, server, clock, lose, request):
     queue = tasks.queue
     request.addfinalizer(queue.schedules.clear)
@@ -196,6 +208,7 @@ def test_a_request_before_the_loss_is_noticed_does_not_overlap_a_unique_job(queu
     assert len(queue.lease(10)) == 1
 
 
+@once
 @pytest.mark.parametrize("kind", ["until_started", "until_finished"])
 def test_a_retrying_unique_job_is_not_a_duplicate_of_itself(queue, server, clock, kind):
     ids = put(queue, "A", unique=kind)
@@ -285,6 +298,7 @@ def test_a_removed_job_does_not_return(configure, server, clock, removal, is_con
     assert early + drain(queue) == ["B"]
 
 
+@once
 @pytest.mark.parametrize("removal", ["cancel", "stop", "purge", "purge_task", "erase"])
 def test_a_job_can_be_removed_before_the_loss_is_noticed(tasks, server, removal):
     queue = tasks.queue

@@ -30,6 +30,7 @@ def chunks_of(receiver):
     return [call.kwargs["partition_keys"] for call in receiver.call_args_list]
 
 
+@once
 def test_a_flood_does_not_hold_back_other_tenants(queue, server, listen):
     with down(server):
         put(queue, range(4 * CHUNK_JOBS), partition_key="flood")
@@ -44,6 +45,7 @@ def test_a_flood_does_not_hold_back_other_tenants(queue, server, listen):
     assert (ready(queue, "flood"), unsent()) == (list(range(1000)), 0)
 
 
+@once
 def test_large_jobs_get_small_chunks(queue, server, listen):
     with down(server):
         put(queue, ["x" * 200_000] * 6)

@@ -11,6 +11,7 @@ from tests.unsent.helpers import (
     drain,
     evict,
     flush,
+    once,
     output,
     put,
     recover,
@@ -44,6 +45,7 @@ def lose(request, queue, server):
     return lambda: flush(server)
 
 
+@once
 @pytest.mark.parametrize("what", PAUSES)
 def test_a_pause_returns_before_any_job_starts(tasks, lose, clock, what):
     queue, (pause, resume) = tasks.queue, PAUSES[what]
@@ -127,6 +129,7 @@ def test_no_job_starts_after_a_loss_while_the_database_is_down(queue, server):
             queue.lease()
 
 
+@once
 def test_a_running_job_is_taken_back(queue, lose, clock):
     put(queue, ["renewed", "finished", "abandoned", "waiting"])
     renewed, finished, _ = queue.lease(3)
@@ -139,6 +142,7 @@ def test_a_running_job_is_taken_back(queue, lose, clock):
     assert queue.ack(renewed)
 
 
+@once
 @pytest.mark.parametrize("report", ["renew", "ack"])
 def test_a_running_jobs_worker_is_the_first_to_notice(queue, server, clock, report):
     put(queue, "A")
@@ -165,6 +169,7 @@ def test_a_running_job_keeps_its_lock(queue, lose, clock):
     assert drain(queue) == ["B"]
 
 
+@once
 def test_an_expired_lease_is_not_taken_back_without_a_loss(queue, clock):
     put(queue, "A")
     [job] = queue.lease(lease_seconds=10)
@@ -173,6 +178,7 @@ def test_an_expired_lease_is_not_taken_back_without_a_loss(queue, clock):
     assert (queue.renew(job), queue.ack(job), drain(queue)) == (False, False, ["A"])
 
 
+@once
 def test_a_worker_neither_repeats_nor_overlaps_its_job(configure, server, caplog):
     queue = configure(LEASE_SECONDS=2, RECLAIM_INTERVAL=1)
     starts, go = [], threading.Event()

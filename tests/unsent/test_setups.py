@@ -34,6 +34,7 @@ def app():
         yield app
 
 
+@once
 def test_a_vtrr_queue_is_restored_and_sends_triggers(app, server):
     from vtrr_django.contrib.celery import VTRRQueue
 
@@ -50,6 +51,7 @@ def test_a_vtrr_queue_is_restored_and_sends_triggers(app, server):
         assert broker.default_channel.queue_purge(name) > 0
 
 
+@once
 def test_make_fair_writes_no_record(app, queue):
     from vtrr_django.contrib.celery import make_fair
 
@@ -75,6 +77,7 @@ def test_an_async_view_may_call_the_synchronous_method(tasks, server):
     assert drain(tasks.queue) == ["A"]
 
 
+@once
 def test_fakeredis_as_a_cache_that_is_cleared(settings, configure, caplog):
     from django.core.cache import caches
     from fakeredis import FakeRedisConnection

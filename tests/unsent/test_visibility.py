@@ -14,6 +14,7 @@ from tests.unsent.helpers import (
     down,
     killed_after_the_push,
     killed_before_the_push,
+    once,
     output,
     put,
     ready,
@@ -50,6 +51,7 @@ def test_find_and_explain(queue, server, redis):
         assert "[unsent]" in output("vtrr_job", job_id)
 
 
+@once
 @up_or_down
 def test_the_admin_explains_an_unsent_job(tasks, server, admin, redis):
     with killed_before_the_push():
@@ -62,6 +64,7 @@ def test_the_admin_explains_an_unsent_job(tasks, server, admin, redis):
             assert "not found" not in text.lower()
 
 
+@once
 def test_a_purge_asks_about_unsent_jobs(queue, admin):
     with killed_before_the_push():
         put(queue, "AB")
