@@ -196,3 +196,36 @@ def test_a_worker_neither_repeats_nor_overlaps_its_job(configure, server, caplog
         until(lambda: "B" in starts, "the second job")
         go.set()
     assert (starts, drain(queue), len(restores(caplog))) == (["A", "B"], [], 1)
+
+
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_a_running_job_is_not_cancelled(queue, server, clock, is_lost):
+    ids = put(queue, "AB")
+    [job] = queue.lease()
+    if is_lost:
+        flush(server)
+        with pytest.raises(StoreUnavailable, match="which jobs are running"):
+            queue.cancel(ids)
+        queue.reclaim()
+        assert queue.renew(job)
+        clock.advance(61)
+    assert (queue.cancel(ids), queue.ack(job), drain(queue)) == (ids[1:], True, [])
+
+
+@once
+def test_stopping_waits_for_a_worker_to_report_its_job(configure, server):
+    queue = configure(LEASE_SECONDS=2, RECLAIM_INTERVAL=1)
+    started, go = threading.Event(), threading.Event()
+
+    @queue.task(name="work", bind=False)
+    def work(label):
+        started.set()
+        assert go.wait(60)
+
+    with working(queue):
+        [job_id] = put(queue, "A")
+        until(started.is_set, "the job")
+        flush(server)
+        result = queue.stop(job_id)
+        go.set()
+    assert result == "requested"
