@@ -52,11 +52,7 @@ _UPLOADS: dict[str, Any] = {
     "RETRY": {"max_retries": 3},
 }
 if _UPLOADS["ENGINE"] == "redis":
-    _UPLOADS |= {
-        "URL": environment.redis_url(),
-        "CELERY_QUEUE": "vtrr_uploads",
-        "RELIABLE_ENQUEUE": True,  # An upload keeps its jobs even if Redis is down.
-    }
+    _UPLOADS |= {"URL": environment.redis_url(), "CELERY_QUEUE": "vtrr_uploads"}
     CELERY_BROKER_URL = environment.redis_url()
     CELERY_BROKER_TRANSPORT_OPTIONS = {"socket_timeout": 3, "socket_connect_timeout": 3}
     CELERY_BROKER_CONNECTION_RETRY_ON_STARTUP = True

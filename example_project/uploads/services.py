@@ -18,7 +18,7 @@ def accept(owner: AbstractBaseUser, files: Sequence[UploadedFile[Any]]) -> list[
     """Store ``files`` of ``owner`` and enqueue a batch with one job for each.
 
     A failure leaves no rows or files. The jobs are saved in the same transaction as the rows, also
-    for Redis, because of ``RELIABLE_ENQUEUE``.
+    for Redis.
     """
     uploads: list[Upload] = []
     try:
@@ -56,6 +56,5 @@ def _undo(uploads: Sequence[Upload]) -> None:
     for upload in uploads:
         default_storage.delete(upload.file.name)
     if uploads and not transaction.get_connection().in_atomic_block:
-        # The error may have come after the commit, as it does from Redis without RELIABLE_ENQUEUE.
-        # Any jobs do nothing without their rows.
+        # The error may have come after the commit. Any jobs do nothing without their rows.
         Upload.objects.filter(key__in=[upload.key for upload in uploads]).delete()

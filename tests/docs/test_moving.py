@@ -112,4 +112,7 @@ def test_nothing_is_lost_repeated_or_called_back_early(project, postgres, own_re
         until(lambda: {"pay lost", "pay lost 1"} <= {*effects()}, "the payments")
         redis.client().flushall()
         run_code(project, "note.using(lock='account', partition_key='acme').enqueue('unlocked')")
-        until(lambda: {"summary lost 0/3", "unlocked"} <= {*effects()}, "the cleanup")
+        (project / "open").touch()
+        until(lambda: {"summary lost 3/3", "unlocked"} <= {*effects()}, "the restored jobs")
+        locked = [line for line in effects() if line.startswith(("ship lost ", "unlocked"))]
+        assert locked == ["ship lost 1", "ship lost 2", "unlocked"]
