@@ -28,6 +28,7 @@ from benchmarks import (
     pages,
     pause,
     rates,
+    records,
     replay,
     sessions,
     shares,
@@ -70,7 +71,8 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "celery": (workers.celery, ["redis"]),
     "make-fair": (workers.make_fair, workers.FAIR_CELERY_STORES),
     "enqueue": (operations.enqueue, SQL_STORES),
-    "reliable": (operations.reliable_enqueue, SQL_STORES),
+    "reliable": (records.reliable, SQL_STORES),
+    "restore": (records.restore, SQL_STORES),
     "backlog": (operations.backlog, SQL_STORES),
     "redis-lease": (operations.redis_lease, ["redis"]),
     "redis-enqueue": (operations.redis_enqueue, ["redis"]),
@@ -109,6 +111,7 @@ def main() -> int:
                 played,
                 options.baseline,
                 options.cost,
+                options.redis_only,
             )
             try:
                 results += [(store, result) for result in measure(bench)]
@@ -153,6 +156,11 @@ def _parse() -> argparse.Namespace:
         choices=["weight", "runtime"],
         default="weight",
         help="the COST, wherever a benchmark doesn't compare both (default: weight)",
+    )
+    parser.add_argument(
+        "--redis-only",
+        action="store_true",
+        help="set RELIABLE_ENQUEUE to False for Redis queues, except in reliable and restore",
     )
     parser.add_argument(
         "--only",

@@ -87,8 +87,12 @@ class Deployment:
             "DJANGO_SETTINGS_MODULE": "benchmarks.sites.settings",
             "VTRR_BENCH": json.dumps(config),
         }
-        self.producer = stack.enter_context(Agent(self._interpreter, self._environment))
+        self.producer = stack.enter_context(self.process())
         self.producer.call("migrate")
+
+    def process(self) -> Agent:
+        """Start another process like ``producer``."""
+        return Agent(self._interpreter, self._environment)
 
     @contextlib.contextmanager
     def worker(self, count: int = 1, port: int | None = None, **options: Any) -> Iterator[Agent]:
@@ -158,6 +162,7 @@ class Bench:
     replay: Replay
     baseline: Path | None = None
     cost: str = "weight"
+    redis_only: bool = False
 
     def size(self, full: int, step: int = 1, least: int = 1) -> int:
         """Apply ``--scale`` to a count, and round it to a multiple of ``step``."""
@@ -174,9 +179,15 @@ class Bench:
             deployments = {}
             for number, library in enumerate(libraries):
                 url = server.url(number) if server and library in on_redis else None
-                with_cost = replace(library, settings={"COST": self.cost, **library.settings})
-                deployments[library] = Deployment(with_cost, self.store, url, stack, sql_server)
+                configured = self._with_options(library)
+                deployments[library] = Deployment(configured, self.store, url, stack, sql_server)
             yield deployments
+
+    def _with_options(self, library: Library) -> Library:
+        """Apply ``--cost`` and ``--redis-only``, unless the library has its own values."""
+        common = {"RELIABLE_ENQUEUE": False} if self.redis_only else {}
+        queues = {name: common | queue for name, queue in library.queues.items()}
+        return replace(library, queues=queues, settings={"COST": self.cost, **library.settings})
 
     @contextlib.contextmanager
     def deploy(self, library: Library) -> Iterator[Deployment]:

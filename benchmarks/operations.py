@@ -14,13 +14,6 @@ TWO_QUEUES = Library("vtrr-django", "operations", {"default": {}, "large": {"DAT
 REDIS = Library(
     "vtrr-django", "redis_operations", {"default": {}, "ours": {"CELERY_QUEUE": "ours"}}
 )
-RELIABLE = Library(
-    "vtrr-django",
-    "operations",
-    {"default": {}, "reliable": {"RELIABLE_ENQUEUE": True}},
-    has_broker=True,
-    only_history=True,
-)
 
 
 def _pairs(
@@ -43,14 +36,6 @@ def enqueue(bench: Bench) -> Iterator[Result]:
             yield compare(f"enqueue one job for {tenant} tenant", rate, ours, "create()", theirs)
         ours, theirs = _pairs(bench, deployment, "enqueue_in_bulk", n=bulk)
         yield compare(f"enqueue {bulk:,} jobs in one call", rate, ours, "bulk_create()", theirs)
-
-
-def reliable_enqueue(bench: Bench) -> Iterator[Result]:
-    """Compare an upload's transaction on a Redis queue with and without RELIABLE_ENQUEUE."""
-    with bench.deploy(RELIABLE) as deployment:
-        for n, blocks in ((1, 100), (100, 40), (bench.size(10_000), 2)):
-            ours, plain = _pairs(bench, deployment, "upload", n=n, blocks=bench.size(blocks, 2))
-            yield compare(f"save a row and enqueue {n:,}", milliseconds, ours, "without it", plain)
 
 
 def backlog(bench: Bench) -> Iterator[Result]:

@@ -6,10 +6,7 @@ import json
 import time
 import uuid
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Any
-
-from django.db import transaction
 
 from benchmarks.sites.stores import empty_tables
 from vtrr_django import get_queue
@@ -43,8 +40,9 @@ def alternate(blocks: int, ours: Callable[[], float], theirs: Callable[[], float
     return pairs
 
 
-def new_jobs(tenants: Sequence[str], payload: str = '{"args":[1],"kwargs":{}}') -> list[NewJob]:
+def new_jobs(tenants: Sequence[str]) -> list[NewJob]:
     """Return one job for each item of ``tenants``."""
+    payload = '{"args":[1],"kwargs":{}}'
     return [
         NewJob(id=job_id, task_name=TASK_NAME, payload=payload, partition_key=tenant)
         for job_id, tenant in zip(new_job_ids(len(tenants)), tenants, strict=True)
@@ -81,18 +79,8 @@ def _row(number: int) -> dict[str, Any]:
     }
 
 
-def upload(n: int, blocks: int) -> Pairs:
-    """Time a transaction that saves a row and enqueues ``n`` jobs, on both Redis queues."""
-    items = [{"task": TASK_NAME, "partition_key": "acme", "args": [one]} for one in range(n)]
-
-    def seconds(name: str) -> float:
-        started = time.perf_counter()
-        with transaction.atomic():
-            Job.objects.create(**_row(0))
-            get_queue(name).put_all(items)
-        return time.perf_counter() - started
-
-    return alternate(blocks, partial(seconds, "reliable"), partial(seconds, "default"))
+def save_row(number: int) -> None:
+    Job.objects.create(**_row(number))
 
 
 def enqueue_singly(blocks: int, *, idle: bool) -> Pairs:

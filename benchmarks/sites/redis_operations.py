@@ -9,8 +9,16 @@ from typing import Any
 from celery import Celery
 from django.conf import settings
 
-from benchmarks.sites.operations import Pairs, ack_and_lease, alternate, fill, new_jobs, queue
-from benchmarks.sites.stores import longest_redis_command, redis_client
+from benchmarks.sites.operations import (
+    TASK_NAME,
+    Pairs,
+    ack_and_lease,
+    alternate,
+    fill,
+    new_jobs,
+    queue,
+)
+from benchmarks.sites.stores import empty_tables, longest_redis_command, redis_client
 from vtrr_django import get_queue
 
 BLOCK, PAYLOAD_BYTES = 300, 78
@@ -39,7 +47,8 @@ def _their_task() -> Any:
 
 
 def _flush() -> None:
-    """Flush the server and wait until its memory is freed."""
+    """Delete all jobs and their records, and wait until the server's memory is freed."""
+    empty_tables()
     server.flushall(asynchronous=True)
     while server.info("memory")["lazyfree_pending_objects"]:
         time.sleep(0.1)
@@ -101,11 +110,11 @@ def bytes_per_job(tenants: int, each: int, batch: int) -> float:
     """Return the memory per waiting job, when ``batch`` jobs are enqueued at a time."""
     _flush()
     template = '{"args":["%s","force"],"kwargs":{}}'
-    payload = template % ("x" * (PAYLOAD_BYTES - len(template % "")))
+    item = {"task": TASK_NAME, "args": ["x" * (PAYLOAD_BYTES - len(template % "")), "force"]}
     before = _used_memory()
     for tenant in range(tenants):
         for _ in range(0, each, batch):
-            queue.engine.enqueue(new_jobs([f"tenant {tenant}"] * batch, payload), {})
+            queue.put_all([{**item, "partition_key": f"tenant {tenant}"}] * batch)
     return (_used_memory() - before) / (tenants * each)
 
 
@@ -121,7 +130,7 @@ def _used_memory() -> int:
 def block_by_enqueue(n: int) -> float:
     _flush()
     longest_redis_command()
-    queue.engine.enqueue(new_jobs(["tenant 0"] * n), {})
+    queue.put_all([{"task": TASK_NAME, "partition_key": "tenant 0", "args": [1]}] * n)
     return longest_redis_command()
 
 
