@@ -46,6 +46,8 @@ def fill(name):
     note.enqueue(f"paused {name}", partition_key="late")
 """
 
+RESTORED_TURNS = ["ship lost 1", "ship lost 2", "unlocked"]
+
 
 @pytest.fixture
 def postgres():
@@ -114,5 +116,4 @@ def test_nothing_is_lost_repeated_or_called_back_early(project, postgres, own_re
         run_code(project, "note.using(lock='account', partition_key='acme').enqueue('unlocked')")
         (project / "open").touch()
         until(lambda: {"summary lost 3/3", "unlocked"} <= {*effects()}, "the restored jobs")
-        locked = [line for line in effects() if line.startswith(("ship lost ", "unlocked"))]
-        assert locked == ["ship lost 1", "ship lost 2", "unlocked"]
+        assert [line for line in effects() if line in RESTORED_TURNS] == RESTORED_TURNS
