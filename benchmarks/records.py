@@ -27,7 +27,8 @@ def reliable(bench: Bench) -> Iterator[Result]:
     units = {"run no-op jobs": rate, "worker's CPU per 1,000 jobs": milliseconds}
 
     def run(deployment: Deployment) -> Measurements:
-        call, found = deployment.producer.call, {}
+        call = deployment.producer.call
+        found: Measurements = {}
         for function, what in (("enqueue_at_once", "enqueue"), ("upload", "save a row, enqueue")):
             for n, calls in sizes.items():
                 seconds, cpu = call(function, n=n, calls=calls)
