@@ -170,6 +170,16 @@ def test_a_running_job_keeps_its_lock(queue, lose, clock):
 
 
 @once
+def test_resuming_does_not_hide_the_wait_for_workers(queue, server):
+    put(queue, "AB")
+    queue.lease()
+    flush(server)
+    queue.reclaim()
+    queue.resume()
+    assert queue.lease() == []
+    assert queue.depth().throttled_until is not None
+
+
 def test_an_expired_lease_is_not_taken_back_without_a_loss(queue, clock):
     put(queue, "A")
     [job] = queue.lease(lease_seconds=10)

@@ -9,6 +9,7 @@ from django.utils import timezone
 
 from tests.batches.helpers import Tasks, summary
 from tests.unsent.helpers import drain, evict, flush, output, put, ready, records, restores
+from vtrr_django.engines.shared import losses
 from vtrr_django.health import check_health
 from vtrr_django.models import JobRecord, UnsentJob
 from vtrr_django.testing import run_jobs
@@ -43,6 +44,16 @@ def test_maintenance_covers_the_jobs_that_have_no_record(old_jobs, server, clock
     queue.resume("paused")
     clock.advance(100)
     assert sorted(drain(queue)) == ["C", "P"]
+
+
+def test_jobs_that_have_got_records_are_not_reported_as_lost(configure, server):
+    old = configure(RELIABLE_ENQUEUE=False)
+    put(old, "AB")
+    old.source.record_inventory()
+    queue = configure()
+    queue.source.send_unsent(60)
+    flush(server)
+    assert losses.find([queue.engine]) == []
 
 
 def test_a_job_that_a_worker_without_records_has_run_does_not_return(configure, server, clock):

@@ -12,6 +12,7 @@ from django.urls import reverse
 from tests.admin.helpers import job_url, log_in, lookup_url, queue_url
 from tests.unsent.helpers import (
     down,
+    flush,
     killed_after_the_push,
     killed_before_the_push,
     once,
@@ -193,6 +194,20 @@ def test_overdue_jobs_are_reported(queue, server, clock, admin, redis):
         assert reported(queue, admin) == 2
     queue.reclaim()
     assert reported(queue, admin) == 0
+
+
+@pytest.mark.parametrize(("loses_data", "count"), [(True, 2), (False, 0)])
+def test_lost_jobs_are_reported_before_any_maintenance(
+    queue, server, clock, admin, loses_data, count
+):
+    put(queue, "AB")
+    queue.reclaim()
+    clock.advance(31)
+    with down(server):
+        pass
+    if loses_data:
+        flush(server)
+    assert (reported(queue, admin), unsent()) == (count, count)
 
 
 def test_a_job_that_redis_has_is_not_overdue_before_maintenance_confirms_it(queue, clock):

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 OVERDUE_SECONDS: Final = 30
 
 _MAX_CHECKED: Final = 5000
-"""How many new records a count compares with Redis. Maintenance confirms them within seconds."""
+"""How many records a count compares with Redis. Maintenance settles them within seconds."""
 
 
 class Overdue(NamedTuple):
@@ -83,39 +83,50 @@ def task_names(queue: BaseQueue) -> list[str]:
     if not queue.engine.config.reliable_enqueue:
         return []
     rows = job_records(queue.engine)
-    return rows.read(rows.unconfirmed().values_list("task_name", flat=True).distinct())
+    possible = rows.possibly_unsent(with_confirmed=_may_have_lost_jobs(queue))
+    return rows.read(possible.values_list("task_name", flat=True).distinct())
 
 
 def count(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()) -> int:
     """Count the unsent jobs of a tenant, or of all tenants, optionally only of some tasks."""
     if not queue.engine.config.reliable_enqueue:
         return 0
-    return _measure(queue, job_records(queue.engine).unconfirmed(partition_key, tasks))[0]
+    rows, has_lost = job_records(queue.engine), _may_have_lost_jobs(queue)
+    return _measure(queue, rows.possibly_unsent(partition_key, tasks, with_confirmed=has_lost))[0]
 
 
 def overdue(queue: BaseQueue, *, is_up: bool) -> Overdue:
     """Count the old jobs that are still unsent. Unless the store ``is_up``, those that may be."""
-    records = job_records(queue.engine)
+    records, has_lost = job_records(queue.engine), is_up and _may_have_lost_jobs(queue)
     now, oldest = records.oldest_unconfirmed()
-    if oldest is None or oldest >= now - OVERDUE_SECONDS * SECOND:
+    limit = now - OVERDUE_SECONDS * SECOND
+    if not has_lost and (oldest is None or oldest >= limit):
         return Overdue(0, 0.0)
-    old = records.unconfirmed().filter(created_at__lt=now - OVERDUE_SECONDS * SECOND)
+    old = records.possibly_unsent(with_confirmed=has_lost).filter(created_at__lt=limit)
     jobs, oldest = _measure(queue, old, is_up=is_up)
     return Overdue(jobs, (now - oldest) / SECOND if jobs else 0.0)
 
 
+def _may_have_lost_jobs(queue: BaseQueue) -> bool:
+    """Return whether Redis has restarted or lost data, and no maintenance has dealt with that."""
+    if (redis := redis_records(queue.engine)) is not None:
+        with suppress(StoreUnavailable), guard(queue.engine):
+            return redis.verifier.doubts_confirmed_jobs()
+    return False
+
+
 def _measure(queue: BaseQueue, rows: QuerySet[JobRecord], *, is_up: bool = True) -> tuple[int, int]:
-    """Count those unconfirmed records that Redis lacks, and return their earliest microseconds."""
+    """Count those records that Redis lacks, and return their earliest microseconds."""
     engine = queue.engine
     records = job_records(engine)
     count, oldest = records.count_left(rows)
-    new = records.new_names(rows, _MAX_CHECKED) if redis_records(engine) else {}
-    names: Sequence[RecordName] = list(new)
+    pushed = records.pushed_names(rows, _MAX_CHECKED) if redis_records(engine) else {}
+    names: Sequence[RecordName] = list(pushed)
     if names and is_up:
         with suppress(StoreUnavailable), guard(engine):
             fates = zip(names, engine.records.receipts.read(names), strict=True)
             names = [name for name, fate in fates if fate is Fate.MISSING]
-    times = [new[name] for name in names] + ([oldest] if count else [])
+    times = [pushed[name] for name in names] + ([oldest] if count else [])
     return count + len(names), min(times, default=0)
 
 

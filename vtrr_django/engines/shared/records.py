@@ -15,7 +15,7 @@ from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from django.db import DEFAULT_DB_ALIAS, connections
-from django.db.models import Count, Min, QuerySet
+from django.db.models import Count, Min, Q, QuerySet
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor, insert_chunks, placeholders
 from vtrr_django.db.fields import to_microseconds
@@ -35,6 +35,7 @@ from vtrr_django.models.tables import RECORD
 
 _INSERTED: Final = ("queue", "store", "stage", "sender", "slot", *record_format.COLUMNS)
 _NOT_REMOVED: Final = f" AND stage + 0 < {REMOVED}"
+_WAS_PUSHED: Final = Q(sender=NEW) | Q(stage=CONFIRMED)
 _BY_ID: Final = Lookup(RECORD, "id", ", ".join(Row._fields), _NOT_REMOVED)
 _BY_MSG_ID: Final = _BY_ID._replace(column="msg_id")
 
@@ -87,11 +88,12 @@ class JobRecords:
             rows = rows.filter(task_name__in=tasks)
         return rows if partition_key is None else rows.filter(partition_key=partition_key)
 
-    def unconfirmed(
-        self, partition_key: str | None = None, tasks: Collection[str] = ()
+    def possibly_unsent(
+        self, partition_key: str | None = None, tasks: Collection[str] = (), *, with_confirmed: bool
     ) -> QuerySet[JobRecord]:
-        """Like :meth:`of`, for the jobs that Redis may lack."""
-        return without_repeats(self.of(partition_key, tasks).filter(stage=UNCONFIRMED))
+        """Like :meth:`of`, for the jobs that Redis may lack. After a loss, that can be any."""
+        rows = without_repeats(self.of(partition_key, tasks))
+        return rows if with_confirmed else rows.filter(stage=UNCONFIRMED)
 
     def removed(self, partition_key: str) -> QuerySet[JobRecord]:
         rows = JobRecord.objects.using(self.store.alias)
@@ -196,13 +198,13 @@ class JobRecords:
 
     def count_left(self, rows: QuerySet[JobRecord]) -> tuple[int, int]:
         """Count the rows that wait for maintenance, and return their earliest microseconds."""
-        left = rows.exclude(sender=NEW)
+        left = rows.exclude(_WAS_PUSHED)
         found = self.store.with_retries(lambda: left.aggregate(n=Count("*"), at=Min("created_at")))
         return found["n"], to_microseconds(found["at"]) if found["n"] else 0
 
-    def new_names(self, rows: QuerySet[JobRecord], limit: int) -> dict[RecordName, int]:
+    def pushed_names(self, rows: QuerySet[JobRecord], limit: int) -> dict[RecordName, int]:
         """Return the microseconds at which some of the other rows were created."""
-        found = self.read(rows.filter(sender=NEW).values_list("id", "token", "created_at")[:limit])
+        found = self.read(rows.filter(_WAS_PUSHED).values_list("id", "token", "created_at")[:limit])
         return {RecordName(job_id, token): to_microseconds(at) for job_id, token, at in found}
 
     def page(
@@ -242,9 +244,10 @@ class JobRecords:
     def update(self, cursor: Cursor, seqs: Sequence[int], **values: object) -> None:
         """Change columns, except in rows that were removed meanwhile."""
         table = RECORD + cursor.dialect.using("PRIMARY")
-        start = f"UPDATE {table} SET {', '.join(f'{name} = %s' for name in values)} WHERE seq IN"
+        start = f"UPDATE {table} SET {', '.join(f'{name} = %s' for name in values)} WHERE seq"
         for chunk in chunked(seqs, 1000):
-            cursor.run(f"{start} ({list_seqs(chunk)}){_NOT_REMOVED}", [*values.values()])
+            among, params = _among(cursor, chunk)
+            cursor.run(f"{start} {among}{_NOT_REMOVED}", [*values.values(), *params])
 
     def update_named(self, names: Collection[RecordName], **values: object) -> None:
         def write(cursor: Cursor) -> None:
@@ -287,10 +290,18 @@ def without_repeats(rows: QuerySet[JobRecord]) -> QuerySet[JobRecord]:
 def _select(cursor: Cursor, columns: str, seqs: Sequence[int], lock: str = "") -> list[Any]:
     table, found = RECORD + cursor.dialect.using("PRIMARY"), []
     for chunk in chunked(sorted(seqs), 1000):
-        listed = list_seqs(chunk)
-        among = f"= ANY(ARRAY[{listed}]::bigint[])" if cursor.dialect.lateral else f"IN ({listed})"
-        found += cursor.rows(f"SELECT {columns} FROM {table} WHERE seq {among} ORDER BY seq{lock}")
+        among, params = _among(cursor, chunk)
+        sql = f"SELECT {columns} FROM {table} WHERE seq {among} ORDER BY seq{lock}"
+        found += cursor.rows(sql, params)
     return found
+
+
+def _among(cursor: Cursor, seqs: Sequence[int]) -> tuple[str, list[str]]:
+    """Return the SQL that compares a column with these values, and its parameters."""
+    listed = list_seqs(seqs)
+    if cursor.dialect.serial:  # The driver would keep each long statement in its cache.
+        return "IN (SELECT value FROM json_each(%s))", [f"[{listed}]"]
+    return f"= ANY(ARRAY[{listed}]::bigint[])" if cursor.dialect.lateral else f"IN ({listed})", []
 
 
 def _insert(cursor: Cursor, rows: Sequence[Sequence[Any]]) -> int:

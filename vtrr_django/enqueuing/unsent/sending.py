@@ -21,6 +21,7 @@ from vtrr_django.domain.chunks import chunked_by_size
 from vtrr_django.domain.job.receipts import Fate
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.domain.values import pluralize
+from vtrr_django.engines.shared import losses
 from vtrr_django.engines.shared.records import Entry
 from vtrr_django.enqueuing.base import BaseQueue, logger
 from vtrr_django.enqueuing.unsent.earlier import import_unsent
@@ -140,9 +141,17 @@ class _Turn:
             return 0.0 if self._has_turn else RETRY_SECONDS
         if verified.stage:
             self._finish_rebuild(verified)
-        elif records.rebuilder.sweep(self._deadline):
+        elif not self._sweep():
             return RETRY_SECONDS
         return RETRY_SECONDS if self._lacks_room else math.inf
+
+    def _sweep(self) -> bool:
+        """Record the jobs that are only in Redis. Return whether that has finished."""
+        if self._records.rebuilder.sweep(self._deadline):
+            return False
+        if self._records.verifier.is_on:
+            losses.recount(self._queue.engine)  # Those jobs must no longer be reported as lost.
+        return True
 
     def _keep_turn(self, sent: int = 0) -> bool:
         self._has_turn = self._records.rebuilder.take_turn(self._name, sent)

@@ -85,15 +85,23 @@ class Verifier:
                 return verified
         raise Unverified(f"Redis keeps losing data of queue {self._commands.queue!r}.")
 
+    def doubts_confirmed_jobs(self) -> bool:
+        """Return whether Redis may lack jobs whose records don't say so yet. This only reads."""
+        has_problem, state, _ = self._read_state()
+        return has_problem or state.get("stage") not in (None, "jobs")
+
+    def _read_state(self, new_key: str = "") -> tuple[bool, dict[str, str], float]:
+        has_problem, fields, now = self._commands.run("verify", new_key)
+        state = {text(name): text(value) for name, value in chunked(fields, 2)}
+        return bool(int(has_problem)), state, float(now)
+
     def _step(self) -> Verified | None:
         """Fix one difference, or return the result if there is none."""
         address = self._commands.store_id
         # The record comes first, or its stamp could be newer than the one read from Redis.
         records: list[QueueRecord] = self._store.with_retries(partial(list, self._records))
         record = next((one for one in records if address in one.addresses), None)
-        new_key = "" if record else secrets.token_hex(16)
-        has_problem, fields, now = self._commands.run("verify", new_key)
-        state = {text(name): text(value) for name, value in chunked(fields, 2)}
+        has_problem, state, now = self._read_state("" if record else secrets.token_hex(16))
         named = next((one for one in records if one.key == state.get("record")), None)
         if (record := record or named) is None:
             self._create(state)
@@ -103,7 +111,7 @@ class Verifier:
             self._store.transact(lambda cursor: self._add_addresses(record, addresses, named))
             return None
         epoch, stamp = int(state.get("epoch", 0)), int(state.get("stamp", 0))
-        if int(has_problem) or named is None or stamp < record.stamp or epoch > record.epoch:
+        if has_problem or named is None or stamp < record.stamp or epoch > record.epoch:
             if fenced := self.raise_epoch(record, epoch):
                 self._reopen(fenced, is_fenced=True)
         elif epoch < record.epoch:
@@ -112,7 +120,7 @@ class Verifier:
             self._settings.restore(record, state["rebuild"])
         else:
             stage, rebuild = state.get("stage", ""), state.get("rebuild", "")
-            unsure_seconds = _unsure_seconds(state, record.silence, float(now))
+            unsure_seconds = _unsure_seconds(state, record.silence, now)
             return Verified(record, record.addresses, stage, rebuild, unsure_seconds)
         return None
 
