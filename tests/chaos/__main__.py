@@ -49,6 +49,7 @@ def parse_arguments():
     parser.add_argument("--kills", type=count, help="workers to kill in each scenario")
     parser.add_argument("--faults", type=count, help="store or broker faults in each scenario")
     parser.add_argument("--outage", type=count, help="seconds without the database, for guide")
+    parser.add_argument("--lease", type=count, help="LEASE_SECONDS, for guide")
     arguments = parser.parse_args()
     for name in arguments.scenarios:
         if name not in SCENARIOS:
@@ -63,6 +64,8 @@ def run_scenario(name, arguments, seed):
     scenario, started = SCENARIOS[name], time.monotonic()
     if arguments.outage is not None:
         scenario = replace(scenario, outage_seconds=arguments.outage)
+    if arguments.lease is not None:
+        scenario = replace(scenario, lease_seconds=arguments.lease)
     folder = Path(tempfile.mkdtemp(prefix=f"vtrr-chaos-{name}-"))
     run_class = CeleryRun if scenario.celery else NetworkRun if scenario.network else Run
     run_class = ResumeRun if scenario.resumes else run_class

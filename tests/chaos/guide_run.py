@@ -1,4 +1,4 @@
-"""A ``make chaos`` scenario for the setup of the guide "Redis and Celery", with its defaults."""
+"""A ``make chaos`` scenario for the setup of the guide "Redis and Celery"."""
 
 import itertools
 import os
@@ -9,8 +9,17 @@ from functools import partial
 
 from tests.chaos import guide_workload
 from tests.chaos.databases import parent_pids
-from tests.chaos.guide_atomic_ledger import AFTER_COMMIT, KILL_POINTS, KINDS, AtomicLedger
+from tests.chaos.guide_atomic_ledger import (
+    AFTER_COMMIT,
+    KEY,
+    KILL,
+    KILL_POINTS,
+    KINDS,
+    LOSSES,
+    AtomicLedger,
+)
 from tests.chaos.guide_ledger import DATABASE_OUTAGE, GuideLedger
+from tests.chaos.guide_losses import Losses
 from tests.chaos.guide_site import Site, build_project
 from tests.chaos.guide_users import BACKLOG, AtomicUploader, Uploader
 from tests.chaos.run import Run
@@ -20,7 +29,6 @@ from tests.races.waiting import WAIT_TIMEOUT
 
 WORKERS = 2
 RESTART_SECONDS = 5
-JOBS_CONFIG = {"appendonly": "yes", "maxmemory-policy": "noeviction"}
 
 FREEZE_SECONDS = 12
 """This is more than twice the guide's socket timeout."""
@@ -28,6 +36,9 @@ FREEZE_SECONDS = 12
 ATOMIC_UPLOADS_PER_JOB = 2
 WEB_KILL_ROUNDS = 2
 RANDOM_WEB_KILLS = 6
+UPLOADS_PER_LOSS_ROUND = 500
+KEYS_PER_LOSS_ROUND = 3
+"""A round has each kind of loss, and deletes this many single keys. A small run has less."""
 
 RECOVERY_JOBS = 5
 """A worker has recovered after this many jobs, which is more than it had running or prefetched."""
@@ -78,10 +89,11 @@ class GuideRun(Run):
 
     def _start_site(self, stack):
         self.store = stack.enter_context(self.scenario.setup(self.folder))
-        self.redis = stack.enter_context(closing(OwnRedis(JOBS_CONFIG)))
+        self.redis = stack.enter_context(closing(OwnRedis()))
         self.broker = stack.enter_context(closing(OwnRedis()))
         self.journal = stack.enter_context(closing(Journal(self.folder / "journal")))
-        project = build_project(self.folder, self.store.database, self.redis, self.broker)
+        servers = self.store.database, self.redis, self.broker
+        project = build_project(self.folder, *servers, self.scenario.lease_seconds)
         self.site = stack.enter_context(closing(Site(project, self.journal)))
         ended = self.site.start_function(guide_workload.create_users).end()
         assert ended.status == 0, ended.err
@@ -149,8 +161,7 @@ class GuideRun(Run):
 
     def _restart_redis(self):
         with self._outage("Redis restart"):
-            # With the guide's settings, a crash could lose a second of writes.
-            self.redis.stop()
+            self.redis.kill()
             self._wait_for_more(self.ledger.uploads.total, "an upload")
             self._sleep(RESTART_SECONDS)
             self.redis.start()
@@ -213,17 +224,22 @@ class GuideRun(Run):
     def _upload_in_transactions(self, stack, count):
         """Spread the faults of Redis and the web processes over at least ``count`` uploads."""
         redis, ledger = self.redis, self.atomic_ledger
+        losses, rounds = (
+            Losses(self, stack, self._wait, self._update),
+            count // UPLOADS_PER_LOSS_ROUND,
+        )
+        more_keys = [KEY] * (KEYS_PER_LOSS_ROUND - 1) * rounds
         kills = [*itertools.product(KINDS, KILL_POINTS)] * WEB_KILL_ROUNDS
         steps = [
             *(partial(self._kill_web_process, kind, point) for kind, point in kills),
             *[self._kill_web_process_at_random] * RANDOM_WEB_KILLS,
             partial(self._interrupt_redis, "freeze", redis.freeze, redis.thaw, FREEZE_SECONDS),
-            partial(self._interrupt_redis, "restart", redis.stop, redis.start, RESTART_SECONDS),
+            *(partial(losses.inject, name) for name in [*LOSSES * max(1, rounds), *more_keys]),
         ]
         self.rng.shuffle(steps)
         # These jobs would soon push the earlier ones out of the history.
         self.site.start_function(guide_workload.keep_exporting_history)
-        uploader = AtomicUploader(self.url, self.journal, self.seed)
+        uploader = AtomicUploader(self.url, self.journal, lambda: len(ledger.waiting), self.seed)
         self.uploader = stack.enter_context(closing(uploader))
         users = {*guide_workload.USERS}
         self._wait(lambda: {one.user for one in ledger.uploads.values()} == users, "the logins")
@@ -250,6 +266,9 @@ class GuideRun(Run):
         )
         os.kill(ledger.last_web_pid, signal.SIGKILL)
         self.journal.say("web killed at random", ledger.last_web_pid)
+
+    def kill_redis(self):
+        self._interrupt_redis(KILL, self.redis.kill, self.redis.start, RESTART_SECONDS)
 
     def _interrupt_redis(self, name, begin, end, seconds):
         with self._record_outage():

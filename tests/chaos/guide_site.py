@@ -13,6 +13,7 @@ from tests.docs.project import add_files, python, shell, start
 
 GUIDE = "guides/redis-and-celery"
 CRON_SECONDS = 60
+REDIS_DATABASE = 3
 
 MODELS = """
 class Document(models.Model):
@@ -23,14 +24,22 @@ class Upload(models.Model):
     number = models.IntegerField(primary_key=True)
     content = models.BinaryField()
 """
+DEFAULT_CACHE = """
+CACHES = {"default": CACHES[VTRR["QUEUES"]["default"]["CACHE"]]}
+VTRR["QUEUES"]["default"]["CACHE"] = "default"
+VTRR["QUEUES"]["default"].pop("RELIABLE_ENQUEUE", None)
+"""
 ATOMIC_APP = "from tests.chaos import guide_atomic_app\n"
-ATOMIC_URL = 'urlpatterns += [path("atomic/<int:number>/", guide_atomic_app.upload)]\n'
+ATOMIC_URLS = """
+urlpatterns += [path("atomic/<int:number>/", guide_atomic_app.upload)]
+urlpatterns += [path("operate/", guide_atomic_app.operate)]
+"""
 TUTORIAL_TASK_BODY = 'print(f"Processing {filename} for {current_tenant()}")'
 TASK_BODY = "from tests.chaos.guide_workload import process_file\n    process_file(filename)"
 
 
-def build_project(folder, database, jobs_redis, broker):
-    """Follow the tutorial and the guide. Change the addresses and the task, and add a view."""
+def build_project(folder, database, jobs_redis, broker, lease_seconds):
+    """Follow the tutorial and the guide. Change the addresses, lease and task, and add views."""
     _install, create, *_ = blocks("tutorial/first-project", "console")
     shell(folder, create)
     project = folder / "mysite"
@@ -40,14 +49,16 @@ def build_project(folder, database, jobs_redis, broker):
     (project / ".venv").symlink_to(sys.prefix)
 
     settings = project / "mysite/settings.py"
-    _replace(settings, "redis://127.0.0.1:6379/3", jobs_redis.url(3))
     _replace(settings, "redis://127.0.0.1:6379/0", broker.url(0))
-    assert ":6379/" not in settings.read_text(), "The guide has a new Redis address."
+    [cache_url] = re.findall(r'redis://[^"]*:6379/\d+', settings.read_text())
+    _replace(settings, cache_url, jobs_redis.url(REDIS_DATABASE))
+    _append(settings, DEFAULT_CACHE)
+    _append(settings, f'VTRR["QUEUES"]["default"]["LEASE_SECONDS"] = {lease_seconds}\n')
     _append(settings, f'DATABASES["default"] = {database!r}\n')
     _replace(project / "uploads/tasks.py", TUTORIAL_TASK_BODY, TASK_BODY)
     _append(project / "uploads/models.py", MODELS)
     _append(project / "uploads/tasks.py", ATOMIC_APP)
-    _append(project / "mysite/urls.py", ATOMIC_APP + ATOMIC_URL)
+    _append(project / "mysite/urls.py", ATOMIC_APP + ATOMIC_URLS)
     # Otherwise, gunicorn creates a socket in the home folder.
     _append(project / "gunicorn.conf.py", "control_socket_disable = True\n")
 

@@ -16,6 +16,9 @@ from tests.races.waiting import WAIT_TIMEOUT
 
 BACKLOG = 100
 ATOMIC_UPLOADS_PER_SECOND = 40
+SLOW_UPLOADS_PER_SECOND = 10
+"""The rate while the backlog is long, which lets the workers catch up after a fault."""
+
 KIND_WEIGHTS = (6, 1, 2)
 ROLLBACK_CHANCE = 0.15
 
@@ -58,7 +61,7 @@ class Uploader(_Threads):
 
     def _run(self):
         with ExitStack() as stack:
-            clients = [stack.enter_context(_logged_in(self._url, user)) for user in USERS]
+            clients = [stack.enter_context(logged_in(self._url, user)) for user in USERS]
             while not self._stopped.wait(0.5):
                 count = self._rng.randint(5, 30) if self._backlog() < BACKLOG else 1
                 with self.lock:
@@ -90,9 +93,10 @@ class Uploader(_Threads):
 class AtomicUploader(_Threads):
     """One thread for each user, which posts to ``guide_atomic_app`` and waits for the response."""
 
-    def __init__(self, url, journal, seed):
+    def __init__(self, url, journal, backlog, seed):
         self._url = url
         self._journal = journal
+        self._backlog = backlog
         self._numbers = itertools.count()
         self._kills = SimpleQueue()
         super().__init__([partial(self._run, user, f"{seed}-{user}") for user in USERS])
@@ -103,9 +107,11 @@ class AtomicUploader(_Threads):
 
     def _run(self, user, seed):
         rng, due_at = random.Random(seed), 0
-        with _logged_in(self._url, user) as client:
+        with logged_in(self._url, user) as client:
             while not self._stopped.wait(max(0, due_at - time.monotonic())):
-                due_at = time.monotonic() + len(USERS) / ATOMIC_UPLOADS_PER_SECOND
+                is_behind = self._backlog() >= BACKLOG
+                rate = SLOW_UPLOADS_PER_SECOND if is_behind else ATOMIC_UPLOADS_PER_SECOND
+                due_at = time.monotonic() + len(USERS) / rate
                 [kind] = rng.choices(KINDS, KIND_WEIGHTS)
                 rolls_back, point = rng.random() < ROLLBACK_CHANCE, ""
                 with suppress(Empty):
@@ -128,7 +134,7 @@ class AtomicUploader(_Threads):
 
 
 @contextmanager
-def _logged_in(url, user):
+def logged_in(url, user):
     import httpx
 
     with httpx.Client(base_url=url, timeout=WAIT_TIMEOUT, trust_env=False) as client:

@@ -11,14 +11,17 @@ from django.contrib.auth import get_user_model
 from django.core.files.storage import default_storage
 
 from tests.races.journal import Journal
+from tests.races.waiting import until
 from vtrr_django import current_job, get_queue
-from vtrr_django.models import Batch, CompletedJob, FailedJob, LockRequest, UnsentJob
+from vtrr_django.models import Batch, CompletedJob, FailedJob, LockRequest
 
 USERS = ("ann", "bob", "cat", "dan", "eve")
 PASSWORD = "chaos"
 JOB_SECONDS = 0.5
 FAST_FLAG = "fast"
 """Jobs stop sleeping once this file exists, because no more faults need to interrupt them."""
+
+HELD_FLAG = "held"
 
 STALLED_SECONDS = 120
 """This is longer than the default lease and reclaim interval, which a killed job waits for."""
@@ -46,6 +49,16 @@ def process_file(filename):
     record("ended", job.id)
 
 
+def hold_if_requested(label):
+    """If the scenario is waiting for a job with this label, keep running until it is done."""
+    folder = settings.BASE_DIR.parent
+    try:
+        (folder / f"hold-{label}").rename(folder / HELD_FLAG)
+    except FileNotFoundError:
+        return
+    until(lambda: not (folder / HELD_FLAG).exists(), "the fault to end", float("inf"))
+
+
 def create_users():
     for name in USERS:
         # The tutorial uses the admin's login page, which only admits staff.
@@ -66,7 +79,6 @@ def keep_exporting_history():
 def _count_leftovers(queue):
     # Redis comes last, because jobs and callbacks move there from the database.
     counts = {
-        "Unsent jobs": UnsentJob.objects.count(),
         "Lock requests": LockRequest.objects.count(),
         "Unfinished batches": Batch.objects.filter(finished_at=None).count(),
     }

@@ -40,7 +40,7 @@ class Scenario:
     workers' connections, and each kill is a deployment. With ``resumes``, there is one long job.
     With ``pooled``, the network's faults include pauses of a pooler. With ``locks``, the jobs are
     ordered, and only workers are killed. With ``guide``, the project is the one of the guide "Redis
-    and Celery", and its database is away for ``outage_seconds``.
+    and Celery", with leases of ``lease_seconds``, and its database is away for ``outage_seconds``.
     """
 
     title: str
@@ -58,6 +58,7 @@ class Scenario:
     locks: bool = False
     guide: bool = False
     outage_seconds: int = 60
+    lease_seconds: int = 5
 
     def missing_programs(self):
         return [name for name in self.programs if find_program(name) is None]
