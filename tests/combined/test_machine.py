@@ -4,6 +4,7 @@ The machine only records what was requested and what has run. It doesn't predict
 """
 
 import logging
+import math
 import sys
 from collections import Counter
 from contextlib import ExitStack, nullcontext, suppress
@@ -23,12 +24,13 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from tests.combined import explanations
+from tests.combined import explanations, losses
 from tests.combined.attempts import Attempt, obey
 from tests.combined.clock import Clock
 from tests.combined.locks import LOCKS, LockRules
 from vtrr_django import Discard, JobStopped, JobYielded, QuotaExceeded, Snooze, current_job
 from vtrr_django.domain.job import batch_status
+from vtrr_django.domain.job.unique_keys import is_draft
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution.hooks import NoHooks
@@ -62,6 +64,7 @@ ENDS = {
     "crash": SystemExit,
     "yield": JobYielded,
 }
+FIRST_CALLS = ("renewal", "maintenance", "enqueue", "outcome", "stop")
 
 
 @dataclass(eq=False)
@@ -87,6 +90,7 @@ def one_of(values, pick):
 
 class Machine(RuleBasedStateMachine):
     make_queue = None
+    can_lose_data = False
 
     def __init__(self):
         super().__init__()
@@ -96,6 +100,7 @@ class Machine(RuleBasedStateMachine):
         self.paused, self.fan_outs, self.leased_at, self.calls = set(), set(), {}, []
         self.cancelled_before, self.steps, self.ids = {}, Counter(), set()
         self.empty_at, self.serial = -INTERVAL * BURST, 0
+        self.repeatable_callbacks, self.restored_drafts = Counter(), set()
 
     @initialize(queue_rate=st.booleans(), first=st.lists(calls, min_size=2, max_size=4))
     def set_up(self, queue_rate, first):
@@ -117,6 +122,7 @@ class Machine(RuleBasedStateMachine):
         queue.schedule("global", tick, every=10**6)
         queue.schedule("each", tick, every=10**6, tenants=lambda: ["gone", "a"], lock="one")
         self.tracker = LeaseTracker(queue.source, "worker", NoHooks())
+        self.redis = losses.RedisData(queue) if self.can_lose_data else None
         self.enqueue(first, atomic=False)
 
     # Requests
@@ -343,12 +349,16 @@ class Machine(RuleBasedStateMachine):
         attempt.successors += before >= BACKLOG and self._waiting(key) > before
         assert attempt.successors <= 1, "Rule 6: A fan-out has exceeded the limit."
 
+    def _renew(self, seconds):
+        """Renew leases as a worker does, and make them older by ``seconds``."""
+        for lease in [*self.prefetched, *(one.lease for one in self.running)]:
+            assert self.queue.renew(lease.job), "A job has lost its lease."
+            lease.received_at -= seconds
+
     @rule(seconds=st.sampled_from((110, 700, 2200, 3300)))
     def wait(self, seconds):
         self.clock.advance(seconds)
-        for lease in [*self.prefetched, *(one.lease for one in self.running)]:
-            assert self.queue.renew(lease.job)
-            lease.received_at -= seconds
+        self._renew(seconds)
         self.queue.engine.reclaim()  # The queue's own method would also repair locks.
         self.crashed = {i: one for i, one in self.crashed.items() if self._status(i) == "running"}
 
@@ -357,6 +367,60 @@ class Machine(RuleBasedStateMachine):
     def maintain(self):
         self.queue.archive()
         self.queue.finish_batches()
+
+    # Redis loses its data
+
+    def _send(self):
+        self.queue.source.sender.send(math.inf, grace=0)
+
+    @precondition(lambda self: self.can_lose_data)
+    @rule(confirms=st.booleans())
+    def save_snapshot(self, confirms):
+        if confirms:
+            self._send()
+        self.redis.save_snapshot()
+
+    @precondition(lambda self: self.can_lose_data)
+    @rule(
+        kind=st.sampled_from(losses.KINDS),
+        chosen=st.lists(st.integers(0, 50), min_size=1, max_size=3),
+        before=st.sets(st.sampled_from(("archive", "send"))),
+        first=st.sampled_from(FIRST_CALLS),
+        call=calls,
+    )
+    def lose_data(self, kind, chosen, before, first, call):
+        """Let ``first`` meet the loss, and then wait until jobs may start again."""
+        if "archive" in before:
+            self.queue.archive()
+        if "send" in before:
+            self._send()
+        called = [one for one in self.batches if self.callbacks[one]]
+        self.repeatable_callbacks.update(one for one in called if not self.redis.is_archived(one))
+        self.redis.lose(kind, chosen)
+        if first == "maintenance":
+            self._send()
+        elif first == "enqueue":
+            self.enqueue([call], atomic=False)
+        elif first == "outcome" and self.running:
+            self.end(chosen[0], "complete")
+        elif first == "stop" and self.requests:
+            self.stop(chosen[0], "cancel")
+        self._renew(0)
+        self._send()
+        self._renew(0)
+        self.restored_drafts.update(job.id for job in self._waiting_jobs() if is_draft(job.msg_id))
+        self.wait(110)
+
+    @precondition(lambda self: self.can_lose_data)
+    @rule(call=calls, how=st.sampled_from(list(ENDS)), first=st.sampled_from(FIRST_CALLS))
+    def lose_last_second(self, call, how, first):
+        """Return to a snapshot that only lacks an outcome, an enqueue and a lease."""
+        self.save_snapshot(confirms=True)
+        if self.running:
+            self.end(0, how)
+        self.enqueue([call], atomic=False)
+        self._run(None)
+        self.lose_data("snapshot", [0], (), first, call)
 
     # Operators
 
@@ -464,10 +528,15 @@ class Machine(RuleBasedStateMachine):
     def _waiting(self, key):
         return sum(one.ready + one.scheduled for one in self.queue.partitions(key))
 
+    def _waiting_jobs(self):
+        pages = [self.queue.jobs(state, limit=1000) for state in ("ready", "scheduled")]
+        return [job for page in pages for job in page.jobs]
+
     @invariant()
     def unique_jobs_do_not_pile_up(self):
-        pages = [self.queue.jobs(state, limit=1000) for state in ("ready", "scheduled")]
-        jobs = [self.queue.find(one.id) for page in pages for one in page.jobs]
+        """A restored job may still be running, so it is only merged when it is about to start."""
+        ids = {one.id for one in self._waiting_jobs()} - self.restored_drafts
+        jobs = map(self.queue.find, ids)
         counts = Counter(
             (job.partition_key, job.kwargs["n"], job.kwargs["kind"])
             for job in jobs
@@ -526,15 +595,17 @@ class Machine(RuleBasedStateMachine):
     def _check_end(self):
         self.locks.check()
         self._check_none_lost(self.requests)
-        calls = {batch_id: self.callbacks[batch_id] for batch_id in self.batches}
-        assert set(calls.values()) <= {1}, f"Rule 4: Each batch must call back once: {calls}"
+        for batch_id in self.batches:
+            calls, most = self.callbacks[batch_id], 1 + self.repeatable_callbacks[batch_id]
+            assert 1 <= calls <= most, f"Rule 4: A batch has called back {calls} times."
 
 
 @pytest.mark.extended
 @pytest.mark.stores("sqlite", "redis", "postgres", slow=["mariadb"])
 def test_features_work_together(store, make_queue, caplog):
     caplog.set_level(logging.CRITICAL, "vtrr_django")
-    machine = type("Machine", (Machine,), {"make_queue": make_queue})
+    can_lose_data = store.name == "redis" and store.shared  # The fake store keeps no records.
+    machine = type("Machine", (Machine,), {"make_queue": make_queue, "can_lose_data": can_lose_data})
     if settings().derandomize:
         machine = seed(store.name)(machine)  # Otherwise every store gets the same steps.
     run_state_machine_as_test(
