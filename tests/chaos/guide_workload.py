@@ -13,7 +13,7 @@ from django.core.files.storage import default_storage
 from tests.races.journal import Journal
 from tests.races.waiting import until
 from vtrr_django import current_job, get_queue
-from vtrr_django.models import Batch, CompletedJob, FailedJob, LockRequest
+from vtrr_django.models import Batch, CompletedJob, FailedJob, JobRecord, LockRequest
 
 USERS = ("ann", "bob", "cat", "dan", "eve")
 PASSWORD = "chaos"
@@ -79,6 +79,7 @@ def keep_exporting_history():
 def _count_leftovers(queue):
     # Redis comes last, because jobs and callbacks move there from the database.
     counts = {
+        "Job records": JobRecord.objects.count(),
         "Lock requests": LockRequest.objects.count(),
         "Unfinished batches": Batch.objects.filter(finished_at=None).count(),
     }
