@@ -244,7 +244,6 @@ class AtomicLedger:
         return [
             *(f"No web process was killed {point}." for point in points),
             *(f"No upload committed during a Redis {name}." for name in outages),
-            *(f"Redis never had this loss: {name}." for name in LOSSES if not self.losses[name]),
         ]
 
 

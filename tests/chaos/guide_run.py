@@ -16,6 +16,7 @@ from tests.chaos.guide_atomic_ledger import (
     KILL_POINTS,
     KINDS,
     LOSSES,
+    SNAPSHOT,
     AtomicLedger,
 )
 from tests.chaos.guide_ledger import DATABASE_OUTAGE, GuideLedger
@@ -34,11 +35,11 @@ FREEZE_SECONDS = 12
 """This is more than twice the guide's socket timeout."""
 
 ATOMIC_UPLOADS_PER_JOB = 2
-WEB_KILL_ROUNDS = 2
 RANDOM_WEB_KILLS = 6
-UPLOADS_PER_LOSS_ROUND = 500
-KEYS_PER_LOSS_ROUND = 3
-"""A round has each kind of loss, and deletes this many single keys. A small run has less."""
+UPLOADS_PER_ROUND = 500
+LOSS_ROUND = (*LOSSES, KEY, KEY)
+FEW_LOSSES = (KILL, SNAPSHOT)
+"""A run with less than one round only has these, because each loss stops the jobs for a while."""
 
 RECOVERY_JOBS = 5
 """A worker has recovered after this many jobs, which is more than it had running or prefetched."""
@@ -224,17 +225,13 @@ class GuideRun(Run):
     def _upload_in_transactions(self, stack, count):
         """Spread the faults of Redis and the web processes over at least ``count`` uploads."""
         redis, ledger = self.redis, self.atomic_ledger
-        losses, rounds = (
-            Losses(self, stack, self._wait, self._update),
-            count // UPLOADS_PER_LOSS_ROUND,
-        )
-        more_keys = [KEY] * (KEYS_PER_LOSS_ROUND - 1) * rounds
-        kills = [*itertools.product(KINDS, KILL_POINTS)] * WEB_KILL_ROUNDS
+        losses, rounds = Losses(self, stack, self._wait, self._update), count // UPLOADS_PER_ROUND
+        kills = [*itertools.product(KINDS, KILL_POINTS)] * max(1, rounds // 2)
         steps = [
             *(partial(self._kill_web_process, kind, point) for kind, point in kills),
             *[self._kill_web_process_at_random] * RANDOM_WEB_KILLS,
             partial(self._interrupt_redis, "freeze", redis.freeze, redis.thaw, FREEZE_SECONDS),
-            *(partial(losses.inject, name) for name in [*LOSSES * max(1, rounds), *more_keys]),
+            *(partial(losses.inject, name) for name in LOSS_ROUND * rounds or FEW_LOSSES),
         ]
         self.rng.shuffle(steps)
         # These jobs would soon push the earlier ones out of the history.

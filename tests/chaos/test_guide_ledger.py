@@ -6,7 +6,6 @@ from tests.chaos.guide_atomic_ledger import (
     BATCH_SIZE,
     CALLBACK,
     KILL_POINTS,
-    LOSSES,
     OUTAGES,
     AtomicLedger,
 )
@@ -117,7 +116,6 @@ FAULTS = {
         f"Redis {name}": [*during(name, saved(number)), *ran(number)]
         for number, name in enumerate(OUTAGES, 200)
     },
-    **{f"loss: {name}": lost(name) for name in LOSSES},
     "at random": [("web killed at random", POOL)],
 }
 MEMBERS = [line for part in range(BATCH_SIZE) for line in ran(1, part)]
@@ -153,11 +151,11 @@ def test_good_atomic_uploads_are_counted():
         answered(5, None),
         PAUSED,
         *saved(6),
-        ("cancelled", 6, 0),
+        *lost(lines=[("cancelled", 6, 0)]),
     ]
     columns, problems = evaluate_atomic(lines, [1, 2, 3, 6])
     assert problems == []
-    uploads, faults = ["11", "9 / 2", "1 / 2"], ["2 / 1 / 1", "1 / 1 / 1 / 1 / 1", "1 / 1"]
+    uploads, faults = ["11", "9 / 2", "1 / 2"], ["2 / 1 / 1", "0 / 1 / 0 / 0 / 0", "1 / 1"]
     assert [*columns.values()] == [*uploads, *faults, "3 / 1", "0", "1"]
 
 

@@ -605,7 +605,9 @@ class Machine(RuleBasedStateMachine):
 def test_features_work_together(store, make_queue, caplog):
     caplog.set_level(logging.CRITICAL, "vtrr_django")
     can_lose_data = store.name == "redis" and store.shared  # The fake store keeps no records.
-    machine = type("Machine", (Machine,), {"make_queue": make_queue, "can_lose_data": can_lose_data})
+    machine = type(
+        "Machine", (Machine,), {"make_queue": make_queue, "can_lose_data": can_lose_data}
+    )
     if settings().derandomize:
         machine = seed(store.name)(machine)  # Otherwise every store gets the same steps.
     run_state_machine_as_test(
