@@ -1,4 +1,4 @@
-"""The state machine's checks of locks. It never repairs them, because none of its calls crashes."""
+"""The state machine's checks of locks. It only repairs them after Redis has lost data."""
 
 from collections import Counter
 

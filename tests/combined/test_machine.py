@@ -64,7 +64,7 @@ ENDS = {
     "crash": SystemExit,
     "yield": JobYielded,
 }
-FIRST_CALLS = ("renewal", "maintenance", "enqueue", "outcome", "stop")
+FIRST_CALLS = ("renewal", "maintenance", "enqueue", "outcome", "cancel")
 
 
 @dataclass(eq=False)
@@ -396,6 +396,8 @@ class Machine(RuleBasedStateMachine):
             self._send()
         called = [one for one in self.batches if self.callbacks[one]]
         self.repeatable_callbacks.update(one for one in called if not self.redis.is_archived(one))
+        # Until its worker reports it, a lost job counts as waiting, and could be cancelled.
+        status = self.requests and self._status(one_of(self.requests, chosen[0]).job_id)
         self.redis.lose(kind, chosen)
         if first == "maintenance":
             self._send()
@@ -403,11 +405,12 @@ class Machine(RuleBasedStateMachine):
             self.enqueue([call], atomic=False)
         elif first == "outcome" and self.running:
             self.end(chosen[0], "complete")
-        elif first == "stop" and self.requests:
+        elif first == "cancel" and status == "waiting":
             self.stop(chosen[0], "cancel")
         self._renew(0)
         self._send()
         self._renew(0)
+        self.queue.locks.repair()
         self.restored_drafts.update(job.id for job in self._waiting_jobs() if is_draft(job.msg_id))
         self.wait(110)
 
