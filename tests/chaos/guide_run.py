@@ -44,6 +44,9 @@ FEW_LOSSES = (KILL, SNAPSHOT)
 RECOVERY_JOBS = 5
 """A worker has recovered after this many jobs, which is more than it had running or prefetched."""
 
+KOMBU_CRASH = "'NoneType' object has no attribute 'hostname'"
+"""Celery's main process can exit with this if the broker dies before a message is acknowledged."""
+
 HISTORY_INTERVAL = 300
 """The history is read after this many jobs, because by default it only keeps the last 1,000."""
 
@@ -112,6 +115,9 @@ class GuideRun(Run):
     def _update(self):
         """Every wait calls this, so it also keeps cron running."""
         self.uploader.check()
+        for pid, worker in [*self._workers.items()]:
+            if not worker.running and KOMBU_CRASH in worker.err:
+                self._replace_worker(pid, signal.SIGKILL)  # The guide's service restarts it too.
         for process in (self.web_server, *self._workers.values()):
             assert process.running, f"A process exited by itself. {process.err[-3000:]}"
         self.site.tick_cron()

@@ -114,7 +114,8 @@ def redis(folder):
 @contextmanager
 def sentinel(fault, folder):
     with SentinelSetup() as setup:
-        queue = {"ENGINE": "redis", "CACHE": "jobs", "MIN_REPLICAS": 1}
+        # The jobs' records would hide a failure of MIN_REPLICAS.
+        queue = {"ENGINE": "redis", "CACHE": "jobs", "MIN_REPLICAS": 1, "RELIABLE_ENQUEUE": False}
         caches = {"jobs": setup.cache()}
         yield Store(_sqlite_settings(folder), lambda outage: fault(setup), queue, caches)
 
