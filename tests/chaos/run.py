@@ -15,6 +15,9 @@ JOBS_PER_SECOND = 300
 MAX_LAG = 200
 """Producers slow down while the kills are this many jobs behind schedule."""
 
+UNSENT_JOBS = 50
+"""An outage lasts for this many jobs if the store accepts them. That is more than are under way."""
+
 PRODUCERS = 2
 KILLABLE_WORKERS = 3
 THREADS = 3
@@ -147,7 +150,10 @@ class Run:
         ledger = self.ledger
 
         def outage():
-            self._wait_for_more(lambda: ledger.rejected, "a rejected enqueue")
+            if self.store.rejects_jobs:
+                self._wait_for_more(lambda: ledger.rejected, "a rejected enqueue")
+            else:
+                self._wait_for_jobs(len(ledger.accepted) + UNSENT_JOBS)
             time.sleep(chance * workload.LEASE_SECONDS)
 
         self._wait(

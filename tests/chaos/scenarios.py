@@ -22,12 +22,14 @@ class Store:
 
     ``disrupt(outage)`` injects one fault and repairs it. If the fault makes the store unavailable
     until then, it calls ``outage()`` in between, which waits for clients to notice.
+    ``rejects_jobs`` is whether enqueues fail meanwhile.
     """
 
     database: dict
     disrupt: Callable
     queue: dict = field(default_factory=dict)
     caches: dict = field(default_factory=dict)
+    rejects_jobs: bool = True
 
 
 @dataclass(frozen=True)
@@ -108,7 +110,7 @@ def pooled_postgres(folder):
 def redis(folder):
     with closing(OwnRedis({"appendonly": "yes", "appendfsync": "always"})) as server:
         queue = {"ENGINE": "redis", "URL": server.url()}
-        yield Store(_sqlite_settings(folder), partial(_restart, server), queue)
+        yield Store(_sqlite_settings(folder), partial(_restart, server), queue, rejects_jobs=False)
 
 
 @contextmanager

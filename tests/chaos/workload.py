@@ -14,7 +14,7 @@ from tests import services
 from tests.chaos.journaled_queue import JournaledQueue
 from tests.races.waiting import until
 from vtrr_django import StoreUnavailable, get_queue
-from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.models import CompletedJob, FailedJob, JobRecord
 
 LIMITS = {f"tenant-{number}": 1 + number % 3 for number in range(18)}
 LEASE_SECONDS = 1
@@ -182,7 +182,8 @@ def wait_until_empty(part):
     smallest, deadline = float("inf"), float("inf")
     while smallest and time.monotonic() < deadline:
         depth = part.queue.depth()
-        if (size := depth.ready + depth.scheduled + depth.leased) < smallest:
+        size = depth.ready + depth.scheduled + depth.leased + JobRecord.objects.count()
+        if size < smallest:
             smallest, deadline = size, time.monotonic() + 30
         time.sleep(0.2)
 
