@@ -9,7 +9,7 @@ import sys
 from collections import Counter
 from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass
-from functools import partial
+from functools import partial, wraps
 
 import pytest
 from django.db import transaction
@@ -32,7 +32,7 @@ from vtrr_django import Discard, JobStopped, JobYielded, QuotaExceeded, Snooze, 
 from vtrr_django.domain.job import batch_status
 from vtrr_django.domain.job.unique_keys import is_draft
 from vtrr_django.domain.payloads.payload import load_options
-from vtrr_django.exceptions import Retry
+from vtrr_django.exceptions import Retry, StoreUnavailable
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.health import check_health
@@ -88,9 +88,26 @@ def one_of(values, pick):
     return list(values)[pick % len(values)]
 
 
+def only_if(condition):
+    """Like ``precondition``, except that after a loss of data the rule is chosen and does nothing.
+
+    Hypothesis needs repeatable preconditions, but the queue's state after a rebuild can vary.
+    """
+
+    def decorate(method):
+        @wraps(method)
+        def guarded(self, *args, **kwargs):
+            if condition(self):
+                method(self, *args, **kwargs)
+
+        return precondition(lambda self: self.has_lost_data or condition(self))(guarded)
+
+    return decorate
+
+
 class Machine(RuleBasedStateMachine):
     make_queue = None
-    can_lose_data = False
+    can_lose_data = has_lost_data = False
 
     def __init__(self):
         super().__init__()
@@ -221,8 +238,8 @@ class Machine(RuleBasedStateMachine):
     def prefetch(self):
         self.prefetched += self._lease()
 
-    @precondition(lambda self: self.prefetched)
     @rule()
+    @only_if(lambda self: self.prefetched)
     def release(self):
         self._refund(lease := self.prefetched.pop())
         self.tracker.finish_and_lease([lease], 0)
@@ -232,8 +249,8 @@ class Machine(RuleBasedStateMachine):
         """Start a job, and leave it running unless ``how`` ends it."""
         self._run(how, saves)
 
-    @precondition(lambda self: self.requests)
     @rule(pick=picks, how=st.sampled_from(list(ENDS)), times=st.integers(1, 4))
+    @only_if(lambda self: self.requests)
     def repeat(self, pick, how, times):
         """Request the same work several times, while its runs keep ending in the same way."""
         for _ in range(times):
@@ -247,8 +264,8 @@ class Machine(RuleBasedStateMachine):
         for _ in range(3):
             self._run(how)
 
-    @precondition(lambda self: not self.prefetched)
     @rule(times=st.integers(1, 6))
+    @only_if(lambda self: not self.prefetched)
     def run_as_explained(self, times):
         for _ in range(times):
             self.wait(0)  # Otherwise, the lease could reclaim a job that was not explained.
@@ -307,8 +324,8 @@ class Machine(RuleBasedStateMachine):
             if not (self.steps[job.id] and request.needs_whole_run):
                 request.is_open &= request.work != work
 
-    @precondition(lambda self: self.running)
     @rule(pick=picks, how=st.sampled_from(list(ENDS)))
+    @only_if(lambda self: self.running)
     def end(self, pick, how):
         attempt = self.running.pop(pick % len(self.running))
         attempt.end(ENDS[how]())
@@ -322,8 +339,8 @@ class Machine(RuleBasedStateMachine):
         else:
             self.tracker.finish_and_lease([attempt.lease], 0)
 
-    @precondition(lambda self: self.running)
     @rule(pick=picks, call=calls, extends=st.booleans())
+    @only_if(lambda self: self.running)
     def follow_up(self, pick, call, extends):
         attempt, key = one_of(self.running, pick), call["partition_key"]
         before, owners = self._waiting(key), {None}
@@ -362,8 +379,8 @@ class Machine(RuleBasedStateMachine):
         self.queue.engine.reclaim()  # The queue's own method would also repair locks.
         self.crashed = {i: one for i, one in self.crashed.items() if self._status(i) == "running"}
 
-    @precondition(lambda self: set(self.batches) - self.finished)
     @rule()
+    @only_if(lambda self: set(self.batches) - self.finished)
     def maintain(self):
         self.queue.archive()
         self.queue.finish_batches()
@@ -396,17 +413,18 @@ class Machine(RuleBasedStateMachine):
             self._send()
         called = [one for one in self.batches if self.callbacks[one]]
         self.repeatable_callbacks.update(one for one in called if not self.redis.is_archived(one))
-        # Until its worker reports it, a lost job counts as waiting, and could be cancelled.
-        status = self.requests and self._status(one_of(self.requests, chosen[0]).job_id)
         self.redis.lose(kind, chosen)
+        self.has_lost_data = True
         if first == "maintenance":
             self._send()
         elif first == "enqueue":
             self.enqueue([call], atomic=False)
         elif first == "outcome" and self.running:
             self.end(chosen[0], "complete")
-        elif first == "cancel" and status == "waiting":
-            self.stop(chosen[0], "cancel")
+        elif first == "cancel" and self.requests:
+            # Outside a transaction, this would wait for the workers' renewals.
+            with suppress(StoreUnavailable), self._transaction(atomic=True):
+                self.stop(chosen[0], "cancel")
         self._renew(0)
         self._send()
         self._renew(0)
@@ -434,8 +452,8 @@ class Machine(RuleBasedStateMachine):
         work, expires = work_of(old.partition_key, old.kwargs), '"expires"' in old.payload
         self._accept(job_id, work, expires and 0.1, old.kwargs["kind"], owners, resumes=resumes)
 
-    @precondition(_failed)
     @rule(restart=st.booleans())
+    @only_if(_failed)
     def requeue(self, restart):
         ids = self.queue.requeue(self._failed(), restart=restart)
         for job_id, old in zip(ids, list(map(self.queue.find, ids)), strict=True):
@@ -449,8 +467,8 @@ class Machine(RuleBasedStateMachine):
             owners = {name if name in unfinished else None for name in names}
             self._accept_again(old, old.id, owners, resumes=bool(self.steps[job_id]))
 
-    @precondition(_failed)
     @rule()
+    @only_if(_failed)
     def copy(self):
         failed = self._failed()
         for old, job_id in zip(map(self.queue.find, failed), self.queue.copy(failed), strict=True):
@@ -460,16 +478,16 @@ class Machine(RuleBasedStateMachine):
         for request in self.requests:
             request.is_open &= not applies(request)
 
-    @precondition(lambda self: self.requests)
     @rule(pick=picks, action=st.sampled_from(("stop", "cancel")))
+    @only_if(lambda self: self.requests)
     def stop(self, pick, action):
         job_id = self._resolve(one_of(self.requests, pick).job_id)
         joined = self._requests_of(job_id)
         if getattr(self.queue, action)(job_id):
             self._withdraw(lambda one: one in joined)
 
-    @precondition(lambda self: self.queue.depth().scheduled)
     @rule(pick=picks, atomic=st.booleans())
+    @only_if(lambda self: self.queue.depth().scheduled)
     def run_now(self, pick, atomic):
         job = one_of(self.queue.jobs("scheduled").jobs, pick)
         delays = {"delayed", "snoozed", "retry"}
@@ -479,8 +497,8 @@ class Machine(RuleBasedStateMachine):
         assert delays.isdisjoint(self.queue.explain(job.id).codes)
         assert self.queue.job(job.id).delivery_count == job.delivery_count
 
-    @precondition(lambda self: self.batches)
     @rule(pick=picks, atomic=st.booleans())
+    @only_if(lambda self: self.batches)
     def cancel_batch(self, pick, atomic):
         with self._transaction(atomic):
             batch = self.queue.cancel_batch(one_of(self.batches, pick))
