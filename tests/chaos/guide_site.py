@@ -24,11 +24,6 @@ class Upload(models.Model):
     number = models.IntegerField(primary_key=True)
     content = models.BinaryField()
 """
-DEFAULT_CACHE = """
-CACHES = {"default": CACHES[VTRR["QUEUES"]["default"]["CACHE"]]}
-VTRR["QUEUES"]["default"]["CACHE"] = "default"
-VTRR["QUEUES"]["default"].pop("RELIABLE_ENQUEUE", None)
-"""
 ATOMIC_APP = "from tests.chaos import guide_atomic_app\n"
 ATOMIC_URLS = """
 urlpatterns += [path("atomic/<int:number>/", guide_atomic_app.upload)]
@@ -49,10 +44,9 @@ def build_project(folder, database, jobs_redis, broker, lease_seconds):
     (project / ".venv").symlink_to(sys.prefix)
 
     settings = project / "mysite/settings.py"
+    _replace(settings, f"redis://127.0.0.1:6379/{REDIS_DATABASE}", jobs_redis.url(REDIS_DATABASE))
     _replace(settings, "redis://127.0.0.1:6379/0", broker.url(0))
-    [cache_url] = re.findall(r'redis://[^"]*:6379/\d+', settings.read_text())
-    _replace(settings, cache_url, jobs_redis.url(REDIS_DATABASE))
-    _append(settings, DEFAULT_CACHE)
+    assert ":6379/" not in settings.read_text(), "The guide has a new Redis address."
     _append(settings, f'VTRR["QUEUES"]["default"]["LEASE_SECONDS"] = {lease_seconds}\n')
     _append(settings, f'DATABASES["default"] = {database!r}\n')
     _replace(project / "uploads/tasks.py", TUTORIAL_TASK_BODY, TASK_BODY)
