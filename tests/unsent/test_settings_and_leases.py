@@ -170,6 +170,54 @@ def test_a_running_job_keeps_its_lock(queue, lose, clock):
 
 
 @once
+def keeps_its_lease(queue, job, clock):
+    """Renew a lease after a restart. Return whether no other job starts while it is held."""
+    for seconds in (0, 30, 1800, 1800):
+        clock.advance(seconds)
+        assert queue.renew(job)
+        queue.reclaim()
+    return queue.lease() == [] and queue.ack(job)
+
+
+@once
+def test_a_job_that_is_newer_than_a_snapshot_keeps_its_lease(queue, server, clock):
+    queue.reclaim()
+    restart = snapshot(server)
+    put(queue, "A")
+    [job] = queue.lease()
+    restart()
+    assert keeps_its_lease(queue, job, clock)
+
+
+@once
+@pytest.mark.parametrize("was_taken_back", [False, True])
+def test_a_lease_replaces_the_earlier_one_in_a_snapshot(queue, server, clock, was_taken_back):
+    put(queue, "A")
+    [first] = queue.lease()
+    if was_taken_back:
+        flush(server)
+        queue.reclaim()
+        assert queue.renew(first)
+        clock.advance(61)
+    restart = snapshot(server)
+    assert queue.retry(first, 0)
+    [second] = queue.lease()
+    restart()
+    assert keeps_its_lease(queue, second, clock)
+
+
+@once
+def test_a_snapshots_unique_job_does_not_overlap_the_next_one(queue, server, clock):
+    put(queue, "A", unique="until_started")
+    [first] = queue.lease()
+    restart = snapshot(server)
+    assert queue.ack(first)
+    put(queue, "A", unique="until_started")
+    [second] = queue.lease()
+    restart()
+    assert keeps_its_lease(queue, second, clock)
+
+
 def test_resuming_does_not_hide_the_wait_for_workers(queue, server):
     put(queue, "AB")
     queue.lease()
