@@ -6,7 +6,7 @@ import uuid
 import pytest
 from django.db import transaction
 
-from tests import launcher
+from tests import launcher, services
 from tests.batches.helpers import Tasks, summary
 from tests.unsent.helpers import (
     down,
@@ -30,7 +30,7 @@ def other_database(test):
 
 @pytest.fixture
 def app():
-    with pytest.importorskip("celery").Celery(broker="memory://", set_as_current=False) as app:
+    with services.need_package("celery").Celery(broker="memory://", set_as_current=False) as app:
         yield app
 
 

@@ -22,7 +22,7 @@ from vtrr_django.domain.job import NewJob, OutcomeKind
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis import commands, outbox
-from vtrr_django.engines.redis.engine import RedisEngine
+from vtrr_django.engines.redis.engine import _CHUNK, RedisEngine
 from vtrr_django.engines.shared.history import History
 from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob
@@ -365,14 +365,14 @@ def test_a_requeue_that_the_database_undoes_and_repeats_counts_what_redis_has(
 
 
 def test_letters_with_a_later_death_on_its_way_hold_up_no_others(box, monkeypatch):
-    """In the caller's transaction nothing is moved: those 250 stay where they are, and first."""
+    """In the caller's transaction nothing is moved, so a whole chunk of them stays first."""
     engine = box.engine()
-    haunted, ids = dead(engine, 250), dead(engine)
+    haunted, ids = dead(engine, _CHUNK), dead(engine)
 
     with monkeypatch.context() as patch, pytest.raises(Dies):
         patch.setattr(History, "delete_failed", Mock(side_effect=Dies))
         engine.requeue(haunted)
-    assert all(engine.finish([outcome(FAIL, one, reason="second") for one in take(engine, 250)]))
+    assert all(engine.finish([outcome(FAIL, one, reason="second") for one in take(engine, _CHUNK)]))
     with transaction.atomic(using=box.database):
         assert engine.requeue() == ids
         assert engine.requeue() == []
