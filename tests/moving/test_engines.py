@@ -37,6 +37,7 @@ class Site(Shop):
     def __init__(self, queue, settings, server):
         super().__init__(queue)
         self.queue, self._settings, self._alias = queue, settings, queue.config.database
+        self.options = {}
         self._urls = {
             "redis": server.url(1),
             "same redis": server.url(1).replace("127.0.0.1", "localhost"),
@@ -45,7 +46,7 @@ class Site(Shop):
 
     def use(self, name, **options):
         config = {} if name == "database" else {"ENGINE": "redis", "URL": self._urls[name]}
-        config |= {"DATABASE": self._alias, **options}
+        config |= {"DATABASE": self._alias, **self.options, **options}
         self._settings.VTRR = {"QUEUES": {self.queue.name: config}}
 
     def rows(self, model):
@@ -146,6 +147,7 @@ def test_jobs_with_one_id_in_two_stores_keep_their_own_locks(site):
 
 @pytest.mark.parametrize("address", ["redis", "same redis"])
 def test_a_flushed_redis_is_cleaned_up_under_any_of_its_addresses(site, disposable_redis, address):
+    site.options = {"RELIABLE_ENQUEUE": False}
     site.begin("redis")
     assert (site.work(address), site.warning()) == ([], "")
     disposable_redis.client().flushall()

@@ -41,6 +41,9 @@ class Site:
         return self._stack.enter_context(Relay(self.database["HOST"], self.database["PORT"]))
 
     def database_down(self):
+        """Begin an outage. A Redis that is new to the database would start no job during it."""
+        names = list(self.settings["VTRR"]["QUEUES"])
+        self.shell(f"for name in {names!r}: get_queue(name).engine.verify()")
         return self.relay.down(Link.cut)
 
     def start(self, *command, relay=None, **options):

@@ -8,12 +8,14 @@ pytestmark = pytest.mark.stores("postgres")
 
 
 @pytest.mark.parametrize("runner", ["celery", "vtrr_worker"])
-def test_a_pause_holds_while_the_database_hangs(make_site, runner):
-    site = make_site(runner, shared={})
+@pytest.mark.parametrize("outage", ["hangs", "is down"])
+def test_a_pause_holds_without_the_database(make_site, runner, outage):
+    """With records, a pause or an enqueue would wait for a database that hangs."""
+    site = make_site(runner, shared={"RELIABLE_ENQUEUE": outage == "is down"})
     site.worker()
     site.enqueue("pass", ["first"])
     site.wait_for_ends(["first"])
-    with site.relay.held():
+    with site.database_down() if outage == "is down" else site.relay.held():
         site.shell("get_queue('shared').pause_task('shared')")
         site.enqueue("pass", range(300))
         site.shell(

@@ -18,11 +18,12 @@ from django.db.models import QuerySet
 
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.job.receipts import Fate
+from vtrr_django.domain.job.receipts import Fate, RecordName
 from vtrr_django.domain.job.stores import DATABASE_STORE, UNSENT_STORE, Inventory
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import losses
 from vtrr_django.engines.shared.lookups import Lookup
+from vtrr_django.engines.shared.record_format import Row
 from vtrr_django.engines.shared.records import JobRecords
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.models import BatchMember, JobProgress, JobStep, LockRequest, StoreSighting
@@ -49,8 +50,8 @@ def elsewhere(
 ) -> set[StoredId]:
     """Given jobs that the engine doesn't have, return those that another store may have.
 
-    A Redis store that passes ``unless`` counts as empty. A job with a record is never gone, because
-    it may be unsent or lost. Otherwise, rows of the own store cost no query.
+    A Redis store that passes ``unless`` counts as empty. A job that this store may still get from
+    its record is never gone. Otherwise, rows of the own store cost no query.
     """
     jobs = set(missing)
     recorded = _with_records(engine, jobs)
@@ -70,12 +71,20 @@ def _with_records(engine: Engine, jobs: set[StoredId]) -> set[StoredId]:
     if unsent := [job_id for job_id, name in jobs if name == UNSENT_STORE]:
         found = _saved_by_earlier_release(engine, unsent)  # Those become records, so it is first.
     records = JobRecords(engine.name, engine.config, engine.store_id)
-    names = records.names_of(ids)
+    names = _own_names(engine, records.find_without_payloads(ids))
     if names and engine.records and Fate.ENDED in engine.records.receipts.check(list(names)):
         engine.archive(sys.maxsize)
-        names = records.names_of(name.id for name in names)
+        names &= records.names_of(name.id for name in names)
     found.update(name.id for name in names)
     return {job for job in jobs if job[0] in found and job[1] != DATABASE_STORE}
+
+
+def _own_names(engine: Engine, rows: Sequence[Row]) -> set[RecordName]:
+    """Return the names of those records that this store would restore."""
+    addresses: Sequence[str | None] = [engine.store_id]
+    if engine.records and not all(row.is_for(engine.store_id) for row in rows):
+        addresses = engine.records.verifier.verify().addresses
+    return {row.name for row in rows if any(map(row.is_for, addresses))}
 
 
 def _saved_by_earlier_release(engine: Engine, ids: Sequence[str]) -> set[str]:

@@ -37,6 +37,7 @@ _INSERTED: Final = ("queue", "store", "stage", "sender", "slot", *record_format.
 _NOT_REMOVED: Final = f" AND stage + 0 < {REMOVED}"
 _WAS_PUSHED: Final = Q(sender=NEW) | Q(stage=CONFIRMED)
 _BY_ID: Final = Lookup(RECORD, "id", ", ".join(Row._fields), _NOT_REMOVED)
+_WITHOUT_PAYLOAD: Final = _BY_ID._replace(columns=_BY_ID.columns.replace("payload", "''"))
 _BY_MSG_ID: Final = _BY_ID._replace(column="msg_id")
 
 
@@ -153,6 +154,10 @@ class JobRecords:
         """Return the rows of these jobs, and optionally the repeated requests for them."""
         return self._rows(ids, list(map(record_format.repeat_key, ids if with_repeats else ())))
 
+    def find_without_payloads(self, ids: Iterable[str]) -> list[Row]:
+        read = partial(_WITHOUT_PAYLOAD.rows, queue=self.queue, values=ids)
+        return list(map(Row._make, self.store.call(read)))
+
     def _rows(self, ids: Sequence[str], msg_ids: Sequence[str]) -> list[Row]:
         lookups = [(_BY_ID, ids), (_BY_MSG_ID, msg_ids)]
         found = self.store.call(partial(rows_of_all, queue=self.queue, lookups=lookups))
@@ -160,7 +165,7 @@ class JobRecords:
 
     def at(self, seqs: Sequence[int], *, with_payloads: bool = True) -> list[Row]:
         """Return the rows with these primary keys, in order."""
-        columns = _BY_ID.columns if with_payloads else _BY_ID.columns.replace("payload", "''")
+        columns = (_BY_ID if with_payloads else _WITHOUT_PAYLOAD).columns
         found = self.store.call(partial(_select, columns=columns, seqs=seqs))
         return [row for row in map(Row._make, found) if row.stage != REMOVED]
 
