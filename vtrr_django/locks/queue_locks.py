@@ -148,10 +148,10 @@ class QueueLocks:
 
         def is_freed(request: Request) -> bool:
             kind = kinds.get(request.token)
-            if request.ordered and is_recorded:
-                return (
-                    False  # Until it is archived, a loss in Redis would make it run out of order.
-                )
+            # Until the job is archived, a loss in Redis would make it run again out of order.
+            # review() couldn't free a request that doesn't name its store.
+            if request.ordered and is_recorded and request.store is not None:
+                return False
             return kind in _FINAL or not (kind in (None, OutcomeKind.RELEASE) or request.ordered)
 
         store, requests = self._granter.store, self.requests([one.job_id for one in outcomes])
