@@ -105,6 +105,7 @@ def test_both_test_runners(disposable_redis, tmp_path):
             assert client.hlen(f"vtrr:{name}:task") == 1, "Isolation must end with its block."
         assert client.llen("late") == client.llen("own") == 1
         client.config_resetstat()
+        (tmp_path / "default.db").unlink()  # Those enqueues have opened it for their records.
 
         pytest_command = f"{python} -m pytest -p no:schemathesis"
         assert "2 passed" in shell(tmp_path, f"{pytest_command} -k fixture")
