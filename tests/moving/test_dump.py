@@ -13,7 +13,14 @@ from tests.admin.helpers import log_in
 from tests.contract.stores import STORES
 from tests.moving.shop import Shop
 from tests.queues.test_erase_everything import use_everything
-from vtrr_django.models import ImportedJob, Nonce, QueueRecord, StoreSighting, TenantRecord
+from vtrr_django.models import (
+    ImportedJob,
+    LeaseRecord,
+    Nonce,
+    QueueRecord,
+    StoreSighting,
+    TenantRecord,
+)
 from vtrr_django.testing import run_jobs
 
 SETTINGS = {"RATE": "100000/s", "LEASE_SECONDS": 600}
@@ -92,6 +99,7 @@ def test_jobs_of_every_feature_have_the_same_effects_after_a_move_from_sqlite(
     counters = {"epoch": 1, "stamp": 2**60, "silence": 2.5}
     QueueRecord.objects.create(queue=other.name, key="k", addresses=["a"], **counters)
     TenantRecord.objects.create(queue=other.name, key="k", partition_key="a", settings={"limit": 1})
+    LeaseRecord.objects.create(queue=other.name, token="t", job_id="j", expires=2**60)
     before = rows("default")
     assert [name for name, found in before.items() if not found] == []
 

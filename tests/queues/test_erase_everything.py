@@ -30,6 +30,7 @@ TENANT, NEIGHBOR = "erased-tenant", "its-neighbor"
 
 WITHOUT_TENANT_DATA = {
     "ImportedJob",  # Ids and hashes. They keep a repeated import from restoring erased jobs.
+    "LeaseRecord",  # Ids and random tokens, for a few minutes after Redis has lost data.
     "Nonce",
     "QueueRecord",
     "QueueState",

@@ -143,6 +143,23 @@ def test_the_error_names_the_grant_that_is_enough(queue, server, role, block, op
     assert drain(queue) == ["A", "B"]
 
 
+@postgres
+def test_the_error_names_the_grant_for_cancelling_and_pausing(queue, server, role):
+    execute(f"RESET ROLE; GRANT SELECT, INSERT, UPDATE, DELETE ON {RECORD} TO {role}")
+    execute(f"SET ROLE {role}")
+    ids = put(queue, "AB")
+    with pytest.raises(DatabaseError, match=r"GRANT .* ON vtrr_django_queuerecord") as raised:
+        queue.cancel(ids[:1])
+    grant = str(raised.value).partition("Run: ")[2].replace("<the current role>", role)
+    execute(f"RESET ROLE; {grant}; SET ROLE {role}")
+    assert queue.cancel(ids[:1]) == ids[:1]
+    queue.pause("a")
+    flush(server)
+    queue.resume("a")
+    execute("RESET ROLE")
+    assert drain(queue) == ["B"]
+
+
 @concurrent
 def test_a_read_only_transaction(tasks):
     def read_only(**options):

@@ -1,8 +1,10 @@
 """What each kind of job is like after Redis has lost it."""
 
+from contextlib import nullcontext
 from datetime import timedelta
 
 import pytest
+from django.db import transaction
 from django.utils import timezone
 
 from tests.batches.helpers import counts, summary
@@ -198,14 +200,16 @@ def test_a_unique_job_stays_unique(tasks, lose, kind):
     assert (tasks.ran, records()) == (["A"], 0)
 
 
+@pytest.mark.parametrize("block", [transaction.atomic, nullcontext])
 @pytest.mark.parametrize("kind", ["until_started", "until_finished"])
-def test_a_request_before_the_loss_is_noticed_does_not_overlap_a_unique_job(queue, server, kind):
-    put(queue, "A", unique=kind)
+def test_a_request_before_the_rebuild_joins_a_lost_unique_job(queue, server, kind, block):
+    ids = put(queue, "A", unique=kind)
     queue.reclaim()
     flush(server)
-    put(queue, "A", unique=kind)
+    with block():
+        assert put(queue, "A", unique=kind) == ids
     queue.reclaim()
-    assert len(queue.lease(10)) == 1
+    assert (queue.depth().ready, drain(queue)) == (1, ["A"])
 
 
 @once

@@ -218,16 +218,6 @@ def test_a_snapshots_unique_job_does_not_overlap_the_next_one(queue, server, clo
     assert keeps_its_lease(queue, second, clock)
 
 
-def test_resuming_does_not_hide_the_wait_for_workers(queue, server):
-    put(queue, "AB")
-    queue.lease()
-    flush(server)
-    queue.reclaim()
-    queue.resume()
-    assert queue.lease() == []
-    assert queue.depth().throttled_until is not None
-
-
 def test_an_expired_lease_is_not_taken_back_without_a_loss(queue, clock):
     put(queue, "A")
     [job] = queue.lease(lease_seconds=10)
@@ -287,3 +277,22 @@ def test_stopping_waits_for_a_worker_to_report_its_job(configure, server):
         result = queue.stop(job_id)
         go.set()
     assert result == "requested"
+
+
+@once
+def test_a_job_that_has_run_through_a_rebuild_stops(configure, server):
+    queue = configure(LEASE_SECONDS=2, RECLAIM_INTERVAL=1)
+    started, stopped = threading.Event(), threading.Event()
+
+    @queue.task(name="work")
+    def work(self, label):
+        started.set()
+        until(lambda: self.stopping, "the request")
+        stopped.set()
+
+    with working(queue):
+        [job_id] = put(queue, "A")
+        until(started.is_set, "the job")
+        flush(server)
+        assert queue.stop(job_id) == "requested"
+        until(stopped.is_set, "the stop")

@@ -9,6 +9,7 @@ from django.db import transaction
 from tests import launcher, services
 from tests.batches.helpers import Tasks, summary
 from tests.unsent.helpers import (
+    database_down,
     down,
     drain,
     flush,
@@ -64,6 +65,24 @@ def test_make_fair_writes_no_record(app, queue):
         assert records() == 0
     finally:
         queue.hold_for(None)
+
+
+@once
+@pytest.mark.django_db
+def test_ordered_jobs_run_in_a_test_case(tasks, django_capture_on_commit_callbacks):
+    with django_capture_on_commit_callbacks(execute=True):
+        put(tasks.queue, "ABC", lock="x", ordered=True)
+    run_jobs(tasks.queue)
+    assert tasks.ran == list("ABC")
+
+
+@once
+def test_a_tenant_cancels_its_job_while_the_database_is_down(queue):
+    ids = put(queue, "AB")
+    queue.reclaim()
+    with database_down():
+        assert [queue.for_tenant(key).cancel(ids[:1]) for key in "ba"] == [[], ids[:1]]
+    assert drain(queue) == ["B"]
 
 
 def test_an_async_view_may_call_the_synchronous_method(tasks, server):

@@ -225,3 +225,22 @@ def test_a_custom_engine_cannot_keep_the_promise():
     assert not conf.parse({"QUEUES": {"q": {"ENGINE": "my.Engine"}}}).queues["q"].reliable_enqueue
     with pytest.raises(ConfigurationError, match=r"\['RELIABLE_ENQUEUE'\]: Only the built-in"):
         conf.parse({"QUEUES": {"q": {"ENGINE": "my.Engine", "RELIABLE_ENQUEUE": True}}})
+
+
+@once
+@pytest.mark.parametrize("is_throttled", [False, True])
+def test_nothing_offers_to_end_the_wait_for_workers(queue, server, admin, is_throttled):
+    _, waiting = put(queue, "AB")
+    queue.lease()
+    flush(server)
+    queue.reclaim()
+    if is_throttled:
+        queue.throttle(600)
+    pages = [admin.get(url).text for url in (queue_url(queue), job_url(queue, waiting))]
+    for text in (*pages, output("vtrr_stats"), output("vtrr_job", waiting)):
+        assert ("End throttle" in text or "vtrr_resume" in text) == is_throttled
+        assert ("Redis has restarted or lost data" in text) != is_throttled
+
+    resumed = output("vtrr_resume")
+    assert ("Resumed" in resumed, "starts jobs again at" in resumed) == (is_throttled, True)
+    assert (queue.lease(), queue.explain(waiting).reasons[0].code) == ([], "queue_recovering")

@@ -34,7 +34,7 @@ from vtrr_django.enqueuing.insertion import Exempt, Insertion
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.backlog import check_backlog
 from vtrr_django.limits.pending import JobIndex
-from vtrr_django.limits.unsent import is_reliable, job_records, known_ids
+from vtrr_django.limits.unsent import job_records, known_ids
 from vtrr_django.steps.blocks import BlockRecord
 from vtrr_django.steps.calls import RESUMABLE
 from vtrr_django.steps.run import Steps
@@ -225,7 +225,7 @@ class BatchBlock:
         engines = {self._queue.engine, *(one.engine for one in insertions)}
         waits = any(must_wait(engine, True) for engine in engines)
         if any(
-            is_reliable(one) and job_records(one).store.alias == DEFAULT_DB_ALIAS for one in engines
+            one.is_reliable and job_records(one).store.alias == DEFAULT_DB_ALIAS for one in engines
         ):
             work(unsent=True)
             transaction.on_commit(partial(self._store, lambda: None))

@@ -19,7 +19,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared.running_jobs import RunningJobs
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.enqueuing.unsent.removing import remove_ids
-from vtrr_django.limits.unsent import is_reliable, job_records
+from vtrr_django.limits.unsent import job_records
 from vtrr_django.locks import rows
 from vtrr_django.models.batches import CANCELLED, PENDING, BatchMember
 from vtrr_django.unique.drafts import needs_drafts
@@ -47,7 +47,7 @@ def cancel_members(queue: BaseQueue, batch_id: str, members: Sequence[Member]) -
 
 def _may_be_unsent(queue: BaseQueue, member: Member) -> bool:
     name, _, store_id = member
-    return store_id == UNSENT_STORE or is_reliable(queue.sibling(name).engine)
+    return store_id == UNSENT_STORE or queue.sibling(name).engine.is_reliable
 
 
 def _by_queue(queue: BaseQueue, members: Iterable[Member]) -> dict[BaseQueue, list[str]]:

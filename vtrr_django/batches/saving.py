@@ -27,10 +27,11 @@ from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.members import NEW_MEMBERS
 from vtrr_django.engines.shared.queue_row import current_period
+from vtrr_django.engines.shared.record_grants import explaining_refusals
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.enqueuing.enqueue import submit
 from vtrr_django.enqueuing.insertion import Insertion
-from vtrr_django.enqueuing.unsent.saving import SavedCall, explaining_refusals
+from vtrr_django.enqueuing.unsent.saving import SavedCall
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.unsent import has_unsent_duplicate, job_records
 from vtrr_django.models.batches import (

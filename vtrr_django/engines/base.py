@@ -170,6 +170,11 @@ class Engine(ABC):
         if not self.has_batches and config.history_ttl is not None:  # Its history is not in SQL.
             self._unsupported("HISTORY_TTL")
 
+    @property
+    def is_reliable(self) -> bool:
+        """Whether enqueues save job records. A queue in the database doesn't need them."""
+        return self.config.reliable_enqueue and self.records is not None
+
     def _unsupported(self, feature: str) -> NoReturn:
         raise ConfigurationError(f"The ENGINE of queue {self.name!r} doesn't support {feature}.")
 

@@ -25,7 +25,7 @@ from vtrr_django.exceptions import VTRRError
 from vtrr_django.limits.backlog import check_backlog, compare_backlogs, read_limits
 from vtrr_django.limits.plans import Declared, read_declared
 from vtrr_django.limits.settings import read_each
-from vtrr_django.limits.unsent import is_reliable, job_records
+from vtrr_django.limits.unsent import job_records
 from vtrr_django.tasks.items import Items
 
 CHUNK = 500
@@ -146,7 +146,7 @@ def submit(insertion: Insertion, on_commit: bool | None = None) -> list[str]:
     """Insert jobs after the commit, or now. ``on_commit`` overrides ``ENQUEUE_ON_COMMIT``."""
     engine = insertion.engine
     waits = must_wait(engine, engine.config.enqueue_on_commit if on_commit is None else on_commit)
-    if not is_reliable(engine):
+    if not engine.is_reliable:
         return insertion.run_after_commit() if waits else insertion.run()
     from vtrr_django.enqueuing.unsent import saving  # noqa: PLC0415 - it imports models
 

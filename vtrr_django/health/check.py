@@ -23,7 +23,6 @@ from vtrr_django.health.stuck import limits_finding, starving_finding
 from vtrr_django.health.tenants import tenants_finding
 from vtrr_django.health.unsent import unsent_finding
 from vtrr_django.health.workers import workers_finding
-from vtrr_django.limits.unsent import is_reliable
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
 from vtrr_django.stats.durations import duration
@@ -106,9 +105,7 @@ def _run_checks(
 def _store_state(probe: Probe) -> tuple[Status, str]:
     """Return whether a store that can be read also accepts jobs."""
     engine = probe.queue.engine
-    refusal = (
-        "New jobs wait in the database." if is_reliable(engine) else "Jobs cannot be enqueued."
-    )
+    refusal = "New jobs wait in the database." if engine.is_reliable else "Jobs cannot be enqueued."
     if problem := probe.query_store(engine.replication_problem, "counting replicas"):
         return "critical", f"{refusal} {problem}"
     store = {"orm": "The database", "redis": "Redis"}.get(probe.queue.config.engine, "The store")

@@ -113,7 +113,12 @@ def state_summary(probe: Probe) -> str:
     if state == "no_workers" and stats is not None:
         return f"No active workers for {_unserved_work(probe, probe.limits or stats, due)}."
     if stats is not None and (end := stats.throttled_until):
-        return f"Throttled until {end:%Y-%m-%d %H:%M:%S} UTC. Resuming the queue ends the throttle."
+        time = f"{end:%Y-%m-%d %H:%M:%S} UTC"
+        return (
+            f"Redis has restarted or lost data. Jobs start again at {time}."
+            if stats.is_recovering
+            else f"Throttled until {time}. Resuming the queue ends the throttle."
+        )
     if state == "rate_limited":
         rate = None if probe.due.held else probe.queue.config.rate
         return (

@@ -19,7 +19,7 @@ from vtrr_django.limits import availability
 from vtrr_django.limits.pending import JobIndex, pending_jobs
 from vtrr_django.limits.settings import read_setting
 from vtrr_django.limits.successors import is_successor
-from vtrr_django.limits.unsent import count_recorded, count_stored, is_reliable, known_ids
+from vtrr_django.limits.unsent import count_recorded, count_stored, known_ids
 from vtrr_django.unique.drafts import open_drafts
 
 COUNT_MARGIN: Final = 10_000
@@ -81,7 +81,7 @@ def _count_waiting(engine: Engine, limits: Mapping[str, int], index: JobIndex) -
     """
     keys = list(limits)
     count = partial(engine.count_waiting, keys, max(limits.values()) + COUNT_MARGIN)
-    if is_reliable(engine):
+    if engine.is_reliable:
         try:
             stored = count_stored(engine, count)
         except StoreUnavailable:

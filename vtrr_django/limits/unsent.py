@@ -24,14 +24,9 @@ if TYPE_CHECKING:
     from vtrr_django.engines.shared.records import JobRecords
 
 
-def is_reliable(engine: Engine) -> bool:
-    """Return whether enqueues save job records. A queue in the database doesn't need them."""
-    return engine.config.reliable_enqueue and engine.records is not None
-
-
 def has_records(engine: Engine) -> bool:
     """Return whether a queue may have job records, if only from before its settings changed."""
-    return is_reliable(engine) or engine.config.database == DEFAULT_DB_ALIAS
+    return engine.is_reliable or engine.config.database == DEFAULT_DB_ALIAS
 
 
 def redis_records(engine: Engine) -> RedisRecords | None:
@@ -78,7 +73,7 @@ def known_ids(engine: Engine, jobs: Sequence[NewJob], *, in_store: bool = True) 
     Raises:
         DuplicateJobError: A different job has one of the ids.
     """
-    if (records := redis_records(engine)) is None or not is_reliable(engine):
+    if (records := redis_records(engine)) is None or not engine.is_reliable:
         return duplicates(engine, jobs)
     if not (keyed := list(filter(has_key, jobs))):
         return [None] * len(jobs)

@@ -143,8 +143,9 @@ class QueueLocks:
         return bool(digests or unsettled)
 
     def _free(self, outcomes: Sequence[Outcome], kinds: dict[str, OutcomeKind]) -> None:
-        engine = self._queue.engine
-        is_recorded = engine.records is not None and engine.config.reliable_enqueue
+        store = self._granter.store
+        # A TestCase's transaction never lets a job be archived.
+        is_recorded = self._queue.engine.is_reliable and not in_test_case(store.connection)
 
         def is_freed(request: Request) -> bool:
             kind = kinds.get(request.token)
@@ -154,7 +155,7 @@ class QueueLocks:
                 return False
             return kind in _FINAL or not (kind in (None, OutcomeKind.RELEASE) or request.ordered)
 
-        store, requests = self._granter.store, self.requests([one.job_id for one in outcomes])
+        requests = self.requests([one.job_id for one in outcomes])
         delete = partial(rows.delete, requests=list(filter(is_freed, requests)))
         if store.dialect.serial and len(requests) > 1:  # It would commit each row separately.
             store.transact(delete)

@@ -93,6 +93,22 @@ class Migration(migrations.Migration):
                         help_text="The seconds that a worker may take to report a job."
                     ),
                 ),
+                (
+                    "lost_at",
+                    models.BigIntegerField(default=0, help_text="When the last loss was noticed."),
+                ),
+                (
+                    "server",
+                    fields.KeyField(
+                        default="", help_text="The run_id of Redis at that time.", max_length=40
+                    ),
+                ),
+                (
+                    "leases_since",
+                    models.BigIntegerField(
+                        default=0, help_text="Since when leases are saved, or 0."
+                    ),
+                ),
                 ("paused", models.BooleanField(default=False)),
                 ("task_pauses", fields.ExactTextField(blank=True, default="")),
             ],
@@ -124,6 +140,25 @@ class Migration(migrations.Migration):
                         fields=("queue", "partition_key", "key"), name="vtrr_record_tenant"
                     )
                 ],
+            },
+        ),
+        CreateInDefault(
+            name="LeaseRecord",
+            fields=[
+                (
+                    "id",
+                    models.BigAutoField(
+                        auto_created=True, primary_key=True, serialize=False, verbose_name="ID"
+                    ),
+                ),
+                ("queue", fields.KeyField(max_length=64)),
+                ("token", fields.KeyField(max_length=64)),
+                ("job_id", fields.KeyField(max_length=64)),
+                ("expires", models.BigIntegerField()),
+            ],
+            options={
+                "default_permissions": (),
+                "indexes": [models.Index(fields=["queue", "token"], name="vtrr_record_lease")],
             },
         ),
     ]

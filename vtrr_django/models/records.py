@@ -61,7 +61,7 @@ class QueueRecord(models.Model):
 
     Redis raises its ``stamp`` before the database confirms or deletes jobs or saves settings, so a
     lower stamp proves a loss. A higher ``epoch`` refuses such writes if they began before the loss
-    was noticed.
+    was noticed. Times are those of Redis, in microseconds.
     """
 
     queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
@@ -70,6 +70,9 @@ class QueueRecord(models.Model):
     epoch = models.BigIntegerField()
     stamp = models.BigIntegerField()
     silence = models.FloatField(help_text="The seconds that a worker may take to report a job.")
+    lost_at = models.BigIntegerField(default=0, help_text="When the last loss was noticed.")
+    server = KeyField(max_length=40, default="", help_text="The run_id of Redis at that time.")
+    leases_since = models.BigIntegerField(default=0, help_text="Since when leases are saved, or 0.")
     paused = models.BooleanField(default=False)
     task_pauses = ExactTextField(blank=True, default="")
 
@@ -99,3 +102,19 @@ class TenantRecord(models.Model):
 
     def __str__(self) -> str:
         return f"{self.queue}: {self.partition_key}"
+
+
+class LeaseRecord(models.Model):
+    """A running job. These are only saved while its Redis keeps losing data."""
+
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
+    token = KeyField(max_length=64)
+    job_id = KeyField(max_length=values.MAX_ID_LENGTH)
+    expires = models.BigIntegerField()
+
+    class Meta:
+        default_permissions = ()
+        indexes = [models.Index(fields=["queue", "token"], name="vtrr_record_lease")]
+
+    def __str__(self) -> str:
+        return f"{self.queue}: {self.job_id}"

@@ -74,8 +74,10 @@ def find(queue: BaseQueue, job_id: str) -> JobStatus | None:
 
 def tenants(queue: BaseQueue, ids: Sequence[str]) -> dict[str, str]:
     """Return the tenants of those jobs that are unsent, by id."""
-    found = unsent_rows(queue, ids) if queue.engine.config.reliable_enqueue else []
-    return {row.id: row.partition_key for row in found}
+    if queue.engine.config.reliable_enqueue:
+        with suppress(StoreUnavailable):  # As in cancel().
+            return {row.id: row.partition_key for row in unsent_rows(queue, ids)}
+    return {}
 
 
 def task_names(queue: BaseQueue) -> list[str]:

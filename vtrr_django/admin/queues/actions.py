@@ -162,12 +162,12 @@ class ActionView(ButtonView):
     def resume(self) -> None:
         stats = self._stats()
         limiter = self.queue.limits.limiter if self.key is None else None
-        if not (stats.paused or stats.throttled_until or (limiter and limiter.has_debt())):
+        if not (stats.paused or stats.is_throttled or (limiter and limiter.has_debt())):
             self.notify(gettext("Not paused, so there is nothing to resume."))
             return
         self.attempt(lambda: self.queue.resume(or_all(self.key)))
         done = [gettext("Resumed.")] if stats.paused else []
-        if stats.throttled_until:
+        if stats.is_throttled:
             done.append(gettext("Ended the throttle."))
         self.changed(" ".join(done) or gettext("Ended the wait for the rate."))
 

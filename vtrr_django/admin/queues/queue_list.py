@@ -64,18 +64,17 @@ def summarize(probe: Probe, links: Links) -> dict[str, Any]:
         Stat(gettext("Completed in the last hour"), completed, history(CompletedJob)),
     ]
     oldest = stats.oldest_wait_seconds if stats and stats.oldest_ready_at else None
-    throttled = throttle_notes(stats, stats.now) if stats else []
     return {
         "queue": probe.queue,
         "stats": stats,
         "state": markup.state_badge(queue_state(probe)),
         "notes": [
             *_paused_task_notes(links, name, stats),
-            *throttled,
+            *(throttle_notes(stats, stats.now) if stats else []),
             *_rate_notes(probe.limits),
             *queue_notes(probe),
         ],
-        "throttled": bool(throttled),
+        "throttled": bool(stats and stats.is_throttled),
         "error": probe.error,
         "history_error": probe.history_error,
         "facts": [*facts, Stat(gettext("Oldest ready job"), duration(oldest))],
@@ -100,6 +99,9 @@ def throttle_notes(stats: PartitionStats | QueueStats, now: datetime | None) -> 
     """Return until when a queue or tenant is throttled, if it is."""
     if (end := stats.throttled_until) is None:
         return []
+    if isinstance(stats, QueueStats) and stats.is_recovering:
+        text = gettext("Redis has restarted or lost data. Jobs start again at {time}.")
+        return [format_html(text, time=markup.absolute_time(end, now))]
     text = gettext("Throttled until {time}. To start jobs sooner, click “{button}”.")
     button = gettext("Resume") if stats.paused else gettext("End throttle")
     return [format_html(text, time=markup.absolute_time(end, now), button=button)]

@@ -362,6 +362,10 @@ class PartitionStats:
     throttled_until: datetime | None = None
 
     @property
+    def is_throttled(self) -> bool:
+        return self.throttled_until is not None
+
+    @property
     def may_run(self) -> bool:
         """Whether the tenant is not paused, rate limited or at its concurrency limit."""
         return tenant_may_run(self.paused, self.rate_limited, self.limit, self.leased)
@@ -409,6 +413,7 @@ class QueueStats:
     ``outbox`` counts ended jobs that Redis has not moved to the history yet, and ``outbox_since``
     is when the oldest ended. Other stores have None. ``available_at`` is when the queue's rate and
     throttle allow the next job, and ``rate_limited`` is whether they are holding jobs back.
+    ``is_recovering`` means that the throttle is the roll call after a loss, which nobody can end.
     """
 
     paused: bool = False
@@ -427,7 +432,13 @@ class QueueStats:
     available_at: datetime | None = None
     rate_limited: bool = False
     throttled_until: datetime | None = None
+    is_recovering: bool = False
     task_pauses: TaskPauses = field(default=NO_PAUSES, repr=False)
+
+    @property
+    def is_throttled(self) -> bool:
+        """Whether there is a throttle that resuming would end."""
+        return self.throttled_until is not None and not self.is_recovering
 
     @property
     def outbox_seconds(self) -> float:

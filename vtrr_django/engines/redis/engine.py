@@ -111,7 +111,7 @@ class RedisEngine(BuiltinEngine):
         return ids
 
     def verify(self) -> None:
-        self.records.verifier.verify_unless_down(self.on_left_undone)
+        self.records.verifier.verify_unless_down()
 
     def save_settings(self) -> None:
         self._keeper.save_settings()
@@ -157,9 +157,10 @@ class RedisEngine(BuiltinEngine):
         lease = n, request.lease_seconds, request.new_token() + "-" if n else "", request.worker_id
         reclaim = _RECLAIMS_PER_SCRIPT, self._redis_time(request.reclaim_deadline)
         slots = codec.encode_slots(request, n, self.config)
-        done, now, leased, reclaimed, busy, needs_check, pauses, *limited = self._keeper.lease(
+        values = self._keeper.lease(
             request, len(outcomes), *lease, *reclaim, slots, int(request.checks_database), *args
         )
+        done, now, leased, reclaimed, busy, needs_check, pauses, must_save, *limited = values
         self._clock_offset = int(now) / SECOND - time.monotonic()
         reply = LeaseReply([flag == "1" for flag in codec.text(done)], busy_slots=int(busy or 0))
         reply.needs_database_check = bool(needs_check)
@@ -167,8 +168,8 @@ class RedisEngine(BuiltinEngine):
             self._remember(decode_pauses(codec.text(pauses)))
         if reclaimed:
             self.on_reclaimed(codec.decode_reclaimed(reclaimed))
+        expires = int(now) + round(request.lease_seconds * 1_000_000)
         if leased:
-            expires = int(now) + round(request.lease_seconds * 1_000_000)
             reply.jobs, failures = codec.decode_leased(self.name, leased, expires)
             if failures:
                 self.finish(failures)
@@ -179,6 +180,8 @@ class RedisEngine(BuiltinEngine):
             if unknown:
                 with self._report_errors():
                     self.on_unknown_plans(list(map(codec.text, unknown)))
+        if must_save:
+            self._keeper.save_exchange(outcomes, reply, expires)
         return reply
 
     @contextmanager
@@ -263,8 +266,10 @@ class RedisEngine(BuiltinEngine):
                 runtime = "" if renewal.runtime is None else repr(float(renewal.runtime))
                 count = "" if renewal.delivery_count is None else renewal.delivery_count
                 args += [renewal.job_id, renewal.token, runtime, count, renewal.new_token or ""]
-            reply = codec.text(self.commands.run("renew", lease_seconds, *args))
-            done += [flag == "1" for flag in reply]
+            flags, expires = self.commands.run("renew", lease_seconds, *args)
+            done += (renewed := [flag == "1" for flag in codec.text(flags)])
+            if expires:
+                self._keeper.save_renewals(list(compress(chunk, renewed)), expires)
         return done
 
     def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:

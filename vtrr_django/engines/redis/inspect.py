@@ -28,8 +28,8 @@ _VALUES_PER_PARTITION = 11
 def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
     """Count live jobs. ``count_ended`` adds the finished jobs that are not in the history yet."""
     values = map(text, commands.run("stats"))
-    paused, ready, scheduled, leased, waiting, since, now, throttled_until, tasks, *outbox = values
-    completed, failed, *entry_ids = outbox
+    paused, ready, scheduled, leased, waiting, since, now, throttled_until, *rest = values
+    quiet_until, tasks, completed, failed, *entry_ids = rest
     milliseconds = [int(entry_id.partition("-")[0]) for entry_id in entry_ids if entry_id]
     stats = QueueStats(
         paused=paused == "1",
@@ -42,6 +42,7 @@ def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
         outbox=int(completed) + int(failed),
         outbox_since=from_microseconds(min(milliseconds) * 1000) if milliseconds else None,
         task_pauses=decode_pauses(tasks),
+        is_recovering=quiet_until == throttled_until and int(quiet_until or 0) > int(now),
         **availability(0, int(throttled_until or 0), int(now)),
     )
     return replace(stats, completed=int(completed), failed=int(failed)) if count_ended else stats

@@ -63,8 +63,7 @@ def elsewhere(
 
 def _with_records(engine: Engine, jobs: set[StoredId]) -> set[StoredId]:
     """Return the jobs that still have a record, once those that have ended were archived."""
-    is_reliable = engine.records is not None and engine.config.reliable_enqueue
-    jobs = {job for job in jobs if job[1] == UNSENT_STORE or is_reliable}
+    jobs = {job for job in jobs if job[1] == UNSENT_STORE or engine.is_reliable}
     if not (ids := {job_id for job_id, name in jobs if name != DATABASE_STORE}):
         return set()
     found = set()

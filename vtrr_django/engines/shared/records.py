@@ -177,6 +177,11 @@ class JobRecords:
         read = partial(_BY_ID._replace(columns="id, token").rows, queue=self.queue, values=ids)
         return set(map(RecordName._make, self.store.call(read)))
 
+    def lacking(self, names: Collection[RecordName]) -> set[RecordName]:
+        """Return the names that have no row, not even that of a removed job."""
+        found = self.store.call(partial(self._entries, names=set(names)))
+        return set(names).difference(entry.name for entry in found)
+
     def _entries(self, cursor: Cursor, names: Collection[RecordName]) -> list[Entry]:
         rows = Lookup(RECORD, "id", _ENTRY).rows(cursor, self.queue, (one.id for one in names))
         return [entry for entry in map(Entry._make, rows) if entry.name in names]

@@ -124,6 +124,8 @@ class RunningJobs:
     def _request(self, job: JobInfo, force: bool) -> bool:
         """Ask a running job, and its later attempts, to stop. Return False if its lease ended."""
         enqueued_at = job.enqueued_at or UNKNOWN_TIME
+        if self.engine.is_reliable:  # After a rebuild, its worker may know a slightly later time.
+            enqueued_at = max(enqueued_at, job.leased_at or UNKNOWN_TIME)
         payload = change_options(job.payload, {STOP_OPTION: enqueued_at.isoformat()})
         if force and forced_stop_of(job) is None:
             payload = change_options(payload, ForcedStop(enqueued_at, datetime.now(UTC)).options())

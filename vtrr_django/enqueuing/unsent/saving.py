@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from contextvars import copy_context
 from functools import partial
 from itertools import filterfalse
@@ -15,7 +14,6 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import Error, connections, transaction
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
-from vtrr_django.db.failover import is_forbidden, is_read_only
 from vtrr_django.db.store import is_contention, lock_timeout
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
@@ -27,6 +25,7 @@ from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.engines.shared import lock_requests
 from vtrr_django.engines.shared.duplicates import skipping_history
 from vtrr_django.engines.shared.record_format import Record
+from vtrr_django.engines.shared.record_grants import explaining_refusals, is_denied
 from vtrr_django.enqueuing.insertion import Insertion, warn_of_conflicts
 from vtrr_django.enqueuing.unsent.completing import complete
 from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable, VTRRError
@@ -34,7 +33,6 @@ from vtrr_django.limits.availability import guard, log_unrecorded, log_unsent
 from vtrr_django.limits.pending import JobIndex, PendingEnqueue
 from vtrr_django.limits.unsent import finished_ids, has_key, job_records, known_ids
 from vtrr_django.models.records import LEFT
-from vtrr_django.models.tables import RECORD
 from vtrr_django.unique.requests import CommittedRequests
 
 _SMALL_PAYLOADS: Final = 256 * 1024
@@ -68,7 +66,7 @@ def save_and_push(insertion: Insertion) -> list[str]:
     except SynchronousOnlyOperation:
         return _outside_event_loop(insertion)
     except StoreUnavailable as error:
-        if _is_denied(error):
+        if is_denied(error):
             raise
         with skipping_history(engine.config.database == store.alias and not is_contention(error)):
             ids = _push_first(insertion)
@@ -124,29 +122,6 @@ def _save(insertion: Insertion, *, in_store: bool) -> tuple[SavedCall, list[NewJ
     return call, [*index.jobs, *filterfalse(has_key, jobs)]
 
 
-def _is_denied(error: Exception) -> bool:
-    cause = error.__cause__ if isinstance(error, StoreUnavailable) else error
-    return isinstance(cause, Error) and is_forbidden(cause) and not is_read_only(cause)
-
-
-@contextmanager
-def explaining_refusals(queue: str) -> Iterator[None]:
-    """Add the cure to the database's error if it refuses to save a job's record."""
-    try:
-        yield
-    except (Error, StoreUnavailable) as error:
-        if _is_denied(error):
-            cure = f"Run: GRANT SELECT, INSERT, UPDATE, DELETE ON {RECORD} TO <the current role>"
-        elif isinstance(error, Error) and is_read_only(error):
-            cure = (
-                "In a read-only transaction, enqueue with on_commit=False, or after it has ended."
-            )
-        else:
-            raise
-        error.args = (f"{str(error).strip()}\nQueue {queue!r} saves each job in {RECORD}. {cure}",)
-        raise
-
-
 class SavedCall:
     """The jobs of one enqueue, which returns ``ids``. Those in ``dropped`` get no record."""
 
@@ -199,10 +174,19 @@ class SavedCall:
 
     def _push(self, jobs: Sequence[NewJob], *, were_returned: bool) -> Insertion:
         new = self._insertion.only(jobs).without(self._dropped)
+        if jobs and self._may_overtake():
+            raise StoreUnavailable("Redis may have lost the unique job that they repeat")
         with guard(new.engine, writes=True):
             new.write(has_requests=self._has_requests)
         complete(new, self._records, were_returned=were_returned)
         return new
+
+    def _may_overtake(self) -> bool:
+        """Return whether a request could become a second job, because the first is not restored."""
+        if all(one.is_original for one in self._records):
+            return False
+        with guard(engine := self._insertion.engine):
+            return bool(engine.records.verifier.may_lack_jobs())
 
     def send(self, commit: CommittedRequests | None = None) -> bool:
         """After the commit, push the jobs. Return whether that worked.

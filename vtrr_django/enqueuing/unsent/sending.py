@@ -236,7 +236,9 @@ class _Turn:
             return
         queue, jobs = self._queue, pluralize(count, "job")
         message = "Redis lost data of queue %s. Restored %s from the database."
-        if count or not verified.has_only_restarted:
+        if verified.is_for_backup:
+            message = "The database of queue %s is older than Redis. Sent %s again."
+        if count or not (verified.has_only_restarted or verified.is_for_backup):
             logger.warning(message, queue.name, jobs, extra={"queue": queue.name})
         if (dispatcher := queue.dispatcher) is not None:
             dispatcher.dispatch_waiting()

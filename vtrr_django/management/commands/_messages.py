@@ -19,6 +19,16 @@ def describe_throttle(stats: PartitionStats | QueueStats) -> str:
     return "" if end is None else f"throttled until {end:%Y-%m-%d %H:%M:%S} UTC"
 
 
+def describe_recovery(queue: str, stats: QueueStats) -> str:
+    """Return a sentence about the wait after Redis has lost data, or "" if there is none."""
+    if not stats.is_recovering:
+        return ""
+    return (
+        f"Redis has restarted or lost data. Queue {queue} starts jobs again at "
+        f"{stats.throttled_until:%Y-%m-%d %H:%M:%S} UTC, once workers have reported theirs."
+    )
+
+
 def quoted(key: str) -> str:
     """Return a tenant key in quotes, with invisible characters escaped."""
     return '""' if key == "" else repr(str(key))

@@ -12,6 +12,7 @@ from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.management.commands._base import PauseCommand
 from vtrr_django.management.commands._messages import (
     describe_backlog,
+    describe_recovery,
     describe_scope,
     describe_throttle,
 )
@@ -85,7 +86,7 @@ def _needs_resuming(queue: Queue, key: str | None) -> bool:
         if key is not None:
             return any(tenant.paused or tenant.throttled_until for tenant in queue.partitions(key))
         stats, limiter = queue.engine.depth(), queue.limits.limiter
-        return bool(stats.paused or stats.throttled_until or (limiter and limiter.has_debt()))
+        return bool(stats.paused or stats.is_throttled or (limiter and limiter.has_debt()))
     except StoreUnavailable:
         return True
 
@@ -93,7 +94,8 @@ def _needs_resuming(queue: Queue, key: str | None) -> bool:
 def _tenant_hints(queue: Queue, keys: Sequence[str]) -> Iterator[str]:
     """Yield what still holds back these tenants' jobs."""
     stats = queue.engine.depth()
-    if state := "paused" if stats.paused else describe_throttle(stats):
+    if stats.paused or stats.is_throttled:
+        state = "paused" if stats.paused else describe_throttle(stats)
         yield (
             f"Queue {queue.name} is still {state}. To resume it, run vtrr_resume without --tenant."
         )
@@ -105,6 +107,8 @@ def _tenant_hints(queue: Queue, keys: Sequence[str]) -> Iterator[str]:
 
 def _queue_hints(queue: Queue) -> Iterator[str]:
     """Yield what still holds back the jobs of a queue, and of those that share its rate."""
+    if recovery := describe_recovery(queue.name, queue.engine.depth()):
+        yield recovery
     waiting = [tenant for tenant in queue.partitions() if tenant.ready or tenant.scheduled]
     held = [tenant for tenant in waiting if tenant.paused or tenant.throttled_until]
     if held:

@@ -21,7 +21,12 @@ from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import queue_state, tenant_state
 from vtrr_django.health.unsent import unsent_warning
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
-from vtrr_django.management.commands._messages import describe_throttle, display_key, quoted
+from vtrr_django.management.commands._messages import (
+    describe_recovery,
+    describe_throttle,
+    display_key,
+    quoted,
+)
 from vtrr_django.management.commands._options import (
     Repeatable,
     add_queues_argument,
@@ -147,6 +152,7 @@ class _Result:
     rate_limited_until: datetime | None = None
     state: str = ""
     throttle: str = ""
+    recovery: str = ""
     unsent: int | None = None
     unsent_warning: str = ""
     stats: dict[str, Any] = field(default_factory=dict)
@@ -195,6 +201,7 @@ def _load_queue(probe: Probe, keys: Sequence[str], *, partitions: bool) -> _Resu
             }
     result.state = queue_state(probe)
     result.throttle = describe_throttle(probe.stats) if probe.stats else ""
+    result.recovery = describe_recovery(result.name, probe.stats) if probe.stats else ""
     result.rate_limited_until = _rate_limited_until(probe)
     if probe.unsent is not None:
         result.unsent, result.unsent_warning = probe.unsent.jobs, unsent_warning(probe)
@@ -247,7 +254,9 @@ def _describe_limits(result: _Result) -> Iterator[str]:
         yield f"Queue {result.name} has a rate of {result.rate.rate}{shared}."
     if end := result.rate_limited_until:
         yield f"Queue {result.name} is rate limited until {end:%Y-%m-%d %H:%M:%S} UTC."
-    if result.throttle:
+    if result.recovery:
+        yield result.recovery
+    elif result.throttle:
         yield f"Queue {result.name} is {result.throttle}. To end that, run vtrr_resume."
     for tenant in result.partitions or ():
         if throttle := describe_throttle(tenant):

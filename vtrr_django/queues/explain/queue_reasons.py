@@ -28,7 +28,12 @@ def pauses(snapshot: Snapshot, tenant: PartitionStats) -> Iterator[Reason]:
 
 def timed_limits(snapshot: Snapshot, tenant: PartitionStats) -> Iterator[Reason]:
     """Yield the throttles and rates that allow no job now."""
-    if until := snapshot.depth.throttled_until:
+    if snapshot.depth.is_recovering:
+        message = gettext("The queue starts no jobs for a while, because it is recovering.")
+        hint = gettext("Redis has restarted or lost data, so workers must report their jobs.")
+        until = snapshot.depth.throttled_until
+        yield Reason(code="queue_recovering", message=message, until=until, hint=hint)
+    elif until := snapshot.depth.throttled_until:
         message = gettext("The queue is throttled, so it starts no jobs for a while.")
         yield Reason(code="queue_throttled", message=message, until=until)
     if (rate := snapshot.queue.config.rate) and (until := _next_token(snapshot.depth)):

@@ -13,9 +13,9 @@
 --          11... outcomes (see finish.lua)
 -- RETURNS  1 "1" or "0" for each outcome, 2 the time in microseconds, 3 the leased jobs (see
 --          scheduler.lua), 4 the reclaimed jobs (see expiry.lua), 5 busy slots or "", 6 "1" to
---          request that check, 7 the paused tasks or "". If a rate or throttle holds jobs back:
---          8 when to lease again, 9 "throttle" or "quiet" if that holds back the whole queue,
---          10 keys with unknown plans
+--          request that check, 7 the paused tasks or "", 8 "1" if the caller must save its leases.
+--          If a rate or throttle holds jobs back: 9 when to lease again, 10 "throttle" or "quiet"
+--          if that holds back the whole queue, 11 keys with unknown plans
 -- ERRORS   REBUILDING while jobs are being restored from the database
 
 local queue_limit = tonumber(rule_queue_limit)
@@ -64,7 +64,7 @@ end
 if was_full and room() > 0 then was_empty = true end -- Wake the other workers.
 save()
 local reply = { done, text(now), leased, reclaimed, busy and text(busy) or '', needs_check and '1' or '',
-  task_pauses or '' }
+  task_pauses or '', saves_leases and '1' or '' }
 local holder = quiet_until > now and 'quiet' or throttled and 'throttle' or ''
-if again_at then reply[8], reply[9], reply[10] = text(again_at), holder, unknown end
+if again_at then reply[9], reply[10], reply[11] = text(again_at), holder, unknown end
 return reply

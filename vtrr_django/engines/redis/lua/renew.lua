@@ -5,7 +5,8 @@
 -- KEYS     lease lease_info inflight state
 -- ARGV     2 lease seconds, then for each lease: id, token, runtime, delivery count, new token. The
 --          last three may be "".
--- RETURNS  "1" or "0" for each: whether the old or the new token was current
+-- RETURNS  1 "1" or "0" for each: whether the old or the new token was current, 2 the new expiry in
+--          microseconds if the caller must save its leases, otherwise 0
 
 call('HDEL', key.state, '') -- Avoids an OOM error. See lease.lua.
 if is_rebuilding then call('HSET', key.state, 'heard_at', text(now)) end -- See reopen.lua.
@@ -44,4 +45,4 @@ for index = 3, #ARGV, 5 do
   end
 end
 save()
-return table.concat(done)
+return { table.concat(done), saves_leases and math.floor(tonumber(expires) * 1e6) or 0 }

@@ -54,9 +54,10 @@ if (is_lost or has_restarted) and ARGV[5] ~= '1' then return end
 
 if is_lost then
   empty(stage)
-elseif has_restarted and not stage then
+elseif has_restarted and stage ~= 'settings' then
   -- It may lack the latest jobs, whose records are unconfirmed, and their workers may be renewing.
-  call('HSET', key.state, 'stage', 'jobs', 'rebuild', 'restart ' .. text(now), 'restored', '0')
+  call('HSET', key.state, 'rebuild', 'restart ' .. text(now))
+  if not stage then call('HSET', key.state, 'stage', 'jobs', 'restored', '0') end
 end
 if is_lost or has_restarted then call('HSET', key.state, 'heard_at', text(now)) end
 call('HSET', key.state, 'record', ARGV[2], 'epoch', ARGV[3], 'server', intact().server())

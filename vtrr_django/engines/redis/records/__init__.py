@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.commands import Commands
+from vtrr_django.engines.redis.records.leases import SavedLeases
 from vtrr_django.engines.redis.records.rebuilding import Rebuilder
 from vtrr_django.engines.redis.records.receipts import Receipts
 from vtrr_django.engines.redis.records.settings import SavedSettings
@@ -17,7 +18,10 @@ class RedisRecords:
     def __init__(self, commands: Commands, config: QueueConfig) -> None:
         self.rows = JobRecords(commands.queue, config, commands.store_id)
         self.settings = SavedSettings(commands, self.rows.store)
-        self.verifier = Verifier(commands, self.rows.store, self.settings, config.reliable_enqueue)
+        self.leases = SavedLeases(commands.queue, self.rows.store)
+        self.verifier = Verifier(
+            commands, self.rows.store, self.settings, self.leases, config.reliable_enqueue
+        )
         self.receipts = Receipts(commands, self.rows, self.verifier)
-        self.rebuilder = Rebuilder(commands, self.rows, self.verifier, self.receipts)
+        self.rebuilder = Rebuilder(commands, self.rows, self.verifier, self.receipts, self.leases)
         commands.on_unverified = self.verifier.verify

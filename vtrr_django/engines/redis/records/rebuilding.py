@@ -2,6 +2,9 @@
 
 ``reopen.lua`` empties the queue, and its stages follow: "settings" restores those, "history" saves
 what only Redis had, "records" marks every record as lost, and in "jobs" the sender restores them.
+
+If the database has lost data instead, Redis keeps its jobs, and the first stage is "receipts". It
+lets maintenance record those that the database no longer has. "records" and "jobs" follow.
 """
 
 from __future__ import annotations
@@ -10,18 +13,21 @@ import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import chain
 from typing import Any, Final
 
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.timeouts import slow
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.receipts import FENCE_SECONDS, GENERATED, RecordName
 from vtrr_django.domain.job.task_pauses import SET_ASIDE_SECONDS
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.domain.values import check_job_id, check_partition_key, check_task_name
-from vtrr_django.engines.redis import codec
+from vtrr_django.engines.redis import codec, inspect
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.redis.records.receipts import Receipts
+from vtrr_django.engines.redis.records.leases import SavedLeases
+from vtrr_django.engines.redis.records.receipts import CHUNK, Receipts
 from vtrr_django.engines.redis.records.verifying import Verified, Verifier
 from vtrr_django.engines.shared.history import EndedJob
 from vtrr_django.engines.shared.record_format import Record
@@ -36,9 +42,14 @@ class Rebuilder:
     """Does the steps of one queue's rebuild that don't send jobs."""
 
     def __init__(
-        self, commands: Commands, rows: JobRecords, verifier: Verifier, receipts: Receipts
+        self,
+        commands: Commands,
+        rows: JobRecords,
+        verifier: Verifier,
+        receipts: Receipts,
+        leases: SavedLeases,
     ) -> None:
-        self._commands, self._rows = commands, rows
+        self._commands, self._rows, self._leases = commands, rows, leases
         self._verifier, self._receipts = verifier, receipts
         self._receipts_cursor = self._jobs_cursor = 0
 
@@ -53,20 +64,34 @@ class Rebuilder:
             cursor = 0
             while cursor := self._save_unrecorded(cursor, old=True):
                 yield
-            self._commands.run("next_stage", verified.rebuild, "history", "records", 0)
-        if verified.stage in ("history", "records") and verified.record is not None:
+            self._commands.run("next_stage", verified.rebuild, "history", "records")
+        if verified.stage == "receipts":
+            yield from self._drop_receipts_without_records()
+            self._commands.run("next_stage", verified.rebuild, "receipts", "records")
+        if verified.record is not None:
             if self._verifier.raise_epoch(verified.record) is None:
                 return
             while page := self._rows.page(CONFIRMED, verified.addresses, 1000):
                 update = partial(self._rows.update, stage=UNCONFIRMED, sender=LOST)
                 self._rows.store.transact(partial(update, seqs=[entry.seq for entry in page]))
                 yield
-            self._commands.run("next_stage", verified.rebuild, "records", "jobs", 0)
+            self._commands.run("next_stage", verified.rebuild, "records", "jobs")
+
+    def _drop_receipts_without_records(self) -> Iterator[None]:
+        receipts = inspect.read_hash(self._commands, "receipts")
+        for names in chunked(list(map(RecordName._make, receipts.items())), CHUNK):
+            self._commands.run("drop_receipts", *map(" ".join, self._rows.lacking(names)))
+            yield
 
     def finish(self, verified: Verified) -> int | None:
         """End a rebuild. Return how many jobs it restored, unless another process has ended it."""
-        silence = verified.record.silence if verified.record else 0
-        count = self._commands.run("next_stage", verified.rebuild, "jobs", "", silence)
+        if (record := verified.record) is None or verified.is_for_backup:
+            roll_call: Sequence[object] = 0, 0
+        elif verified.has_only_restarted:
+            roll_call = record.silence, 0
+        else:
+            roll_call = record.silence, record.leases_since, *chain(*self._leases.read(record))
+        count = self._commands.run("end_rebuild", verified.rebuild, *roll_call)
         return None if count is None else int(count)
 
     def not_archived(self, jobs: Sequence[EndedJob]) -> Sequence[EndedJob]:
@@ -120,7 +145,7 @@ class Rebuilder:
                 try:
                     self._save([job], old)
                 except DataRejected as error:  # It must not keep the others from being restored.
-                    self._receipts.on_left_undone(error)
+                    self._verifier.on_left_undone(error)
         return int(cursor)
 
     def _save(self, jobs: Sequence[NewJob], old: bool) -> None:

@@ -18,8 +18,8 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import MatchedId, NewJob
 from vtrr_django.domain.job.receipts import GENERATED, Fate, RecordName, name_of
 from vtrr_django.engines.redis.codec import text
-from vtrr_django.engines.redis.commands import Commands, Unverified
-from vtrr_django.engines.redis.records.verifying import Verified, Verifier, is_database_error
+from vtrr_django.engines.redis.commands import Commands
+from vtrr_django.engines.redis.records.verifying import Verified, Verifier
 from vtrr_django.engines.shared.record_format import Record
 from vtrr_django.engines.shared.records import JobRecords, NewPayload
 from vtrr_django.exceptions import StoreUnavailable
@@ -30,13 +30,14 @@ CHUNK: Final = 500
 _MAX_WAIT_SECONDS: Final = 20
 """How long a removal waits for workers to report their running jobs."""
 
+_POLL_SECONDS: Final = 0.25
+
 
 class Receipts:
-    """One queue's receipts. ``on_left_undone`` gets the errors that maintenance makes up for."""
+    """One queue's receipts."""
 
     def __init__(self, commands: Commands, rows: JobRecords, verifier: Verifier) -> None:
         self._commands, self._rows, self._verifier = commands, rows, verifier
-        self.on_left_undone: Callable[[Exception], None] = lambda error: None
 
     def read(self, names: Sequence[RecordName]) -> list[Fate]:
         """Return what has become of records' jobs. This doesn't need the database."""
@@ -54,15 +55,6 @@ class Receipts:
         """
         return _fates(partial(self._commands.run, "check_receipts", if_missing), names)
 
-    @contextmanager
-    def _unless_database_is_down(self) -> Iterator[None]:
-        try:
-            yield
-        except StoreUnavailable as error:
-            if not is_database_error(error):
-                raise
-            self.on_left_undone(error)
-
     # Saving
 
     def save_pushed(self, jobs: Sequence[NewJob], ids: Sequence[str] | None = None) -> None:
@@ -73,7 +65,7 @@ class Receipts:
         if not jobs:
             return
         store, records = self._rows.store, [Record(job.id, job) for job in jobs]
-        with self._unless_database_is_down():
+        with self._verifier.unless_database_is_down():
             store.transact(
                 partial(self._rows.insert, records=records, beside=True), timeouts=slow()
             )
@@ -83,7 +75,7 @@ class Receipts:
         try:
             self.check(list(map(name_of, jobs)))
         except (StoreUnavailable, Error) as error:
-            self.on_left_undone(error)
+            self._verifier.on_left_undone(error)
 
     def save_payloads(self, changes: Sequence[NewPayload]) -> None:
         """Copy the payloads that have changed in Redis to their jobs' records."""
@@ -92,13 +84,13 @@ class Receipts:
         ids = [one.id for one in changes]
         found = self._commands.call("HMGET", self._commands.keys["receipts"], *ids)
         tokens = {one: text(token or GENERATED) for one, token in zip(ids, found, strict=True)}
-        with self._unless_database_is_down():
+        with self._verifier.unless_database_is_down():
             self._rows.update_payloads(changes, tokens)
 
     def end_delays(self, ids: Sequence[str]) -> None:
         """Record that jobs have been made ready early."""
         if ids and self._verifier.is_on:
-            with self._unless_database_is_down():
+            with self._verifier.unless_database_is_down():
                 self._rows.end_delays(ids)
 
     # Deleting
@@ -141,19 +133,16 @@ class Receipts:
                     "so they may have been restored. Try again."
                 )
 
-        with self._unless_database_is_down():
-            try:
-                delete(verified)
-            except Unverified:
-                self._verifier.repeat(delete)
+        with self._verifier.unless_database_is_down():
+            self._verifier.repeat(delete, verified)
 
     def _wait_for_workers(self) -> Verified | None:
         """Verify Redis. After a loss, wait until no running job can be taken for a waiting one."""
         # A transaction's locks could block other requests, or the rebuild itself.
-        patience = 0 if self._rows.store.in_transaction else _MAX_WAIT_SECONDS
-        deadline = time.monotonic() + patience
+        timeout = 0 if self._rows.store.in_transaction else _MAX_WAIT_SECONDS
+        deadline = time.monotonic() + timeout
         while True:
-            verified = self._verifier.verify_unless_down(self.on_left_undone)
+            verified = self._verifier.verify_unless_down()
             if verified is None or not (seconds := verified.unsure_seconds):
                 return verified
             if time.monotonic() + seconds > deadline:
@@ -161,7 +150,7 @@ class Receipts:
                     f"Redis has restarted or lost data of queue {self._rows.queue!r}, and doesn't "
                     f"know yet which jobs are running. Try again in {math.ceil(seconds)} s."
                 )
-            time.sleep(seconds)
+            time.sleep(min(seconds, _POLL_SECONDS))
 
     def _delete_removed(self, verified: Verified) -> None:
         store, offset = self._rows.store, 0

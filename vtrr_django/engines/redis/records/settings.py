@@ -14,6 +14,7 @@ from vtrr_django.engines.redis import inspect
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.rates import encode_rate
+from vtrr_django.engines.redis.records.leases import saved_until
 from vtrr_django.models import QueueRecord, TenantRecord
 
 _CHUNK: Final = 250
@@ -59,9 +60,9 @@ class SavedSettings:
         tenants = self._store.with_retries(lambda: list(rows.all()))
         for chunk in list(chunked(tenants, _CHUNK)) or [[]]:
             values = (value for tenant in chunk for value in _encode(*tenant))
-            queue = int(record.paused), record.task_pauses
+            queue = int(record.paused), record.task_pauses, saved_until(record)
             self._commands.run("restore_settings", rebuild, *queue, *values)
-        self._commands.run("next_stage", rebuild, "settings", "history", 0)
+        self._commands.run("next_stage", rebuild, "settings", "history")
 
 
 def _encode(key: str, settings: Mapping[str, Any]) -> tuple[object, ...]:

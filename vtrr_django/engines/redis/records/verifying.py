@@ -6,8 +6,10 @@ is safe for several to do so at once.
 
 from __future__ import annotations
 
+import logging
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
@@ -20,13 +22,22 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands, Unverified
+from vtrr_django.engines.redis.records.leases import SavedLeases
 from vtrr_django.engines.redis.records.settings import SavedSettings
+from vtrr_django.engines.shared.record_grants import explaining_refusals
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import QueueRecord, TenantRecord
+
+logger = logging.getLogger("vtrr_django.queue")
 
 T = TypeVar("T")
 
 _MAX_STEPS: Final = 30
+
+_SHARED: Final = (
+    "Two databases use queue %s in the Redis at %s, so jobs can be lost or run twice. Give each "
+    "site its own Redis database number."
+)
 
 
 class Verified(NamedTuple):
@@ -43,8 +54,13 @@ class Verified(NamedTuple):
 
     @property
     def has_only_restarted(self) -> bool:
-        """Whether the rebuild only sends the newest jobs. ``reopen.lua`` names it."""
+        """Whether Redis last restarted with its stamp. ``reopen.lua`` names that rebuild."""
         return self.rebuild.startswith("restart")
+
+    @property
+    def is_for_backup(self) -> bool:
+        """Whether it was the database that lost data. ``stamp.lua`` names that rebuild."""
+        return self.rebuild.startswith("backup")
 
 
 def is_database_error(error: Exception) -> bool:
@@ -62,13 +78,24 @@ def _unsure_seconds(state: Mapping[str, str], silence: float, now: float) -> flo
 
 
 class Verifier:
-    """Verifies one queue's Redis. Unless it ``is_on``, it trusts Redis and writes no record."""
+    """Verifies one queue's Redis. Unless it ``is_on``, it trusts Redis and writes no record.
+
+    ``on_left_undone`` gets the errors that maintenance makes up for.
+    """
 
     def __init__(
-        self, commands: Commands, store: Store, settings: SavedSettings, is_on: bool
+        self,
+        commands: Commands,
+        store: Store,
+        settings: SavedSettings,
+        leases: SavedLeases,
+        is_on: bool,
     ) -> None:
-        self._commands, self._store, self._settings = commands, store, settings
+        self._commands, self._store = commands, store
+        self._settings, self._leases = settings, leases
+        self._has_logged_sharing = False
         self.is_on = is_on
+        self.on_left_undone: Callable[[Exception], None] = lambda error: None
         self.silence = 0.0  # The longest that this process has reported.
 
     @property
@@ -80,15 +107,21 @@ class Verifier:
         if not self.is_on:
             return Verified(None, [self._commands.store_id])
         self._store.lock_for_writing()
-        for _ in range(_MAX_STEPS):
-            if (verified := self._step()) is not None:
-                return verified
+        with explaining_refusals(self._commands.queue):
+            for _ in range(_MAX_STEPS):
+                if (verified := self._step()) is not None:
+                    return verified
         raise Unverified(f"Redis keeps losing data of queue {self._commands.queue!r}.")
 
     def doubts_confirmed_jobs(self) -> bool:
         """Return whether Redis may lack jobs whose records don't say so yet. This only reads."""
         has_problem, state, _ = self._read_state()
         return has_problem or state.get("stage") not in (None, "jobs")
+
+    def may_lack_jobs(self) -> bool:
+        """Return whether a rebuild is needed or unfinished. This only reads."""
+        has_problem, state, _ = self._read_state()
+        return has_problem or "stage" in state
 
     def _read_state(self, new_key: str = "") -> tuple[bool, dict[str, str], float]:
         has_problem, fields, now = self._commands.run("verify", new_key)
@@ -116,6 +149,8 @@ class Verifier:
                 self._reopen(fenced, is_fenced=True)
         elif epoch < record.epoch:
             self._reopen(record, is_fenced=False)
+        elif state.get("stage") == "settings" and record.lost_at != int(state["rebuild"]):
+            self._leases.note_loss(record, int(state["rebuild"]), state["server"])
         elif state.get("stage") == "settings":
             self._settings.restore(record, state["rebuild"])
         else:
@@ -131,7 +166,7 @@ class Verifier:
             key=state["record"],
             addresses=[self._commands.store_id],
             epoch=int(state.get("epoch", 0)),
-            stamp=0,
+            stamp=int(state.get("stamp", 0)),
             silence=self.silence,
         )
 
@@ -181,34 +216,51 @@ class Verifier:
         if (record := verified.record) is None:
             return self._store.transact(write)
         outdated = Unverified(f"Redis has restarted or lost data of queue {record.queue!r}.")
+        # A caller's transaction, such as a test's, may have rolled back earlier stamps.
+        expects_last = int(not self._store.in_transaction)
 
         def stamped(cursor: Cursor) -> T:
             own = self._records.filter(pk=record.pk, epoch=record.epoch)
             if not (stamps := list(own.select_for_update().values_list("stamp", flat=True))):
                 raise outdated
             result = write(cursor)
-            if not (stamp := self._commands.run_once("stamp", record.key, record.epoch, *stamps)):
+            expected = record.key, record.epoch, *stamps, expects_last
+            if not (reply := self._commands.run_once("stamp", *expected)):
                 raise outdated
-            own.update(stamp=int(stamp))
+            stamp, is_shared = map(int, reply)
+            own.update(stamp=stamp)
+            if is_shared and not self._has_logged_sharing:
+                self._has_logged_sharing = True
+                address = self._commands.store_id
+                logger.error(_SHARED, record.queue, address, extra={"queue": record.queue})
             return result
 
         return self._store.transact(stamped)
 
-    def repeat(self, attempt: Callable[[Verified], T]) -> T:
-        """Call ``attempt`` after a check, and again if Redis is checked or lost meanwhile."""
+    def repeat(self, attempt: Callable[[Verified], T], verified: Verified | None = None) -> T:
+        """Call ``attempt`` after a check, and again if Redis is checked or lost meanwhile.
+
+        ``verified`` is the first check, if the caller has already made it.
+        """
         for _ in range(3):
             try:
-                return attempt(self.verify())
+                return attempt(verified or self.verify())
             except Unverified:
-                continue
+                verified = None
         return attempt(self.verify())
 
-    def verify_unless_down(self, on_outage: Callable[[Exception], None]) -> Verified | None:
+    def verify_unless_down(self) -> Verified | None:
         """Like :meth:`verify`, but report an outage of the database, and then return None."""
-        try:
+        with self.unless_database_is_down():
             return self.verify()
+        return None
+
+    @contextmanager
+    def unless_database_is_down(self) -> Iterator[None]:
+        """End the block at an outage of the database, and pass that to ``on_left_undone``."""
+        try:
+            yield
         except StoreUnavailable as error:
             if not is_database_error(error):
                 raise
-            on_outage(error)
-            return None
+            self.on_left_undone(error)

@@ -21,7 +21,7 @@ rule_max_timeouts, rule_outbox_size = tonumber(rule_max_timeouts), tonumber(rule
 local measured = rule_measured == '1'
 local counts_slots = measured or rule_cap ~= nil
 
-local is_rebuilding, quiet_until = false, 0 -- Set by guard.lua.
+local is_rebuilding, quiet_until, saves_leases = false, 0, false -- Set by guard.lua.
 local RUNS_AGAIN = '(runs again)' -- The worker of a unique job that roll_call.lua has leased.
 
 local EPOCH = 1577836800000000 -- 2020-01-01, in microseconds

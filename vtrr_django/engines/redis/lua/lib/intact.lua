@@ -10,7 +10,8 @@
 --
 -- state    also has "record", "epoch" and "stamp" (see models/records.py), "server" (its run_id),
 --          "stage", "rebuild", "restored" and "heard_at" (see reopen.lua), "quiet_since" and
---          "quiet_until" (see roll_call.lua), and "@" + each address that jobs were pushed to
+--          "quiet_until" (see roll_call.lua), "leases_until" (see records/leases.py), and "@" + each
+--          address that jobs were pushed to
 
 local MARKER = '\0intact'
 local COUNTED = '\0counted' -- Earlier releases prune this, with the settings of the same name.

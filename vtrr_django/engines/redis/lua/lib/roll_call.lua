@@ -2,12 +2,11 @@
 --
 -- NEEDS    meta
 -- USES     records delays
--- KEYS     state task inflight inflight_task lease lease_info msg_id fences
+-- KEYS     state task inflight inflight_task lease lease_info lease_marks msg_id fences
 
 -- Start no job for a while. The throttle shows that to operators and to older workers.
-local function begin(seconds)
-  if seconds == 0 or call('EXISTS', key.task, key.inflight_task) == 0 then return end
-  local ends = now + seconds * 1e6
+local function begin(ends)
+  if ends <= now or call('EXISTS', key.task, key.inflight_task) == 0 then return end
   local throttled = tonumber(call('HGET', key.state, 'throttled_until') or '') or 0
   call('HSET', key.state, 'quiet_since', text(now), 'quiet_until', text(ends), 'throttled_until',
     text(math.max(ends, throttled)))
@@ -47,6 +46,12 @@ local function take_back(id, token, expires)
   refresh(part)
 end
 
+-- Take back a lease that the database has. Its job may have just ended, so it counts no timeout.
+local function restore(id, token, expires)
+  take_back(id, token, expires)
+  call('HSET', key.lease_marks, 's' .. token, 1)
+end
+
 -- Like take_back, but also replace a lease from an old snapshot that no worker has renewed.
 local function renew(id, token, expires)
   local current = call('HGET', key.lease, id)
@@ -62,4 +67,4 @@ local function renew(id, token, expires)
   end
 end
 
-return { begin = begin, take_back = take_back, renew = renew }
+return { begin = begin, take_back = take_back, restore = restore, renew = renew }
