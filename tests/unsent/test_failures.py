@@ -20,6 +20,7 @@ from tests.unsent.helpers import (
     put,
     ready,
     records,
+    recover,
     unsent,
 )
 from vtrr_django import StoreUnavailable
@@ -144,7 +145,7 @@ def test_the_error_names_the_grant_that_is_enough(queue, server, role, block, op
 
 
 @postgres
-def test_the_error_names_the_grant_for_cancelling_and_pausing(queue, server, role):
+def test_the_error_names_the_grant_for_cancelling_and_pausing(queue, server, role, clock):
     execute(f"RESET ROLE; GRANT SELECT, INSERT, UPDATE, DELETE ON {RECORD} TO {role}")
     execute(f"SET ROLE {role}")
     ids = put(queue, "AB")
@@ -157,6 +158,7 @@ def test_the_error_names_the_grant_for_cancelling_and_pausing(queue, server, rol
     flush(server)
     queue.resume("a")
     execute("RESET ROLE")
+    recover(queue, clock)
     assert drain(queue) == ["B"]
 
 
