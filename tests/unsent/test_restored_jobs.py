@@ -212,6 +212,15 @@ def test_a_request_before_the_rebuild_joins_a_lost_unique_job(queue, server, kin
     assert (queue.depth().ready, drain(queue)) == (1, ["A"])
 
 
+@pytest.mark.parametrize("block", [transaction.atomic, nullcontext])
+def test_a_request_joins_a_unique_job_at_once_before_any_worker_has_run(queue, block, caplog):
+    with block():
+        ids = put(queue, "AA", unique="until_started")
+    with block():
+        assert put(queue, "A", unique="until_started") * 2 == ids
+    assert (queue.depth().ready, records(), caplog.messages) == (1, 1, [])
+
+
 @once
 @pytest.mark.parametrize("kind", ["until_started", "until_finished"])
 def test_a_retrying_unique_job_is_not_a_duplicate_of_itself(queue, server, clock, kind):

@@ -131,7 +131,7 @@ def test_nothing_is_random_and_one_file_reads_the_clock(name):
 NUMBERS = re.compile(
     r"#|\d|tonumber\(|call\('(?:HLEN|ZCARD)'|(?:current_)?virtual_time|a\.expires|a\.created|"
     r"(?:adoptions|precedence|priority|tick|removed|ran|one|timeouts|length|"
-    r"part\.leased|foreign|now|"
+    r"part\.leased|foreign|now|stamp|"
     r"slot|jobs|runtime|job\.bytes|waiting|rank|idle_rank|eligible|leased)\b"
 )
 
