@@ -48,6 +48,21 @@ def test_a_job_whose_end_was_lost_runs_again_at_once(queue, clock, caplog):
     assert caplog.text.count("is older than Redis. Sent 1 job again.") == 2
 
 
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_cancellation_can_be_the_first_to_notice_the_restore(queue, clock, has_ended):
+    ids = put(queue, "A")
+    maintain(queue)
+    restore = backup()
+    if has_ended:
+        assert drain(queue) == ["A"]
+    clock.advance(FENCE_SECONDS + 1)
+    maintain(queue)
+    restore()
+    assert queue.cancel(ids) == ids
+    maintain(queue)
+    assert (ready(queue), records()) == ([], 0)
+
+
 @pytest.mark.parametrize("options", [{}, {"id": "own"}])
 def test_later_jobs_and_pauses_get_records_again(queue, server, clock, options):
     maintain(queue)

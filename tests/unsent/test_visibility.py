@@ -61,7 +61,7 @@ def test_the_admin_explains_an_unsent_job(tasks, server, admin, redis):
         assert job_url(tasks.queue, job_id) in str(admin.get(lookup_url(job_id)).serialize())
         for url in (job_url(tasks.queue, job_id), queue_url(tasks.queue, "batch", batch)):
             text = admin.get(url).text
-            assert "has not reached the queue yet" in text
+            assert "waits to be sent to the queue" in text
             assert "not found" not in text.lower()
 
 
@@ -208,6 +208,19 @@ def test_lost_jobs_are_reported_before_any_maintenance(
     if loses_data:
         flush(server)
     assert (reported(queue, admin), unsent()) == (count, count)
+    assert ("2 unsent." in output("vtrr_pause")) == loses_data
+
+
+@pytest.mark.parametrize(("has_maintenance", "status"), [(False, "critical"), (True, "ok")])
+def test_a_loss_does_not_hide_that_no_worker_runs(queue, server, clock, has_maintenance, status):
+    put(queue, "AB")
+    clock.advance(75)
+    if has_maintenance:
+        output("vtrr_reclaim")
+    flush(server)
+    [finding] = [one for one in check_health([queue]).queues[0].findings if one.id == "workers"]
+    assert finding.status == status
+    assert ("Unsent jobs that need a worker: 2." in finding.sentence) != has_maintenance
 
 
 def test_a_job_that_redis_has_is_not_overdue_before_maintenance_confirms_it(queue, clock):

@@ -66,14 +66,15 @@ def _evaluate(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status, 
         return "ok", f"The queue is paused. {seen}"
     if is_recent(totals.unknown_at, totals.now):
         return _unknown_task(probe, totals)
+    if count := _stranded_jobs(probe, totals):
+        return "critical", f"{seen} Unsent jobs that need a worker: {count:,}. {_cure(probe.queue)}"
     if not depth.ready:
         return "ok", f"{seen} No jobs are ready."
     if not probe.workers:
         return _no_workers(probe, depth, totals)
     idle = _idle_workers(probe, totals) if depth.oldest_wait_seconds > STALL_SECONDS else []
-    if not idle:
-        return "ok", seen
-    return _stalled(probe, depth, totals, idle) or ("ok", seen)
+    stall = _stalled(probe, depth, totals, idle) if idle else None
+    return stall or ("ok", seen)
 
 
 def _unknown_task(probe: Probe, totals: Totals) -> tuple[Status, str]:
@@ -107,21 +108,37 @@ def _no_workers(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status
             "limit."
         )
     late = max(waits) > max(STALL_SECONDS, probe.queue.config.health_max_wait or 0.0)
-    celery = probe.queue.config.celery_queue
+    return (
+        "critical" if late else "warning",
+        f"{missing}, and jobs have been ready for {duration(max(waits))}. {_cure(probe.queue)}",
+    )
+
+
+def _stranded_jobs(probe: Probe, totals: Totals) -> int:
+    """Count the old jobs that Redis lacks, if neither a worker nor cron is there to send them."""
+    config = probe.queue.config
+    limit = max(STALL_SECONDS + config.reclaim_interval, config.health_max_wait or 0.0)
+    # An idle Celery worker is not seen, but it does maintenance.
+    last = totals.reclaimed_at
+    if probe.workers or (last is not None and (totals.now - last).total_seconds() <= limit):
+        return 0
+    return probe.unsent.jobs if probe.unsent and probe.unsent.seconds > limit else 0
+
+
+def _cure(queue: Queue) -> str:
+    """Say how to give a queue a worker."""
+    celery = queue.config.celery_queue
     fix = "Start vtrr_worker." if celery is None else f"Start a Celery worker with -Q {celery}."
-    if source := probe.queue.holds_for:
+    if source := queue.holds_for:
         fix = f"Start a Celery worker with -Q {source}. Its app must call make_fair()."
-    elif celery is None and not _has_tasks(probe.queue):
+    elif celery is None and not _has_tasks(queue):
         fix = (
             "No task is registered on this queue. Start its remote worker, or import its tasks in "
             f"the tasks.py of an installed app and restart vtrr_worker. {MOVED_TASK_ADVICE}"
         )
-    elif celery is not None and not _has_tasks(probe.queue):
+    elif celery is not None and not _has_tasks(queue):
         fix += f" No task is registered on this queue. {MOVED_TASK_ADVICE}"
-    return (
-        "critical" if late else "warning",
-        f"{missing}, and jobs have been ready for {duration(max(waits))}. {fix}",
-    )
+    return fix
 
 
 def _has_tasks(queue: Queue) -> bool:

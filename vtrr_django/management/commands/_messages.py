@@ -5,6 +5,7 @@ from __future__ import annotations
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.queues import unsent
 from vtrr_django.queues.queue import Queue
 
 
@@ -52,9 +53,11 @@ def describe_backlog(queue: Queue, key: str | None) -> str:
     """Describe the waiting jobs after an action. A failure to count them isn't an error."""
     try:
         ready, scheduled = count_waiting(queue, key)
+        missing = unsent.count(queue, key)
     except StoreUnavailable as error:
         return f"Could not count the waiting jobs: {error}"
-    return f"Waiting jobs: {ready:,} ready, {scheduled:,} scheduled."
+    more = f", {missing:,} unsent" if missing else ""
+    return f"Waiting jobs: {ready:,} ready, {scheduled:,} scheduled{more}."
 
 
 PRUNE_PROGRESS = ("finished job", "removed")

@@ -107,7 +107,7 @@ def unsent() -> Reason:
     """Return the reason of a job that is still in the database, because of ``RELIABLE_ENQUEUE``."""
     return Reason(
         code="unsent",
-        message=gettext("The job is saved, but has not reached the queue yet."),
+        message=gettext("The job is saved, and waits to be sent to the queue."),
         hint=gettext("Workers and “manage.py vtrr_reclaim” send it once Redis accepts it."),
     )
 

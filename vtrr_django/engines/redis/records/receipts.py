@@ -127,7 +127,9 @@ class Receipts:
             self._delete_removed(current)
             state = self._commands.keys["state"]
             rebuild = current.record and self._commands.call("HGET", state, "rebuild")
-            if text(rebuild or b"") != verified.rebuild:
+            latest = current._replace(rebuild=text(rebuild or b""))
+            # The deletion itself can reveal a restored database, which returns no removed job.
+            if (current if latest.is_for_backup else latest).rebuild != verified.rebuild:
                 raise StoreUnavailable(
                     f"Redis lost data of queue {self._rows.queue!r} while jobs were being removed, "
                     "so they may have been restored. Try again."
