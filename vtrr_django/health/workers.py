@@ -116,11 +116,11 @@ def _no_workers(probe: Probe, depth: QueueStats, totals: Totals) -> tuple[Status
 
 def _stranded_jobs(probe: Probe, totals: Totals) -> int:
     """Count the old jobs that Redis lacks, if neither a worker nor cron is there to send them."""
-    config = probe.queue.config
-    limit = max(STALL_SECONDS + config.reclaim_interval, config.health_max_wait or 0.0)
+    config, last = probe.queue.config, totals.reclaimed_at
+    limit = max(STALL_SECONDS, config.health_max_wait or 0.0)
     # An idle Celery worker is not seen, but it does maintenance.
-    last = totals.reclaimed_at
-    if probe.workers or (last is not None and (totals.now - last).total_seconds() <= limit):
+    is_maintained = last and (totals.now - last).total_seconds() <= limit + config.reclaim_interval
+    if probe.workers or is_maintained:
         return 0
     return probe.unsent.jobs if probe.unsent and probe.unsent.seconds > limit else 0
 

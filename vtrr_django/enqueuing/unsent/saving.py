@@ -33,7 +33,6 @@ from vtrr_django.limits.availability import guard, log_unrecorded, log_unsent
 from vtrr_django.limits.pending import JobIndex, PendingEnqueue
 from vtrr_django.limits.unsent import finished_ids, has_key, job_records, known_ids
 from vtrr_django.models.records import LEFT
-from vtrr_django.unique.drafts import duplicates
 from vtrr_django.unique.requests import CommittedRequests
 
 _SMALL_PAYLOADS: Final = 256 * 1024
@@ -185,10 +184,10 @@ class SavedCall:
     def _may_overtake(self) -> bool:
         """Return whether a request could become a second job, because the first is not restored."""
         own = {one.id for one in self._records if one.is_original}
-        if not (requests := [one.job for one in self._records if one.id not in own]):
+        if all(one.id in own for one in self._records):
             return False
         with guard(engine := self._insertion.engine):
-            return engine.records.verifier.may_lack_jobs() and None in duplicates(engine, requests)
+            return bool(engine.records.verifier.may_lack_jobs())
 
     def send(self, commit: CommittedRequests | None = None) -> bool:
         """After the commit, push the jobs. Return whether that worked.
