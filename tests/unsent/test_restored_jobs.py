@@ -15,6 +15,7 @@ from tests.unsent.helpers import (
     drain,
     evict,
     flush,
+    killed_before_the_push,
     once,
     put,
     ready,
@@ -219,6 +220,16 @@ def test_a_request_joins_a_unique_job_at_once_before_any_worker_has_run(queue, b
     with block():
         assert put(queue, "A", unique="until_started") * 2 == ids
     assert (queue.depth().ready, records(), caplog.messages) == (1, 1, [])
+
+
+@once
+def test_a_request_does_not_wait_for_an_unsent_job_before_any_worker_has_run(queue, caplog):
+    with killed_before_the_push():
+        put(queue, "A", unique="until_started")
+    ids = put(queue, "A", unique="until_started")
+    assert ([job.id for job in queue.jobs().jobs], caplog.messages) == (ids, [])
+    queue.reclaim()
+    assert drain(queue) == ["A"]
 
 
 @once

@@ -119,9 +119,9 @@ class Verifier:
         return has_problem or state.get("stage") not in (None, "jobs")
 
     def may_lack_jobs(self) -> bool:
-        """Return whether a rebuild is needed or unfinished. This only reads."""
+        """Return whether a rebuild is unfinished. A Redis that is merely new needs none."""
         has_problem, state, _ = self._read_state()
-        return has_problem or "stage" in state
+        return bool(self.verify().stage) if has_problem else "stage" in state
 
     def _read_state(self, new_key: str = "") -> tuple[bool, dict[str, str], float]:
         has_problem, fields, now = self._commands.run("verify", new_key)
