@@ -108,6 +108,21 @@ class StoreUnavailable(VTRRError):
     """The database or Redis is unavailable or rejected a write."""
 
 
+class QueueTaken(StoreUnavailable):
+    """A Redis queue belongs to another site's database, which has this many ``jobs`` there."""
+
+    def __init__(self, queue: str, address: str, jobs: int) -> None:
+        super().__init__(queue, address, jobs)
+        self.queue, self.address, self.jobs = queue, address, jobs
+
+    def __str__(self) -> str:
+        return (
+            f"Queue {self.queue!r} in the Redis at {self.address} belongs to another site's "
+            "database. Give each site its own Redis database number. If the queue should be this "
+            f'site\'s, run "manage.py vtrr_take_over --queue {self.queue}".'
+        )
+
+
 class JobExpired(VTRRError):
     """A job failed without running, because it had not started when it expired."""
 

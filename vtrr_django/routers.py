@@ -28,7 +28,7 @@ from vtrr_django.connections import schemas
 
 APP_LABEL = "vtrr_django"
 
-RECORD_MODELS = ("jobrecord", "leaserecord", "queuerecord", "tenantrecord")
+RECORD_MODELS = ("jobrecord", "leaserecord", "queuerecord", "siterecord", "tenantrecord")
 """These are always in the default database too."""
 
 FILE_ALIAS_PREFIX = "vtrr:"

@@ -1,4 +1,4 @@
-"""Checks for jobs and settings whose queue is no longer configured to use their store."""
+"""Checks for a store's jobs and settings that belong to no configured queue of this site."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from django.core.checks import CheckMessage
 from django.db import DatabaseError, connections
 
 from vtrr_django.checks.utils import configured_queues
+from vtrr_django.exceptions import QueueTaken
 from vtrr_django.models import Job, StoreSighting
 from vtrr_django.queues.queue import get_queue
+from vtrr_django.queues.registry import depths
 from vtrr_django.reports import orphans
 
 
@@ -32,8 +34,12 @@ def check_orphans_in_databases(
 
 
 def check_orphans_in_stores(**kwargs: Any) -> Iterator[CheckMessage]:
-    """W018: Redis has orphaned jobs."""
+    """E024: A Redis queue belongs to another site. W018: Redis has orphaned jobs."""
     queues = [get_queue(name) for name, _ in configured_queues()]
+    for error in depths(one for one in queues if one.config.engine == "redis").values():
+        if isinstance(error, QueueTaken):
+            hint = "Also give each site its own Celery broker, or its own database number there."
+            yield checks.Error(str(error), hint, "settings.VTRR", "vtrr.E024")
     if queues:
         yield from _messages(orphans.in_stores(queues))
 

@@ -5,7 +5,7 @@ from vtrr_django.models.interfaces import BulkAction, ImportedJob, Nonce
 from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobResult
 from vtrr_django.models.locks import LockRequest
 from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
-from vtrr_django.models.records import JobRecord, LeaseRecord, QueueRecord, TenantRecord
+from vtrr_django.models.records import JobRecord, LeaseRecord, QueueRecord, SiteRecord, TenantRecord
 from vtrr_django.models.running import JobProgress, JobStep, MergedJob, StopRequest, YieldClaim
 from vtrr_django.models.schedules import ScheduleState
 from vtrr_django.models.statistics import (
@@ -46,6 +46,7 @@ __all__ = [
     "RateBucket",
     "RuntimeAverage",
     "ScheduleState",
+    "SiteRecord",
     "StopRequest",
     "StoreSighting",
     "TaskSample",

@@ -118,3 +118,16 @@ class LeaseRecord(models.Model):
 
     def __str__(self) -> str:
         return f"{self.queue}: {self.job_id}"
+
+
+class SiteRecord(models.Model):
+    """The only row identifies this database to Redis, so that no other site can use its queues."""
+
+    id = models.SmallIntegerField(primary_key=True)
+    key = KeyField(max_length=32, help_text="A random value.")
+
+    class Meta:
+        default_permissions = ()
+
+    def __str__(self) -> str:
+        return self.key

@@ -7,6 +7,8 @@ from collections.abc import Hashable, Iterable, Mapping
 from typing import NamedTuple, TypeVar
 from urllib.parse import urlsplit
 
+from vtrr_django.exceptions import QueueTaken
+
 T = TypeVar("T")
 
 _REDIS_PORT = 6379
@@ -28,6 +30,8 @@ class StoreKey(NamedTuple):
 
     def outage_key(self, error: BaseException) -> Hashable:
         """Return the key under which to record this error as an outage."""
+        if isinstance(error, QueueTaken):
+            return error  # The store's other queues may be ours.
         return self.server if _is_network_error(error) else self.store
 
 

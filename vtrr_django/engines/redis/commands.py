@@ -18,6 +18,7 @@ from vtrr_django.engines.redis.client import REDIS_ERRORS, Client, is_fake
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS, key_names
 from vtrr_django.engines.redis.listener import RedisListener, subscribe
+from vtrr_django.engines.redis.ownership import NO_OWNER, Mode, Ownership
 from vtrr_django.engines.redis.packed import PackedCommand
 from vtrr_django.engines.redis.routing import NotReplicated, Router
 from vtrr_django.engines.redis.scripts import load
@@ -50,6 +51,8 @@ _GUARDED_SCRIPTS: Final = {
 }
 """With ``RELIABLE_ENQUEUE``, these refuse to run if Redis may have lost data."""
 
+_MAX_CLAIMS: Final = 3
+
 _MIN_BULK_LIMIT: Final = 1024 * 1024
 """The lowest value that Redis allows for ``proto-max-bulk-len``."""
 
@@ -64,6 +67,10 @@ class Unverified(StoreUnavailable):
     """A script did nothing, because Redis must first be compared with the database."""
 
 
+class Unclaimed(Unverified):
+    """A script did nothing, because the queue has lost or changed its owner."""
+
+
 class Rebuilding(StoreUnavailable):
     """A lease did nothing, because jobs are being restored from the database."""
 
@@ -72,11 +79,14 @@ class Commands:
     """Runs one queue's scripts and commands.
 
     Replies are bytes even if the client decodes responses, because not all values are text.
-    The methods raise StoreUnavailable if Redis fails, DataRejected if a value is too large for it,
-    and ConfigurationError if one of the queue's keys has the wrong type.
+    The methods raise StoreUnavailable if Redis fails, QueueTaken if another site owns the queue,
+    DataRejected if a value is too large for Redis, and ConfigurationError if one of the queue's
+    keys has the wrong type.
     """
 
-    def __init__(self, queue: str, config: QueueConfig, client: Client | None = None) -> None:
+    def __init__(
+        self, queue: str, config: QueueConfig, client: Client | None = None, mode: Mode = "claim"
+    ) -> None:
         self.queue = queue
         self._router = Router(queue, config.options, client)
         self.keys = key_names(queue, hash_tag=self._router.hash_tag)
@@ -87,8 +97,12 @@ class Commands:
         self.is_guarded = config.reliable_enqueue
         self.memory_advice: Callable[[], str] = lambda: ""
         self._min_replicas = config.options.get("MIN_REPLICAS", 0)
-        self._scripts: dict[tuple[str, bool], tuple[PackedCommand, Command]] = {}
+        self._scripts: dict[tuple[str, bool, str], tuple[PackedCommand, Command]] = {}
         self._verified = False
+        self.ownership: Ownership | None = None
+        if not is_fake(self.client):  # No other site can reach that.
+            claim = partial(self._run_script, "claim", False, NO_OWNER)
+            self.ownership = Ownership(queue, config, self.store_id, claim, mode)
 
     @property
     def client(self) -> Client | None:
@@ -107,7 +121,10 @@ class Commands:
 
     def run_once(self, name: str, *args: Any, guarded: bool = True) -> Any:
         """Like :meth:`run`, but raise Unverified. Only a script that reads may skip its guard."""
-        by_digest, by_source = self._script(name, guarded)
+        return self._as_owner(lambda token: self._run_script(name, guarded, token, *args))
+
+    def _run_script(self, name: str, guarded: bool, token: str, *args: Any) -> Any:
+        by_digest, by_source = self._script(name, guarded, token)
         replicated = self._is_replicated(name)
 
         def operation(node: Any) -> Any:
@@ -122,16 +139,48 @@ class Commands:
 
     def run_together(self, commands: Sequence[Command], name: str, *args: Any) -> Any:
         """Run commands and then a script in one transaction. Return the script's reply."""
+        return self._as_owner(lambda token: self._run_together(commands, name, token, *args))
+
+    def _run_together(self, commands: Sequence[Command], name: str, token: str, *args: Any) -> Any:
         # NOSCRIPT would not undo the earlier commands, so always send the source.
-        commands = [*commands, (*self._script(name)[1], *args)]
+        commands = [*commands, (*self._script(name, True, token)[1], *args)]
         send = partial(_send_many, commands=commands, transaction=True)
         return self._execute(send, commands)[-1]
 
     def read(self, *commands: Command) -> list[Any]:
-        return list(self._execute(lambda node: _send_many(node, commands)))
+        def send(token: str) -> list[Any]:
+            checked = [*commands, ("HGET", self.keys["owner"], "token")]
+            *replies, current = self._execute(lambda node: _send_many(node, checked))
+            if text(current or NO_OWNER) != token:
+                raise self._unclaimed()
+            return replies
+
+        replies: list[Any] = self._as_owner(send)
+        return replies
 
     def call(self, *command: Any) -> Any:
-        return self._execute(lambda node: _send(node, *command))
+        return self._as_owner(lambda token: self._execute(lambda node: _send(node, *command)))
+
+    def take_over(self, *, delete: bool) -> None:
+        """Make this site the queue's owner. With ``delete``, first delete all of its keys."""
+        if self.ownership is not None:
+            before = [("DEL", *self.keys.values())] if delete else []
+            self.ownership.take(partial(self._run_together, before, "claim", NO_OWNER))
+
+    def _as_owner(self, send: Callable[[str], Any]) -> Any:
+        """Call ``send`` with the owner's token, and again with a new one if that is outdated."""
+        if self.ownership is None:
+            return send(NO_OWNER)
+        for _ in range(_MAX_CLAIMS):
+            try:
+                return send(self.ownership.token())
+            except Unclaimed:
+                self.ownership.forget()
+                self._scripts.clear()
+        raise self._unclaimed()
+
+    def _unclaimed(self) -> Unclaimed:
+        return Unclaimed(f"Redis keeps losing data of queue {self.queue!r}.")
 
     def subscribe(self, channels: Mapping[str, str]) -> RedisListener | None:
         listener: RedisListener | None = self._execute(lambda node: subscribe(node, channels))
@@ -165,9 +214,9 @@ class Commands:
     def _is_replicated(self, name: str) -> bool:
         return bool(self._min_replicas) and name in _REPLICATED_SCRIPTS
 
-    def _script(self, name: str, guarded: bool = True) -> tuple[PackedCommand, Command]:
+    def _script(self, name: str, guarded: bool, token: str) -> tuple[PackedCommand, Command]:
         """Return the start of a script's EVALSHA and EVAL commands."""
-        if (name, guarded) not in self._scripts:
+        if (found := self._scripts.get((name, guarded, token))) is None:
             has_guard = guarded and self.is_guarded and name in _GUARDED_SCRIPTS
             script = load(name, replicated=self._is_replicated(name), guarded=has_guard)
             keys = [self.keys[key] for key in script.keys]
@@ -175,10 +224,10 @@ class Commands:
                 # While a slot is moving, a script that empties a key fails when it uses that key
                 # again, and is left half done. With a missing key, Redis doesn't start it.
                 keys.append(self._router.absent_key)
-            rest = (len(keys), *keys, self.rules)
+            rest = (len(keys), *keys, f"{token} {self.rules}")
             by_digest = PackedCommand(("EVALSHA", script.digest, *rest))
-            self._scripts[name, guarded] = by_digest, ("EVAL", script.source, *rest)
-        return self._scripts[name, guarded]
+            found = self._scripts[name, guarded, token] = by_digest, ("EVAL", script.source, *rest)
+        return found
 
     def _send_and_wait(self, node: Any, *command: Any) -> Any:
         # A pipeline keeps both commands on one connection, even if the client reconnects.
@@ -239,6 +288,8 @@ class Commands:
     def _translate_error(self, error: Exception) -> VTRRError:
         if str(error) == "UNVERIFIED":
             return Unverified(f"Redis has restarted or lost data of queue {self.queue!r}.")
+        if str(error) == "UNCLAIMED":
+            return self._unclaimed()
         if str(error) == "REBUILDING":
             return Rebuilding(f"The jobs of queue {self.queue!r} are being restored to Redis.")
         self.has_failed = True

@@ -114,6 +114,8 @@ class RedisEngine(BuiltinEngine):
         self.records.verifier.verify_unless_down()
 
     def save_settings(self) -> None:
+        if self.commands.ownership is not None:
+            self.commands.ownership.renew()
         self._keeper.save_settings()
 
     def finish_enqueues(self) -> None:

@@ -45,6 +45,7 @@ KEYS: Final = {
     "outbox_results": "stream",
     "outbox_spared": "hash",
     "addresses": "hash",
+    "owner": "hash",
     "receipts": "hash",
     "ended": "zset",
     "fences": "zset",

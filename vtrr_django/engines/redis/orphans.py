@@ -12,7 +12,7 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis import inspect
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.exceptions import ConfigurationError, QueueTaken
 
 _SCAN_COUNT, _PAGES = 1000, 10
 
@@ -54,8 +54,8 @@ def _count_jobs(declared: Commands, key: str) -> OrphanedJobs | None:
         return None
     config = QueueConfig(options={"HASH_TAG": bool(match[1])})
     try:
-        depth = inspect.depth(Commands(match[2], config, declared.client))
-    except ConfigurationError:
+        depth = inspect.depth(Commands(match[2], config, declared.client, mode="read"))
+    except (ConfigurationError, QueueTaken):
         return None
     if not depth.ready + depth.scheduled + depth.leased:
         return None

@@ -89,9 +89,9 @@ def load(name: str, *, replicated: bool = False, guarded: bool = False) -> Scrip
     """Assemble a script.
 
     With ``replicated``, it always ends with a write for WAIT to confirm. With ``guarded``, it
-    begins with ``guard.lua``.
+    begins with ``guard.lua``. All but "claim" first check the queue's owner.
     """
-    *parts, body = _needed(name, [])
+    *parts, body = _needed(name, [] if name == "claim" else ["owner"])
     steps = ["guard", body] if guarded else [body]
     modules = _used([*parts, *steps], [])
     lua = f"local KEYS, ARGV = KEYS, ARGV\nlocal {', '.join(modules) or '_'}\n"

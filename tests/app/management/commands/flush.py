@@ -8,7 +8,7 @@ from django.apps import apps
 from django.core.management.commands import flush
 from django.db import connections
 
-CREATED_BY_MIGRATE = {"auth_permission", "django_content_type"}
+CREATED_BY_MIGRATE = {"auth_permission", "django_content_type", "vtrr_django_siterecord"}
 
 # On PostgreSQL, DELETE is much faster than TRUNCATE for a few rows, but the dead rows of a large
 # table would slow down the following tests.

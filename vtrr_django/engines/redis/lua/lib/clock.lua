@@ -1,7 +1,7 @@
 -- Shared: the queue's settings, the current time and number formatting.
 --
 -- KEYS     current_virtual_time
--- ARGV     1 "partition_limit partition_cap measured max_timeouts outbox_size partition_rate
+-- ARGV     1 "token partition_limit partition_cap measured max_timeouts outbox_size partition_rate
 --          spared queue_limit address". Each is "-" if unset, and the partitions' limit and rate
 --          are "?" if they depend on the tenant. `spared` is "jobs,seconds", for overflow.lua.
 --
@@ -13,7 +13,7 @@ local call = redis.call
 
 local rule_limit, rule_cap, rule_measured, rule_max_timeouts, rule_outbox_size, rule_rate,
   rule_spared, rule_queue_limit, rule_address =
-  string.match(ARGV[1], '^(%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (.*)$')
+  string.match(ARGV[1], '^%S+ (%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (%S+) (.*)$')
 local limit_varies = rule_limit == '?'
 local has_plans = limit_varies or rule_rate == '?'
 rule_limit, rule_cap = tonumber(rule_limit), tonumber(rule_cap)

@@ -1,0 +1,1 @@
+"""Sites with their own databases that use the same Redis."""

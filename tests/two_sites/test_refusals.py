@@ -1,0 +1,145 @@
+"""A site can't use a Redis queue that belongs to another one's database."""
+
+from dataclasses import replace
+
+import pytest
+
+from vtrr_django.engines.redis.ownership import SILENCE_SECONDS
+
+REFUSAL = "belongs to another site's database"
+WITHOUT_RECORDS = {"RELIABLE_ENQUEUE": False}
+
+
+def contents(redis):
+    return {key: redis.dump(key) for key in redis.keys()}
+
+
+def go_silent(redis):
+    redis.hincrby("vtrr:default:owner", "seen", -SILENCE_SECONDS)
+
+
+@pytest.mark.parametrize("queue", [{}, WITHOUT_RECORDS], ids=["records", "no records"])
+def test_a_second_site_neither_reads_nor_changes_a_job(production, staging, redis, queue):
+    production, staging = replace(production, queue=queue), replace(staging, queue=queue)
+    production.enqueue("abcde")
+    before = contents(redis)
+    with staging.start("-m", "django", "vtrr_worker") as worker:
+        worker.wait_for(REFUSAL)
+    for call in ["queue.lease()", "queue.jobs()", "queue.purge()", "queue.erase('acme')"]:
+        assert REFUSAL in staging.shell(call, status=1)
+    assert REFUSAL in staging.enqueue("x", status=1 if queue else 0)
+    assert "vtrr_take_over --queue default" in staging.manage("vtrr_health", status=2)
+    assert "vtrr.E024" in staging.manage("check", "--deploy", status=1)
+    assert contents(redis) == before
+    assert production.work() == "abcde"
+
+
+def test_the_same_prefix_doesnt_make_two_databases_one_site(production, staging):
+    production.enqueue("a")
+    assert REFUSAL in replace(staging, prefix="production").shell("queue.lease()", status=1)
+
+
+def test_a_copy_with_its_own_prefix_is_refused(production, tmp_path):
+    production.enqueue("a")
+    copy = production.copy_to(tmp_path / "copy", prefix="staging")
+    assert REFUSAL in copy.shell("queue.lease()", status=1)
+
+
+def test_a_site_without_its_database_is_refused(production, staging, tmp_path):
+    production.enqueue("a")
+    broken = staging.on_sqlite(tmp_path / "missing" / "db", prefix="production")
+    assert "needs the default database" in broken.shell("queue.lease()", status=1)
+
+
+def test_a_refused_sites_jobs_run_once_it_has_its_own_redis(production, staging, server):
+    production.enqueue("a")
+    staging.enqueue("xy")
+    assert replace(staging, url=server.url(2)).work() == "xy"
+    assert production.work() == "a"
+
+
+def test_its_other_queues_are_not_affected(production, staging):
+    production.enqueue("a")
+    report = replace(staging, others=("own",)).manage("vtrr_health", status=2)
+    assert report.count(REFUSAL) == 1
+
+
+def test_another_sites_queue_is_not_reported_as_orphaned(production, staging):
+    code = "get_queue('own').task(name='x')(lambda self: None).enqueue(partition_key='a')"
+    replace(production, others=("own",)).shell(code)
+    assert "vtrr.W018" in production.manage("check", "--deploy")
+    staging.manage("vtrr_take_over")
+    assert "vtrr.W018" not in staging.manage("check", "--deploy")
+
+
+def test_a_running_process_is_refused_once_the_owner_has_changed(production, staging, tmp_path):
+    code = (
+        "import os, time; queue.stats(); print('ready', flush=True)\n"
+        f"while not os.path.exists({str(tmp_path / 'go')!r}): time.sleep(0.01)\n"
+    )
+    with (
+        staging.start_code(code + "queue.lease()") as leasing,
+        staging.start_code(code + "queue.jobs()") as listing,
+    ):
+        for process in (leasing, listing):
+            process.wait_for("ready")
+        production.manage("vtrr_take_over")
+        production.enqueue("a")
+        (tmp_path / "go").touch()
+        assert [REFUSAL in process.end().err for process in (leasing, listing)] == [True, True]
+    assert production.work() == "a"
+
+
+def test_a_refused_site_leaves_a_flushed_queue_to_its_owner(production, staging):
+    production.enqueue("a")
+    production.manage("vtrr_reclaim")
+    code = (
+        "from contextlib import suppress; from django.core.cache import cache\n"
+        "with suppress(Exception): queue.lease()\n"
+        "cache.clear(); queue.lease()"
+    )
+    assert REFUSAL in staging.shell(code, status=1)
+    assert production.work() == "a"
+
+
+def test_a_silent_owner_only_loses_an_empty_queue(production, staging, redis):
+    production.enqueue("a")
+    go_silent(redis)
+    assert REFUSAL in staging.shell("queue.lease()", status=1)
+    assert production.work() == "a"
+    assert REFUSAL in staging.shell("queue.lease()", status=1)
+    go_silent(redis)
+    staging.enqueue("x")
+    assert staging.work() == "x"
+    assert REFUSAL in production.shell("queue.lease()", status=1)
+
+
+def test_maintenance_keeps_an_idle_queue(production, staging):
+    production.shell(
+        "queue.stats()\n"
+        "commands = queue.engine.commands\n"
+        f"commands.call('HINCRBY', commands.keys['owner'], 'seen', -{SILENCE_SECONDS})\n"
+        "queue.source.record_inventory()"
+    )
+    assert REFUSAL in staging.shell("queue.lease()", status=1)
+
+
+@pytest.mark.parametrize(("option", "expected"), [("--delete-jobs", "a"), ("--keep-jobs", "xya")])
+def test_taking_over_needs_a_decision_about_the_jobs(production, staging, option, expected):
+    staging.enqueue("xy")
+    production.enqueue("a")
+    assert "The other site has 2 jobs" in production.manage("vtrr_take_over", status=1)
+    assert "now belongs to this site" in production.manage("vtrr_take_over", option)
+    assert production.work() == expected
+    assert "already belongs" in production.manage("vtrr_take_over", "--delete-jobs")
+
+
+def test_the_owner_gets_its_jobs_back_after_a_flush_that_another_site_wins(
+    production, staging, redis
+):
+    production.enqueue("ab")
+    production.manage("vtrr_reclaim")
+    redis.flushdb()
+    staging.enqueue("xy")
+    production.manage("vtrr_take_over", "--delete-jobs")
+    assert production.work() == "ab"

@@ -1,0 +1,103 @@
+"""Keep a Redis queue for one site's database. ``claim.lua`` has the rules."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import secrets
+import time
+from collections.abc import Callable
+from typing import Any, Final, Literal
+
+from django.conf import settings
+
+from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.engines.redis.codec import text
+from vtrr_django.engines.shared import site
+from vtrr_django.exceptions import QueueTaken, StoreUnavailable
+
+NO_OWNER: Final = "-"
+
+SILENCE_SECONDS: Final = 300
+"""How long an owner keeps an empty queue without a sign of life. Maintenance gives one a minute."""
+
+RECHECK_SECONDS: Final = 60.0
+"""How long a process relies on a decision that was made without the database."""
+
+DEFER_SECONDS: Final = 90.0
+"""After a flush, how long a process that was refused leaves the queue to its previous owner."""
+
+Mode = Literal["read", "defer", "claim", "force"]
+
+
+class Ownership:
+    """Provides the token with which one queue's scripts prove that their site owns it.
+
+    ``run`` runs ``claim.lua``. In the mode "read", the queue is never claimed.
+    """
+
+    def __init__(
+        self, queue: str, config: QueueConfig, address: str, run: Callable[..., Any], mode: Mode
+    ) -> None:
+        self._queue, self._address, self._run, self._mode = queue, address, run, mode
+        cache = settings.CACHES.get(config.options.get("CACHE", ""), {})
+        self._prefix = str(cache.get("KEY_PREFIX", ""))
+        self._token, self._expires = NO_OWNER, -math.inf
+        self._defers_until = -math.inf
+
+    def token(self) -> str:
+        """Return the token, or raise QueueTaken. Only the first call waits for the database."""
+        if time.monotonic() >= self._expires:
+            # A refusal may be due to a database that has changed since this process last read it.
+            known = site.last_identity() if self._defers_until == -math.inf else None
+            self._check(known or site.identity())
+        return self._token
+
+    def forget(self) -> None:
+        """Check again before the next command, because Redis has rejected the token."""
+        self._expires = -math.inf
+
+    def renew(self) -> None:
+        """Tell Redis that the site still uses the queue."""
+        self._check(site.identity())
+
+    def take(self, run: Callable[..., Any]) -> None:
+        """Make this site the owner, whichever was. ``run`` runs ``claim.lua`` for that."""
+        if isinstance(identity := site.identity(), Exception):
+            raise _unidentified(self._queue, identity)
+        run(*self._arguments("force", identity))
+        self.forget()
+
+    def _check(self, identity: site.Identity | Exception) -> None:
+        now = time.monotonic()
+        mode = "defer" if self._mode == "claim" and now < self._defers_until else self._mode
+        reply, jobs = self._run(*self._arguments(mode, identity))
+        token = text(reply)
+        if token and not (token == NO_OWNER and mode == "defer"):
+            self._token, self._defers_until = token, -math.inf
+            is_certain = token != NO_OWNER and not isinstance(identity, Exception)
+            self._expires = math.inf if is_certain else now + RECHECK_SECONDS
+            return
+        self.forget()
+        if isinstance(identity, Exception):
+            raise _unidentified(self._queue, identity)
+        if not token:
+            self._defers_until = now + DEFER_SECONDS
+        raise QueueTaken(self._queue, self._address, int(jobs))
+
+    def _arguments(self, mode: Mode, identity: site.Identity | Exception) -> list[object]:
+        own = ("", "") if isinstance(identity, Exception) else (identity.id, identity.instance)
+        parts = map(_digest, (own[1], site.address(), self._prefix))
+        return [mode, own[0], *parts, secrets.token_hex(8), SILENCE_SECONDS]
+
+
+def _digest(value: str) -> str:
+    """Another site can read these values, and must not learn the database's address."""
+    return hashlib.sha256(value.encode(errors="backslashreplace")).hexdigest()[:16]
+
+
+def _unidentified(queue: str, cause: Exception) -> StoreUnavailable:
+    return StoreUnavailable(
+        f"Queue {queue!r} needs the default database to check that its Redis belongs to this "
+        f"site. {cause}"
+    )
