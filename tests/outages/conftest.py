@@ -3,13 +3,17 @@ from contextlib import ExitStack
 import pytest
 
 from tests.outages.site import Site
+from vtrr_django.engines.shared import site as identity
 
 pytestmark = [pytest.mark.extended]
 
 
 @pytest.fixture
-def make_site(store, own_redis, tmp_path, settings):
+def make_site(store, own_redis, tmp_path, settings, monkeypatch):
     """Create a site whose history is in ``store``. The keywords are its queues' settings."""
+    # That is the default database of the site's processes, and so must identify this one too.
+    monkeypatch.setattr(identity, "DEFAULT_DB_ALIAS", store.history_alias)
+    monkeypatch.setattr(identity, "_state", identity._State())
 
     def make(runner, **queues):
         site = Site(runner, store.history_alias, tmp_path, own_redis(), stack)

@@ -5,4 +5,4 @@ queue = get_queue()
 
 @queue.task
 def parse(self, name):
-    print(f"parsed {name}")
+    print(f"parsed {name}")  # noqa: T201

@@ -7,15 +7,16 @@ import pytest
 from vtrr_django.engines.redis.ownership import SILENCE_SECONDS
 
 REFUSAL = "belongs to another site's database"
+SILENCE = SILENCE_SECONDS * 1_000_000
 WITHOUT_RECORDS = {"RELIABLE_ENQUEUE": False}
 
 
 def contents(redis):
-    return {key: redis.dump(key) for key in redis.keys()}
+    return {key: redis.dump(key) for key in redis.scan_iter()}
 
 
 def go_silent(redis):
-    redis.hincrby("vtrr:default:owner", "seen", -SILENCE_SECONDS)
+    redis.hincrby("vtrr:default:owner", "seen", -SILENCE)
 
 
 @pytest.mark.parametrize("queue", [{}, WITHOUT_RECORDS], ids=["records", "no records"])
@@ -118,7 +119,7 @@ def test_maintenance_keeps_an_idle_queue(production, staging):
     production.shell(
         "queue.stats()\n"
         "commands = queue.engine.commands\n"
-        f"commands.call('HINCRBY', commands.keys['owner'], 'seen', -{SILENCE_SECONDS})\n"
+        f"commands.call('HINCRBY', commands.keys['owner'], 'seen', -{SILENCE})\n"
         "queue.source.record_inventory()"
     )
     assert REFUSAL in staging.shell("queue.lease()", status=1)

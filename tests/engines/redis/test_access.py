@@ -133,4 +133,5 @@ def test_every_script_declares_the_keys_it_touches(own_redis, cost):
 
     client.execute_command, client.pipeline = limited, limited_pipeline
     live(engine)
-    assert declared == {key for key in everything if ":old_" not in key}  # Those need a loss.
+    # The others need a loss.
+    assert declared == {key for key in everything if ":old_" not in key or "old_task" in key}

@@ -109,7 +109,7 @@ def test_who_dies_before_the_decision_has_enqueued_nothing(store, script, number
     assert bool(staged(engine)) == (after or script == "bulk_commit")
     an_hour_passes(engine)
     engine.reclaim()
-    assert content_of(engine).keys() <= {engine.commands.keys["state"]}
+    assert content_of(engine).keys() <= {engine.commands.keys[key] for key in ("state", "owner")}
 
 
 @pytest.mark.extended
@@ -347,4 +347,4 @@ def test_an_enqueue_that_expires_between_batches_leaves_no_payloads(store, monke
     monkeypatch.setattr(codec, "encode_packed", expire_and_encode)
     with pytest.raises(StoreUnavailable):
         engine.enqueue(KINDS["row"](), {})
-    assert content_of(engine).keys() <= {engine.commands.keys["state"]}
+    assert content_of(engine).keys() <= {engine.commands.keys[key] for key in ("state", "owner")}

@@ -168,4 +168,4 @@ def test_health_reports_it(server, settings):
         store = check_health().queues[0].findings[0]
         assert (store.id, store.status) == ("store", status)
         assert ("maxmemory" in store.sentence) == (status != "ok")
-    assert client.keys() == [b"ballast"]
+    assert set(client.keys()) - {b"vtrr:default:owner"} == {b"ballast"}

@@ -102,7 +102,7 @@ def test_the_arguments_a_command_reads_are_those_its_header_tells(name):
 
 def test_every_file_and_every_key_is_used():
     assert [name for name in COMMANDS if f'"{name}"' not in PYTHON] == []
-    assert set(FILES) == set().union(*map(needed, [*COMMANDS, "guard"]))
+    assert set(FILES) == set().union(*map(needed, [*COMMANDS, "guard", "owner"]))
     assert set(KEYS) == set().union(*map(used, FILES))
 
 
@@ -112,6 +112,7 @@ def test_every_file_and_every_key_is_used():
 @each_file
 def test_no_script_builds_a_key_and_none_decodes_a_payload(name):
     text = re.sub(r"pcall(?=\('(PUBLISH|INFO)')", "call", code(name))  # An ACL may deny these.
+    text = text.replace("pcall('HDEL', key.owner", "call('HDEL', key.owner")  # It may be a replica.
     text = re.sub(r"'(INFO', 'server|XGROUP', 'CREATE|XINFO', 'GROUPS|HKEYS)'", "'COMMAND'", text)
     for word in ("vtrr:", "cjson", "cmsgpack", "KEYS", "pcall", "key[", "loadstring"):
         assert word not in text
@@ -178,7 +179,7 @@ def test_sets_of_arguments_fit_on_luas_stack():
 @each_command
 def test_scripts_have_the_keys_they_use(name):
     script = load(name)
-    assert set(script.keys) == set().union(*map(used, needed(name)))
+    assert set(script.keys) == set().union(*map(used, needed(name)), ["owner"])
     assert script.keys == tuple(key for key in KEYS if key in script.keys)
     assert "key." not in script.source
     # Lua has room for 200 of them in one function. Each module is a function of its own.

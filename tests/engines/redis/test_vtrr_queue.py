@@ -89,6 +89,7 @@ def test_jobs_of_0_1_run_in_their_order(store):
     client: Any = engine.commands.client
     left = client.keys(f"vtrr:{engine.name}:*")
     assert {one.rpartition(b":")[2] for one in left} <= {
+        b"owner",
         b"partition",
         b"state",
         b"outbox_completed",

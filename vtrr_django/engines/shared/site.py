@@ -99,7 +99,7 @@ def _update(may_create: bool) -> None:
 def _read(store: Store) -> Identity | None:
     connection = store.connection
     instance, key = _INSTANCE_SQL.get(connection.vendor, "''"), connection.ops.quote_name("key")
-    sql = f"SELECT {key}, {instance} FROM {SiteRecord._meta.db_table} site WHERE id = 1"  # noqa: S608
+    sql = f"SELECT {key}, {instance} FROM {SiteRecord._meta.db_table} site WHERE id = 1"
     for site_id, server in store.read(sql):
         path = os.path.realpath(connection.settings_dict["NAME"])
         return Identity(site_id, server or f"{socket.gethostname()} {path}")

@@ -1,5 +1,6 @@
 -- Decide whether a site may use the queue, and record that it does. See ownership.py.
 --
+-- NEEDS    clock
 -- KEYS     owner task inflight_task old_task staged outbox_completed outbox_failed outbox_results
 -- ARGV     2 "read", "claim", "force", or "defer" to leave a queue without an owner alone, 3 the
 --          site's id or "" if its database is unavailable, 4 its instance, 5 its address, 6 its
@@ -8,12 +9,10 @@
 -- RETURNS  1 the owner's token, "-" if there is no owner, or "" if it is another site, 2 the number
 --          of that site's jobs
 --
--- owner    hash: "token", "id", "instance", "seen" (seconds), and "@" + each address of its
+-- owner    hash: "token", "id", "instance", "seen" (microseconds), and "@" + each address of its
 --          database, with the prefix that was last used there
 
-local call = redis.call
 local mode, id, instance, address, prefix = ARGV[2], ARGV[3], ARGV[4], '@' .. ARGV[5], ARGV[6]
-local now = call('TIME')[1]
 
 local fields, owner, has_prefix = call('HGETALL', key.owner), {}, false
 for at = 1, #fields, 2 do
@@ -32,7 +31,7 @@ if owner.token and not is_owner and mode ~= 'force' then
   local jobs = call('HLEN', key.task) + call('HLEN', key.inflight_task) + call('HLEN', key.old_task)
     + call('XLEN', key.outbox_completed) + call('XLEN', key.outbox_failed)
     + call('XLEN', key.outbox_results)
-  local is_silent = tonumber(now) - tonumber(owner.seen) >= tonumber(ARGV[8])
+  local is_silent = now - tonumber(owner.seen) >= tonumber(ARGV[8]) * 1e6
   if jobs > 0 or call('EXISTS', key.staged) == 1 or not is_silent then return { '', jobs } end
 end
 if mode == 'read' or id == '' or (mode == 'defer' and not owner.token) then return unchanged end
@@ -41,5 +40,6 @@ if mode == 'read' or id == '' or (mode == 'defer' and not owner.token) then retu
 if type(redis.pcall('HDEL', key.owner, 'seen')) == 'table' then return unchanged end
 if not is_owner then call('DEL', key.owner) end
 local token = is_owner and owner.token or ARGV[7]
-call('HSET', key.owner, 'token', token, 'id', id, 'instance', instance, 'seen', now, address, prefix)
+call('HSET', key.owner, 'token', token, 'id', id, 'instance', instance, 'seen', text(now),
+  address, prefix)
 return { token, 0 }
