@@ -101,9 +101,12 @@ def _read(store: Store) -> Identity | None:
     instance, key = _INSTANCE_SQL.get(connection.vendor, "''"), connection.ops.quote_name("key")
     sql = f"SELECT {key}, {instance} FROM {SiteRecord._meta.db_table} site WHERE id = 1"
     for site_id, server in store.read(sql):
-        path = os.path.realpath(connection.settings_dict["NAME"])
-        return Identity(site_id, server or f"{socket.gethostname()} {path}")
+        return Identity(site_id, server or _file_instance(connection.settings_dict["NAME"]))
     return None
+
+
+def _file_instance(path: str) -> str:
+    return f"{socket.gethostname()} {os.path.realpath(path)}"
 
 
 def _create(store: Store, may_create: bool) -> Identity | None:
