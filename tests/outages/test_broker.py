@@ -70,19 +70,3 @@ def test_triggers_are_still_sent_if_only_idle_connections_were_dropped(site, bro
     broker.silence()
     finish_uploads(site)
     site.until(lambda: broker.client.llen("uploads") >= 3)
-
-
-@pytest.mark.parametrize(
-    ("url", "options", "missing"),
-    [
-        ("redis://127.0.0.1:1/0", {"socket_timeout": 1}, "{'socket_connect_timeout': 3}"),
-        ("amqp://127.0.0.1:1/", TIMEOUTS, "{'read_timeout': 3, 'write_timeout': 3}"),
-        ("redis://127.0.0.1:1/0", TIMEOUTS, None),
-        ("memory://", {}, None),
-    ],
-)
-def test_missing_timeouts_are_reported_before_a_deployment(site, url, options, missing):
-    site.settings |= {"CELERY_BROKER_URL": url, "CELERY_BROKER_TRANSPORT_OPTIONS": options}
-    output = site.manage("check", "--deploy", "--tag=vtrr").err
-    assert (f"HINT: Add {missing} to" in output) if missing else ("W035" not in output)
-    assert "W035" not in site.manage("check").err

@@ -10,7 +10,7 @@ from django.core import checks
 from django.core.checks import Tags
 
 from vtrr_django.checks.beat import check_beat_rows, check_beat_scheduler
-from vtrr_django.checks.celery import check_broker_timeouts, check_celery_app, check_celery_queues
+from vtrr_django.checks.celery import check_celery_app, check_celery_queues
 from vtrr_django.checks.databases import check_database_versions, check_databases, check_router
 from vtrr_django.checks.engines import check_engines, check_redis, check_redis_servers
 from vtrr_django.checks.http import check_loopback, check_secrets
@@ -54,7 +54,6 @@ def register() -> None:
     for check in offline:
         checks.register(check, TAG)
     checks.register(check_redis_servers, TAG, deploy=True)
-    checks.register(check_broker_timeouts, TAG, deploy=True)
     checks.register(check_loopback, TAG, deploy=True)
     checks.register(check_orphans_in_stores, TAG, deploy=True)
     # Without TAG: Django 6.1 runs what is tagged "database" when one of its tags is asked for.

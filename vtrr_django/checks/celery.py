@@ -45,23 +45,6 @@ def check_celery_queues(**kwargs: Any) -> Iterator[CheckMessage]:
             )
 
 
-def check_broker_timeouts(**kwargs: Any) -> Iterator[CheckMessage]:
-    """W035: An enqueue would wait forever for a broker that has stopped responding."""
-    has_triggers = any(config.celery_queue is not None for _, config in configured_queues())
-    if not has_triggers or any(message.is_serious() for message in check_celery_app()):
-        return
-    if find_spec("celery") and (
-        missing := import_string("vtrr_django.contrib.celery.inspect.missing_timeouts")()
-    ):
-        yield checks.Warning(
-            "The Celery broker's connection has no timeout. Web requests that enqueue jobs will "
-            "hang if the broker stops responding.",
-            hint=f"Add {dict.fromkeys(missing, 3)} to CELERY_BROKER_TRANSPORT_OPTIONS.",
-            obj="settings.CELERY_BROKER_TRANSPORT_OPTIONS",
-            id="vtrr.W035",
-        )
-
-
 def check_celery_app(**kwargs: Any) -> Iterator[CheckMessage]:
     """E015, W005, W012, W013: The Celery app is missing or misconfigured."""
     queues = {

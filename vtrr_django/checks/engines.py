@@ -31,7 +31,7 @@ def check_engines(**kwargs: Any) -> Iterator[CheckMessage]:
 
 
 def check_redis(**kwargs: Any) -> Iterator[CheckMessage]:
-    """E012, W007, W008: The Redis connection settings are unsuitable. This doesn't connect."""
+    """E012, W008: The Redis connection settings are unsuitable. This doesn't connect."""
     yield from _run_redis_check("check_connection")
 
 

@@ -10,11 +10,10 @@ from django.core.checks import CheckMessage, run_checks
 from django.core.management import call_command
 from django.test import override_settings
 
-from tests.engines.redis.test_client import DJANGO, DJANGO_REDIS, LOCMEM, given
+from tests.engines.redis.test_client import LOCMEM, given
 from tests.races.waiting import until
 from tests.redis_setups import FAST_SYNC, send, wait_for_replica
 from vtrr_django.engines.redis import checks
-from vtrr_django.engines.redis.client import connect
 
 pytestmark = pytest.mark.redis_py_versions
 
@@ -66,27 +65,6 @@ def test_e003_without_redis_py(monkeypatch):
     (message,) = found(URL="redis://h")
     assert message.id == "vtrr.E003"
     assert "[redis]" in message.msg
-
-
-@pytest.mark.parametrize(
-    ("backend", "options"),
-    [
-        (DJANGO_REDIS, {"CONNECTION_POOL_KWARGS": {"socket_timeout": None}}),
-        (DJANGO, {"socket_timeout": None}),
-    ],
-)
-def test_w007_a_cache_without_timeout(backend, options):
-    # Said aloud, for recent versions of redis-py have a timeout of their own.
-    cache = {"BACKEND": backend, "LOCATION": "redis://no-timeout/1", "OPTIONS": options}
-    with override_settings(CACHES={"default": {"BACKEND": LOCMEM}, "jobs": cache}):
-        assert ids(CACHE="jobs") == ["vtrr.W007"]
-
-
-@pytest.mark.parametrize("backend", [DJANGO, DJANGO_REDIS])
-def test_w007_follows_the_default_timeout_of_redis_py(backend):
-    with given(backend=backend, url="redis://default-timeout/1"):
-        connection = connect({"CACHE": "jobs"}).connection_pool.make_connection()
-        assert ids(CACHE="jobs") == ([] if connection.socket_timeout else ["vtrr.W007"])
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "[::1]", "LocalHost.", "0.0.0.0"])  # noqa: S104

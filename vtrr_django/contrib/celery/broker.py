@@ -5,14 +5,16 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime
 from typing import Any, Final
 
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu.exceptions import ChannelError
+from kombu.transport import virtual
 
 from vtrr_django.contrib.celery.addresses import check_addresses
+from vtrr_django.contrib.celery.connections import get_pool, limit_green_socket
 from vtrr_django.contrib.celery.hangs import BrokerHung, raise_if_hung
 from vtrr_django.contrib.celery.internals import is_redis_channel, priority_list
 from vtrr_django.domain.passwords import remove_passwords
@@ -70,27 +72,43 @@ MAX_EXAMINED: Final = 200
 
 @contextmanager
 def acquire_producer(app: Any) -> Iterator[Any]:
-    """Borrow a connected producer from the app's pool."""
+    """Borrow a connected producer with timeouts, for messages that may be lost."""
+    with get_pool(app).acquire(app) as connection, _connected(connection):
+        limit_green_socket(connection)
+        yield app.amqp.Producer(connection)
+
+
+@contextmanager
+def acquire_app_producer(app: Any) -> Iterator[Any]:
+    """Borrow a connected producer from the app's pool, for the project's own messages.
+
+    A timeout closes a connection, which could lose the messages that RabbitMQ hasn't read yet.
+    """
     check_addresses(app)
-    with app.producer_pool.acquire(block=True) as producer:
-        try:
-            if not producer.connection.connected:
-                # Accessing the channel first would retry forever.
-                producer.connection.ensure_connection(**RETRY_POLICY)
-            yield producer
-        except BrokerHung:
-            producer.connection.collect()  # Its next user must not wait for it again.
-            raise
-        except Exception as error:
-            remove_passwords(error)
-            raise
+    with app.producer_pool.acquire(block=True) as producer, _connected(producer.connection):
+        yield producer
+
+
+@contextmanager
+def _connected(connection: Any) -> Iterator[None]:
+    try:
+        if not connection.connected:
+            # Accessing the channel first would retry forever.
+            connection.ensure_connection(**RETRY_POLICY)
+        yield
+    except BrokerHung:
+        connection.collect()  # Its next user must not wait for it again.
+        raise
+    except Exception as error:
+        remove_passwords(error)
+        raise
 
 
 def count_triggers(producer: Any, app: Any, celery_queue: str) -> int:
     """Count the triggers in the broker, excluding those that workers have prefetched."""
     channel = producer.channel
     if not is_redis_channel(channel):
-        return _count_by_declaring(producer.connection, celery_queue)
+        return _count_by_declaring(producer, celery_queue)
     return count_messages(channel, trigger_lists(channel, app, celery_queue))
 
 
@@ -169,9 +187,11 @@ def execute_commands(connection: Any, commands: Any, count: int) -> list[Any]:
     return [connection.read_response() for _ in range(count)]
 
 
-def _count_by_declaring(connection: Any, celery_queue: str) -> int:
-    # Use a separate channel, because the broker closes it if the queue does not exist.
-    with connection.channel() as channel:
+def _count_by_declaring(producer: Any, celery_queue: str) -> int:
+    # RabbitMQ closes the channel if the queue does not exist. On SQS, each has a new boto3 client.
+    connection, shared = producer.connection, producer.channel
+    is_virtual = isinstance(shared, virtual.Channel)
+    with nullcontext(shared) if is_virtual else connection.channel() as channel:
         try:
             return int(channel.queue_declare(celery_queue, passive=True).message_count)
         except ChannelError:

@@ -33,6 +33,11 @@ def one_timeout() -> Iterator[None]:
         _give_up_at.reset(token)
 
 
+def is_enqueuing() -> bool:
+    """Return whether the caller is in ``one_timeout()``."""
+    return _give_up_at.get() < math.inf
+
+
 def raise_if_hung(error: Exception, interval: float = 0.0) -> None:
     """Call this before continuing after a broker's error. It is also an ``errback`` for kombu."""
     if isinstance(error, BrokerHung):

@@ -3,18 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
 
 from vtrr_django.contrib.celery.addresses import check_addresses
 from vtrr_django.contrib.celery.broker import visibility_timeout
+from vtrr_django.contrib.celery.connections import new_connection
 from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
 from vtrr_django.tasks.task import BaseTask
-
-_TIMEOUT_OPTIONS: Final = {
-    "redis": ("socket_timeout", "socket_connect_timeout"),
-    "amqp": ("read_timeout", "write_timeout"),
-}
-"""The transport options without which each kind of broker is waited for forever."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -30,21 +24,12 @@ def app_info() -> AppInfo:
     """Describe the current app without connecting to the broker."""
     app = current_app()
     check_addresses(app)
+    new_connection(app).release()  # This checks the client library.
     return AppInfo(
         fallback=is_fallback_app(app),
         default_queue=app.conf.task_default_queue,
         visibility_timeout=visibility_timeout(app),
     )
-
-
-def missing_timeouts() -> list[str]:
-    """Return the timeouts that the current app's broker needs, and that aren't set."""
-    app = current_app()
-    if is_fallback_app(app) or app.conf.task_always_eager:
-        return []
-    with app.connection_for_write() as connection:
-        names = _TIMEOUT_OPTIONS.get(connection.transport.driver_type, ())
-        return [name for name in names if not connection.transport_options.get(name)]
 
 
 def redis_broker() -> tuple[str, int | None] | None:

@@ -122,6 +122,25 @@ def return_to_broker(channel: Any, request: Any) -> None:
         request.message.requeue()
 
 
+def separate_sqs_clients(connection: Any) -> None:
+    """Keep older versions of kombu from sharing a predefined queue's client between connections."""
+    transport = type(connection.transport)
+    if isinstance(getattr(transport.Channel, "_predefined_queue_clients", None), dict):
+        channel = type("Channel", (transport.Channel,), {"_predefined_queue_clients": {}})
+        connection.transport_cls = type("Transport", (transport,), {"Channel": channel})
+        connection._transport = None
+
+
+def broadcast(
+    app: Any, producer: Any, command: str, arguments: dict[str, Any], **options: Any
+) -> None:
+    """Send a remote control command. Celery would use the app's pool, and retry forever."""
+    mailbox = app.control.mailbox(producer.connection)  # This is a copy.
+    publisher = SimpleNamespace(publish=partial(producer.publish, **options))
+    mailbox.producer_or_acquire = lambda *args: nullcontext(publisher)
+    mailbox.abcast(command, arguments)
+
+
 def capture_pushes(channel: Any) -> list[tuple[str, str]]:
     """Make a Redis channel add ``(key, message)`` pairs to the returned list instead of sending."""
     pushes: list[tuple[str, str]] = []

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -23,7 +22,7 @@ _MIN_VERSION: Final = (6, 2)
 
 
 def check_connection(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
-    """Check for invalid settings (E012), missing timeouts (W007) and a shared cache (W008).
+    """Check for invalid settings (E012) and a shared cache (W008).
 
     Nothing is sent to Redis, except by a cache's cluster client.
     """
@@ -39,33 +38,14 @@ def check_connection(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
             id="vtrr.E012",
         )
         return
-    where = _where(name, config)
-    if not all(map(_timeout, _pools(client))):
-        yield checks.Warning(
-            "The Redis connection has no timeout. Web requests and workers will hang if Redis "
-            "stops responding.",
-            hint=(
-                "Add 'SOCKET_TIMEOUT': 5 and 'SOCKET_CONNECT_TIMEOUT': 3 to the cache's OPTIONS "
-                "(in lowercase for Django's built-in RedisCache), or use URL, which sets "
-                "timeouts by default."
-            ),
-            obj=where,
-            id="vtrr.W007",
-        )
     if not config.reliable_enqueue and (alias := _shared_cache(config, client, comparable_address)):
-        yield _shared_cache_warning(alias, where)
+        yield _shared_cache_warning(alias, _where(name, config))
 
 
 def _pools(client: Any) -> list[Any]:
     if hasattr(client, "get_nodes"):
         return [client.get_redis_connection(node).connection_pool for node in client.get_nodes()]
     return [client.connection_pool]
-
-
-def _timeout(pool: Any) -> Any:
-    # The default is None before redis-py 8.
-    parameters = inspect.signature(redis.connection.AbstractConnection).parameters
-    return pool.connection_kwargs.get("socket_timeout", parameters["socket_timeout"].default)
 
 
 def _shared_cache(

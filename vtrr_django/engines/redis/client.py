@@ -17,12 +17,18 @@ from django.core.cache.backends.redis import RedisCache
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from redis.backoff import NoBackoff
-from redis.cluster import REDIS_ALLOWED_KEYS
+from redis.cluster import REDIS_ALLOWED_KEYS, ClusterNode
 from redis.exceptions import RedisClusterException
 from redis.retry import Retry
 
 from vtrr_django.domain.passwords import MALFORMED, is_malformed
 from vtrr_django.domain.values import type_name
+from vtrr_django.engines.redis.timeouts import (
+    CONNECT_TIMEOUT,
+    SOCKET_TIMEOUT,
+    missing_timeouts,
+    with_timeouts,
+)
 from vtrr_django.exceptions import ConfigurationError
 
 Client: TypeAlias = redis.Redis | redis.RedisCluster
@@ -39,10 +45,6 @@ _INVALID_OPTION: Final = (
 )
 
 SCHEMES: Final = ("redis", "rediss", "unix")
-
-SOCKET_TIMEOUT: Final = 5.0
-
-CONNECT_TIMEOUT: Final = 3.0
 
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
 """Keeps firewalls from dropping idle connections. Some platforms lack these options.
@@ -73,6 +75,11 @@ def connect(options: Mapping[str, Any], queue: str = "...") -> Client:
         # is discarded before it connects.
         found = _clients.setdefault((key, value), make(value, f"{path}[{key!r}]"))
     return found
+
+
+def adopt(client: Client) -> Client:
+    """Return the client to use in place of one of the project's, which may have no timeouts."""
+    return client if is_fake(client) else with_timeouts(client)
 
 
 def _clear_clients(*, setting: str, **kwargs: Any) -> None:
@@ -120,10 +127,27 @@ def is_cluster_node(client: Any) -> bool:
         return False
 
 
-def connect_cluster(node: redis.Redis) -> redis.RedisCluster:
+def connect_cluster(client: Client) -> redis.RedisCluster:
+    """Return a client with timeouts for the cluster of a node, or of a project's cluster client."""
+    if not isinstance(client, redis.RedisCluster):
+        return _cluster_of(client)
+    cluster: Any = client
+    if cluster.get_connection_kwargs().get("socket_timeout"):
+        return client
+    nodes = cluster.get_nodes()
+    return _cluster_of(
+        cluster.get_redis_connection(nodes[0]),
+        startup_nodes=[ClusterNode(node.host, node.port) for node in nodes],  # type: ignore[no-untyped-call]
+        address_remap=cluster.nodes_manager.address_remap,
+        redis_connect_func=cluster.user_on_connect_func,
+    )
+
+
+def _cluster_of(node: redis.Redis, **overrides: Any) -> redis.RedisCluster:
     """Connect to a node's cluster, with the same credentials, TLS options and timeouts."""
     pool = node.connection_pool
     options = {k: v for k, v in pool.connection_kwargs.items() if k in REDIS_ALLOWED_KEYS}
+    options |= missing_timeouts(options) | overrides
     options.pop("db", None)
     # Older cluster clients silently drop some TLS options, so pass them directly to the pools.
     tls = {k: v for k, v in pool.connection_kwargs.items() if k.startswith("ssl_")}
@@ -192,7 +216,7 @@ def _from_cache(alias: str, path: str) -> Client:
         if "?" in location:  # The error may quote the query string.
             raise ConfigurationError(f"{where}: {_INVALID_OPTION} Also check OPTIONS.") from None
         raise ConfigurationError(f"{where} provides no usable Redis connection: {error}") from error
-    return client
+    return adopt(client)
 
 
 def _primary_location(config: Mapping[str, Any], where: str) -> str:

@@ -9,8 +9,8 @@ from typing import Any
 import redis
 
 from vtrr_django.domain.passwords import remove_passwords
-from vtrr_django.engines.redis.client import SOCKET_TIMEOUT
 from vtrr_django.engines.redis.codec import text
+from vtrr_django.engines.redis.timeouts import SOCKET_TIMEOUT
 
 
 class RedisListener:

@@ -42,8 +42,9 @@ class Router:
     def __init__(self, queue: str, options: Mapping[str, Any], client: Client | None = None):
         self._queue = queue
         self._options = options
+        self.client: Client | None
         try:
-            self.client: Client | None = client or clients.connect(options, queue)
+            self.client = clients.adopt(client) if client else clients.connect(options, queue)
         except REDIS_ERRORS:
             # Only cluster clients connect when they are created. The first command tries again.
             self.client = None
@@ -92,8 +93,7 @@ class Router:
     def _locate(self) -> redis.Redis:
         client = self.client = self.client or clients.connect(self._options, self._queue)
         if isinstance(client, redis.RedisCluster):
-            self._cluster = client
-            return self._find_node(client)
+            return self._find_node(self._cluster) if self._cluster else self._join_cluster(client)
         if self._cluster is not None:
             try:
                 return self._find_node(self._cluster)
@@ -116,7 +116,7 @@ class Router:
             )
             return client
 
-    def _join_cluster(self, client: redis.Redis) -> redis.Redis:
+    def _join_cluster(self, client: Client) -> redis.Redis:
         # A cluster client is slow to create, so other threads wait for the first one.
         lock = self._locks.setdefault(os.getpid(), threading.Lock())
         locked = lock.acquire(timeout=RETRY_SECONDS)

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from vtrr_django.contrib.celery.broker import acquire_producer
+from vtrr_django.contrib.celery.broker import acquire_app_producer
 from vtrr_django.contrib.celery.fair.all_queues import former_queue
 from vtrr_django.contrib.celery.fair.coverage import uncovered
 from vtrr_django.contrib.celery.fair.message import HeldMessage
@@ -65,7 +65,7 @@ class Leftovers:
         if not has_message_next(queue):
             return
         queue.source.with_grace(queue.source.reclaim_before)
-        with acquire_producer(self._fair.app) as producer:
+        with acquire_app_producer(self._fair.app) as producer:
             send = partial(self._publish, source, producer)
             results = list(islice(send_ready(queue, send, self._fair.may_repeat), CHUNK))
         queue.archive()

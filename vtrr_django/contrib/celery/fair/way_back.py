@@ -11,7 +11,7 @@ from kombu.exceptions import OperationalError
 
 from vtrr_django.conf import get_settings
 from vtrr_django.connections import schemas
-from vtrr_django.contrib.celery.broker import RETRY_POLICY, acquire_producer
+from vtrr_django.contrib.celery.broker import RETRY_POLICY, acquire_app_producer
 from vtrr_django.contrib.celery.fair.all_queues import missing_queues
 from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT
@@ -48,7 +48,7 @@ def send_to_broker(queue: Queue) -> Iterator[Result]:
             "__init__.py of your project package."
         )
     try:
-        with acquire_producer(app) as producer:
+        with acquire_app_producer(app) as producer:
             yield from _send_scheduled(queue, app, producer)
             yield from send_ready(queue, partial(publish, app, producer), lambda name: False)
     except OperationalError as error:
@@ -62,7 +62,7 @@ def send_to_broker(queue: Queue) -> Iterator[Result]:
 def forward(lease: Lease, message: HeldMessage, app: Any) -> Outcome:
     """Publish the message of a worker's job, and return the job's outcome."""
     try:
-        with acquire_producer(app) as producer:
+        with acquire_app_producer(app) as producer:
             publish(app, producer, message, lease.job)
     except Exception as error:  # noqa: BLE001 - each broker has its own errors
         problem = "Job %s was postponed, because it could not be sent to the broker: %r"

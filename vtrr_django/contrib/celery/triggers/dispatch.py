@@ -26,7 +26,7 @@ from vtrr_django.contrib.celery.broker import (
     logger,
 )
 from vtrr_django.contrib.celery.hangs import BrokerHung, one_timeout, raise_if_hung
-from vtrr_django.contrib.celery.internals import current_app
+from vtrr_django.contrib.celery.internals import broadcast, current_app
 from vtrr_django.contrib.celery.pool import get_time_limits
 from vtrr_django.contrib.celery.triggers import redis_triggers
 from vtrr_django.domain.forks import fork_safe_lock
@@ -136,7 +136,12 @@ class TriggerSender(ABC):
     def _catch_up(self, task: Any) -> None:
         """Send the missing triggers, in case only an idle connection had been dropped."""
         try:
-            self._send(task, 1)
+            with acquire_producer(task.app) as producer:
+                if self._capacity(producer, task.app) > 0:
+                    self._apply(task, producer)
+                # During an alarm, RabbitMQ only blocks a connection after it has published.
+                with one_timeout():
+                    self._capacity(producer, task.app)
             self._hung_until = 0.0
             self._send(task, self._queue.config.max_concurrency)
         except Exception as error:  # noqa: BLE001 - the next reclaim sends them
@@ -234,11 +239,9 @@ class TriggerSender(ABC):
         try:
             if token := self._queue.engine.lease_tokens([job_id]).get(job_id):
                 self._keep_lease(job_id, token)
-                with acquire_producer(app) as producer:
+                with one_timeout(), acquire_producer(app) as producer:
                     if producer.connection.supports_exchange_type("fanout"):
-                        app.control.broadcast(
-                            KILL, {"token": token}, connection=producer.connection
-                        )
+                        broadcast(app, producer, KILL, {"token": token}, retry_policy=RETRY_POLICY)
         except Exception as error:  # noqa: BLE001 - the request is already stored
             message = "Could not send the forced stop of job %s to the Celery broker: %s"
             logger.warning(message, job_id, error, extra={"queue": self._queue.name})
@@ -281,6 +284,10 @@ class TriggerSender(ABC):
         crashed: str | None = None,
         **options: Any,
     ) -> None:
+        if producer is None and not task.app.conf.task_always_eager:
+            with acquire_producer(task.app) as own:
+                self._apply(task, own, wakeup, crashed, **options)
+            return
         headers = {KIND: TRIGGER, WAKEUP: wakeup, CRASHED: crashed}
         options |= self._options(task)
         task.apply_async(

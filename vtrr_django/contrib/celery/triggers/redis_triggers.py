@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import logging
-import os
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any, Final, NamedTuple, TypeVar
@@ -25,6 +24,7 @@ from vtrr_django.contrib.celery.broker import (
     redis_connection,
     trigger_lists,
 )
+from vtrr_django.contrib.celery.connections import Pool, get_pool, new_connection
 from vtrr_django.contrib.celery.hangs import raise_if_hung
 from vtrr_django.contrib.celery.internals import capture_pushes
 
@@ -33,7 +33,7 @@ T = TypeVar("T")
 logger = logging.getLogger("vtrr_django.celery")
 
 _ATTRIBUTE: Final = "_vtrr_publishers"
-"""The app attribute with a process id and that process's idle publishers."""
+"""The app attribute with its current pool and the idle publishers that belong to it."""
 
 
 class _Template(NamedTuple):
@@ -170,12 +170,13 @@ def prepare(app: Any) -> None:
     idle = _idle_publishers(app)
     if idle is None or idle:
         return
-    kombu = app.connection_for_write()
+    kombu = new_connection(app)
     try:
         if kombu.transport.driver_type == "redis":
+            kombu.ensure_connection(max_retries=0)  # Accessing the channel would retry forever.
             idle.append(_Publisher(app, kombu))
         else:
-            app.__dict__[_ATTRIBUTE] = (os.getpid(), None)
+            app.__dict__[_ATTRIBUTE] = (get_pool(app), None)
     except Exception:
         logger.debug(
             "Could not open a direct broker connection. Using Celery's producer instead.",
@@ -186,8 +187,9 @@ def prepare(app: Any) -> None:
 
 def _idle_publishers(app: Any) -> list[_Publisher] | None:
     """Return the app's pool of publishers, or None if its broker is not Redis."""
-    cached: tuple[int, list[_Publisher] | None] | None = app.__dict__.get(_ATTRIBUTE)
-    if cached is None or cached[0] != os.getpid():
+    cached: tuple[Pool, list[_Publisher] | None] | None = app.__dict__.get(_ATTRIBUTE)
+    pool = get_pool(app)
+    if cached is None or cached[0] is not pool:
         # A forked process must not use its parent's connections.
-        app.__dict__[_ATTRIBUTE] = cached = (os.getpid(), [])
+        app.__dict__[_ATTRIBUTE] = cached = (pool, [])
     return cached[1]
