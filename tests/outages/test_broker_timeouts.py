@@ -119,6 +119,7 @@ def test_triggers_do_not_wait_for_the_result_backend(site, broker, own_redis):
 @pytest.mark.service("rabbitmq")
 @pytest.mark.parametrize("case", ["pool", "no pool", "gevent"])
 def test_rabbitmq(site, case):
+    services.need_installed("gevent")
     with Relay.to_service("rabbitmq") as relay:
         site.settings["CELERY_BROKER_URL"] = relay.environment["VTRR_TEST_RABBITMQ"].replace(
             "rabbitmq://", "amqp://"

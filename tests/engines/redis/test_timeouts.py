@@ -104,7 +104,9 @@ def test_a_frozen_server_with_tls(own_redis, tmp_path, request):
         {"tls-port": port, "tls-cert-file": pem, "tls-key-file": pem, "tls-auth-clients": "no"}
     )
     client = redis.Redis.from_url(f"rediss://127.0.0.1:{port}", ssl_ca_certs=pem, **NO_TIMEOUT)
-    assert_gives_up(router_of(client), server)
+    router = router_of(client)
+    assert ping(router)
+    assert_gives_up(router, server)
 
 
 @pytest.mark.parametrize(

@@ -58,17 +58,14 @@ def _check_redis_py() -> None:
 
 
 def _sentinel_options(options: Mapping[str, Any]) -> dict[str, Any]:
-    """redis-py only gives Sentinels the master's timeouts if they have no options of their own."""
+    """Give Sentinels the master's timeouts, as redis-py only does if they have no password."""
     from redis.backoff import NoBackoff  # noqa: PLC0415 - other brokers don't need it
     from redis.retry import Retry  # noqa: PLC0415
 
     inherited = {name: value for name, value in options.items() if name.startswith("socket_")}
-    given = options.get("sentinel_kwargs") or {}
-    return {"retry": Retry(NoBackoff(), 0)} | inherited | _without_none(given)
-
-
-def _without_none(options: Mapping[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in options.items() if value is not None}
+    given = (options.get("sentinel_kwargs") or {}).items()
+    own = {name: value for name, value in given if value is not None}
+    return {"retry": Retry(NoBackoff(), 0)} | inherited | own
 
 
 class Pool:
@@ -86,12 +83,12 @@ class Pool:
     @contextmanager
     def acquire(self, app: Any) -> Iterator[Any]:
         """Borrow a connection, which may not be open yet."""
+        if self._slots is None:
+            yield from _use_once(new_connection(app))
+            return
+        if not self._slots.acquire(timeout=TIMEOUT if is_enqueuing() else None):
+            raise BrokerHung("all connections of broker_pool_limit are busy")
         with ExitStack() as stack:
-            if self._slots is None:
-                yield from _use_once(new_connection(app))
-                return
-            if not self._slots.acquire(timeout=TIMEOUT if is_enqueuing() else None):
-                raise BrokerHung("all connections of broker_pool_limit are busy")
             stack.callback(self._slots.release)
             try:
                 connection = self._idle.pop()
@@ -112,10 +109,9 @@ def _use_once(connection: Any) -> Iterator[Any]:
         connection.default_channel.close()  # release() would hide a timeout, and wait again.
         connection.release()
     except Exception as error:
+        connection.collect()
         raise_if_hung(error)
         raise
-    finally:
-        connection.collect()
 
 
 def get_pool(app: Any) -> Pool:
