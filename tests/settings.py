@@ -135,6 +135,7 @@ DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 SECRET_KEY = "not a secret: nothing outside a test run is signed with it"
 # Tests change VTRR, which leaves other tests' tasks on queues that are not configured.
 SILENCED_SYSTEM_CHECKS = ["vtrr.W022"]
+VTRR_ISOLATE_TESTS = False  # The suite tests the real engines, on servers of its own.
 STATIC_URL = "static/"
 USE_TZ = True
 # The real hashers are slow on purpose.

@@ -68,8 +68,10 @@ class VTRRConfig(AppConfig):
         from vtrr_django.db.transactions import keep_tenants_for_callbacks
         from vtrr_django.domain.context.current_tenant import follow
         from vtrr_django.enqueuing.base import attach_all
+        from vtrr_django.enqueuing.detect_tests import remember_database
         from vtrr_django.reports import job_log
 
+        remember_database()
         checks.register()
         connection_created.connect(sqlite_greenlets.install)
         post_migrate.connect(_install_procedures, sender=self)

@@ -1,63 +1,122 @@
-"""The ``isolated_queues`` fixture.
+"""The ``isolated_queues`` and ``fakeredis_queues`` fixtures, and the isolation of other tests.
 
 pytest loads this module in every project that has the package installed, so it imports Django
-only for tests that use the fixture.
+only if pytest-django has loaded a project's settings.
 """
 
 # ruff: noqa: PLC0415
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import sys
+from collections.abc import Collection, Iterator
+from contextlib import AbstractContextManager, ExitStack, nullcontext
+from importlib.util import find_spec
 
 import pytest
+
+_FIXTURES = ("fakeredis_queues", "isolated_queues")
+"""If a test has both, the first wins, because a project may give every test the second."""
+
+_ACTIVE = pytest.StashKey[str]()
+"""The fixture whose isolation covers the whole test."""
 
 
 @pytest.fixture
 def isolated_queues(request: pytest.FixtureRequest) -> Iterator[None]:
     """Keep every queue's jobs in the test database, and send nothing to Redis or Celery."""
+    with _set_up(request, "isolated_queues", "db"):
+        yield
+
+
+@pytest.fixture
+def fakeredis_queues(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Keep the jobs of Redis queues in an empty fakeredis, and send nothing to Redis or Celery."""
+    if not (find_spec("fakeredis") and find_spec("lupa")):
+        pytest.fail(
+            'The fakeredis_queues fixture needs fakeredis with Lua. Run: pip install "fakeredis[lua]"',
+            pytrace=False,
+        )
+    with _set_up(request, "fakeredis_queues", "transactional_db"):
+        yield
+
+
+def _set_up(
+    request: pytest.FixtureRequest, fixture: str, database_fixture: str
+) -> AbstractContextManager[None]:
     if not _has_django(request.config):
         pytest.fail(
-            "The isolated_queues fixture needs a test database. Install pytest-django and set "
+            f"The {fixture} fixture needs a test database. Install pytest-django and set "
             "DJANGO_SETTINGS_MODULE.",
             pytrace=False,
         )
-    from vtrr_django.testing import isolate_queues
+    request.getfixturevalue(database_fixture)
+    # Only a fixture that was requested with getfixturevalue() is not active yet.
+    is_active = request.node.stash.get(_ACTIVE, None) in (fixture, _FIXTURES[0])
+    return nullcontext() if is_active else _isolation(fixture)
 
-    request.getfixturevalue("db")
-    with isolate_queues():
-        yield
 
+def pytest_sessionstart(session: pytest.Session) -> None:
+    """Isolate the queues from collection onward, even if no test database is created."""
+    if _has_django(session.config):
+        from vtrr_django.enqueuing.detect_tests import pytest_session
 
-@pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    """Also isolate the fixtures that a test sets up before ``isolated_queues``."""
-    if not _is_isolated(item):
-        yield
-        return
-    from vtrr_django.testing import isolate_queues
-
-    with isolate_queues():
-        yield
+        stack = ExitStack()
+        stack.enter_context(pytest_session())
+        session.config.add_cleanup(stack.close)
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     """Have pytest-django create the queues' test databases and allow access to them."""
-    if _is_isolated(item):
-        from vtrr_django.testing.isolation import with_queue_databases
+    if (fixture := _fixture_of(item)) is None:
+        return
+    from vtrr_django.testing.isolation import with_queue_databases
 
-        marker = item.get_closest_marker("django_db", pytest.mark.django_db.mark)
-        databases = with_queue_databases(marker.kwargs.get("databases") or ["default"])
-        options = {**marker.kwargs, "databases": databases}
-        item.add_marker(pytest.mark.django_db(*marker.args, **options), append=False)
+    marker = item.get_closest_marker("django_db", pytest.mark.django_db.mark)
+    options = dict(
+        zip(
+            (
+                "transaction",
+                "reset_sequences",
+                "databases",
+                "serialized_rollback",
+                "available_apps",
+            ),
+            marker.args,
+            strict=False,
+        )
+    )
+    options |= marker.kwargs
+    options["databases"] = with_queue_databases(options.get("databases") or ["default"])
+    if fixture == "fakeredis_queues":
+        options["transaction"] = True  # Jobs are only pushed to Redis after a commit.
+    item.add_marker(pytest.mark.django_db(**options), append=False)
 
 
-def _is_isolated(item: pytest.Item) -> bool:
-    return "isolated_queues" in getattr(item, "fixturenames", ()) and _has_django(item.config)
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
+    """Also isolate the fixtures that a test sets up before ours."""
+    if (fixture := _fixture_of(item)) is None:
+        yield
+        return
+    item.stash[_ACTIVE] = fixture
+    with _isolation(fixture):
+        yield
+
+
+def _isolation(fixture: str) -> AbstractContextManager[None]:
+    from vtrr_django.testing.isolation import FakeRedisIsolation, isolate_queues
+
+    return FakeRedisIsolation() if fixture == "fakeredis_queues" else isolate_queues()
+
+
+def _fixture_of(item: pytest.Item) -> str | None:
+    names: Collection[str] = getattr(item, "fixturenames", ())
+    fixture = next((name for name in _FIXTURES if name in names), None)
+    return fixture if fixture and _has_django(item.config) else None
 
 
 def _has_django(config: pytest.Config) -> bool:
-    from django.conf import settings
-
     has_pytest_django = hasattr(config.option, "reuse_db")
-    return has_pytest_django and settings.configured
+    conf = sys.modules.get("django.conf")
+    return has_pytest_django and conf is not None and conf.settings.configured

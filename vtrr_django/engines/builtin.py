@@ -25,6 +25,14 @@ class BuiltinEngine(Engine):
     def _reclaim(self, limit: int, deadline: float) -> list[Reclaimed]:
         """Reclaim up to ``limit`` expired leases, but none after the monotonic ``deadline``."""
 
+    @abstractmethod
+    def skip_limits(self) -> None:
+        """For tests, end all throttles and fill the tenants' token buckets."""
+
+    @abstractmethod
+    def skip_delay(self) -> bool:
+        """For tests, move scheduled jobs forward until one is due. Return False if none exist."""
+
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         calls_lease = request.lease_only and self._is_replaced("lease")
         if calls_lease or self._is_replaced("finish_and_lease"):

@@ -11,6 +11,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, cast
 
 from django.apps import apps
+from django.conf import settings
 from django.utils.module_loading import import_string
 
 from vtrr_django import conf
@@ -22,6 +23,7 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.enqueuing import events
 from vtrr_django.enqueuing.dispatch import Dispatcher, load_dispatcher
+from vtrr_django.enqueuing.isolation import Isolation, StandIn, current_isolation
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.limits.controls import QueueLimits
 from vtrr_django.limits.plans import look_up_plans
@@ -95,15 +97,25 @@ class BaseQueue(TaskRegistry):
 
     @property
     def engine(self) -> Engine:
-        """The storage engine. It is recreated when the settings change."""
+        """The storage engine. It is recreated when the settings change, and replaced in tests."""
         config = self.config
+        if (isolation := current_isolation()) is not None:
+            return self._isolated_engine(isolation, config)
         engine = self._engine
         if engine is None or engine.config is not config:
             with self._lock:
                 engine = self._engine
                 if engine is None or engine.config is not config:
-                    engine = self._set_engine(engine_class(config.engine)(self.name, config))
+                    engine = self._engine = self._new_engine(config)
         return engine
+
+    def _isolated_engine(self, isolation: Isolation, config: QueueConfig) -> Engine:
+        with self._lock:
+            found = isolation.stand_ins.get(self)
+            if found is None or not found.is_current(config):
+                engine = self._new_engine(isolation.engine_config(config))
+                found = isolation.stand_ins[self] = StandIn(engine, config, settings.CACHES)
+            return found.engine
 
     @abstractmethod
     def sibling(self, name: str) -> BaseQueue:
@@ -130,8 +142,8 @@ class BaseQueue(TaskRegistry):
     def _database(self) -> Store:
         return Store(self.config.database)
 
-    def _set_engine(self, engine: Engine) -> Engine:
-        """Set an engine's callbacks before making it visible to other threads."""
+    def _new_engine(self, config: QueueConfig) -> Engine:
+        engine = engine_class(config.engine)(self.name, config)
         engine.on_reclaimed = self._on_reclaimed
         engine.on_requeued = self._on_requeued
         engine.on_removed = lambda ids: self.locks.removed(ids)  # noqa: PLW0108 - it is lazy
@@ -140,7 +152,6 @@ class BaseQueue(TaskRegistry):
         engine.shares_of = self.limits.shares_of
         engine.on_unknown_plans = partial(look_up_plans, engine)
         engine.holds_messages = lambda: self._holds_for is not None
-        self._engine = engine
         return engine
 
     def _on_reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
@@ -168,7 +179,10 @@ class BaseQueue(TaskRegistry):
         Raises:
             ConfigurationError: The queue needs Celery, which is not installed.
         """
-        return None if self.config.celery_queue is None else self._get_dispatcher()
+        if self.config.celery_queue is None:
+            return None
+        real, isolation = self._get_dispatcher(), current_isolation()
+        return real if isolation is None else isolation.dispatcher(real)
 
     def require_celery(self) -> None:
         """Raise ConfigurationError if the queue needs Celery but lacks it. Do so before a write."""

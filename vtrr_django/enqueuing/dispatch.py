@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from itertools import islice
-from typing import Protocol, cast
+from typing import Any, Protocol, cast
 
 from django.db import connections
 from django.utils import timezone
@@ -25,6 +25,10 @@ LOOK_BACK = 4
 
 class Dispatcher(Protocol):
     """Notifies workers of a queue's jobs. Its methods don't raise if the broker is unavailable."""
+
+    @property
+    def app(self) -> Any:
+        """The Celery app that triggers go through."""
 
     def attach(self) -> None:
         """Register the queue's tasks. Raise ValueError if one of their names is taken."""

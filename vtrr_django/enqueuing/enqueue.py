@@ -145,7 +145,10 @@ def _submit(
 def submit(insertion: Insertion, on_commit: bool | None = None) -> list[str]:
     """Insert jobs after the commit, or now. ``on_commit`` overrides ``ENQUEUE_ON_COMMIT``."""
     engine = insertion.engine
-    waits = must_wait(engine, engine.config.enqueue_on_commit if on_commit is None else on_commit)
+    on_commit = engine.config.enqueue_on_commit if on_commit is None else on_commit
+    if not on_commit and engine.config.engine != insertion.queue.config.engine:
+        insertion.triggers_after = None  # A test's database stands in for Redis, which can't wait.
+    waits = must_wait(engine, on_commit)
     if not engine.is_reliable:
         return insertion.run_after_commit() if waits else insertion.run()
     from vtrr_django.enqueuing.unsent import saving  # noqa: PLC0415 - it imports models

@@ -89,6 +89,7 @@ class Insertion:
         self._declared = declared or _NOTHING_DECLARED
         self._has_msg_ids = any(job.msg_id is not None for job in jobs)
         self._lock_requests: NewRequests | None = None
+        self.triggers_after = self.engine.transaction_alias  # The database whose commit sends them.
         self.ids: list[str] = []
         self.stored_ids: list[str] = []
         self.without_signals: Collection[str] = ()  # The ids of jobs that were only restored.
@@ -177,9 +178,8 @@ class Insertion:
         if Exempt.TASK_ENQUEUED not in self._exempt:
             events.django_tasks_enqueued(queue, self.new_jobs)
         if self._dispatcher is not None:
-            dispatch_on_commit(
-                self._dispatcher, jobs if requests is None else requests.not_held, alias
-            )
+            not_held = jobs if requests is None else requests.not_held
+            dispatch_on_commit(self._dispatcher, not_held, self.triggers_after)
         return ids
 
 

@@ -22,6 +22,7 @@ from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.job.status import BatchResult, JobStatus
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Key, storable
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.maintenance import FINISH_BATCHES_SECONDS
@@ -116,10 +117,10 @@ class BatchMixin(InspectMixin):
         jobs = failed_members(self, checks.check_lookup_id(batch_id, "batch_id"))
         return list(islice(jobs, limit))
 
-    def _set_engine(self, engine: Engine) -> Engine:
-        ttl = engine.config.result_ttl or 0.0
+    def _new_engine(self, config: QueueConfig) -> Engine:
+        engine, ttl = super()._new_engine(config), config.result_ttl or 0.0
         engine.batches_keeping_results = lambda ids: self._batches().keeping_results(ids, ttl)
-        return super()._set_engine(engine)
+        return engine
 
     def batch_results(self, batch_id: Key) -> Iterator[BatchResult]:
         """Iterate over a batch's completed jobs with their results, which are read in chunks.

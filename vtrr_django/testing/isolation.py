@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable
-from contextlib import ExitStack
+from collections.abc import Hashable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
-from unittest import mock
 
 from django.db import connections
 from django.db.backends.base.creation import TEST_DATABASE_PREFIX
 from django.test import TransactionTestCase
 
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.base import Engine
-from vtrr_django.enqueuing.base import BaseQueue
-from vtrr_django.enqueuing.dispatch import Dispatcher
+from vtrr_django.enqueuing.isolation import Isolation, current_isolation
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import Queue
 from vtrr_django.routers import queue_databases
@@ -25,69 +21,35 @@ from vtrr_django.routers import queue_databases
 if TYPE_CHECKING:
     from vtrr_django.engines.sql.engine import SQLEngine
 
-_real_dispatcher = vars(BaseQueue)["dispatcher"].fget
+ADVICE = "Use the isolated_queues pytest fixture or vtrr_django.testing.IsolatedQueuesMixin."
 
 
 class NotIsolatedWarning(UserWarning):
     """A test helper was used on a queue that is shared with processes outside the test."""
 
 
-class SilentDispatcher:
-    """Registers tasks with Celery, so that they work after the test, but sends no triggers."""
-
-    def __init__(self, real: Dispatcher) -> None:
-        self.real = real
-
-    def attach(self) -> None:
-        self.real.attach()
-
-    def dispatch(self, count: int) -> int:
-        return 0
-
-    def dispatch_waiting(self) -> int:
-        return 0
-
-    def kill(self, job_id: str) -> None:
-        pass
-
-    def wake(self, delay: float) -> None:
-        pass
-
-
-class isolate_queues:  # noqa: N801 - named like Django's override_settings
+class isolate_queues(Isolation):  # noqa: N801 - named like Django's override_settings
     """A context manager that stores all jobs in the database and sends no Celery triggers.
 
-    It patches the ``Queue`` class instead of the settings, so it also covers ``VTRRQueue``
-    objects, and queues that are created or reconfigured inside the block.
+    It also covers other threads, ``VTRRQueue`` objects, and queues that are created or
+    reconfigured inside the block.
     """
 
+
+class FakeRedisIsolation(Isolation):
+    """Replaces each Redis with an empty fakeredis server, and sends no Celery triggers."""
+
     def __init__(self) -> None:
-        self._engines: dict[Queue, tuple[QueueConfig, Engine]] = {}
-        self._patches = ExitStack()
+        super().__init__()
+        self._clients: dict[Hashable, object] = {}
 
-    def __enter__(self) -> None:
-        engine, dispatcher = property(self._engine), property(self._dispatcher)
-        self._patches.enter_context(
-            mock.patch.multiple(Queue, engine=engine, dispatcher=dispatcher)
-        )
+    def engine_config(self, config: QueueConfig) -> QueueConfig:
+        if config.engine != "redis":
+            return super().engine_config(config)
+        from vtrr_django.engines.redis.fake import new_client  # noqa: PLC0415 - it needs redis-py
 
-    def __exit__(self, *exc_info: object) -> None:
-        self._patches.close()
-
-    def _engine(self, queue: Queue) -> Engine:
-        config = queue.config
-        with queue._lock:
-            if queue not in self._engines or self._engines[queue][0] is not config:
-                isolated = replace(config, engine="orm", options={}, reliable_enqueue=False)
-                engine = _orm_engine()(queue.name, isolated)
-                real = queue._engine
-                self._engines[queue] = config, queue._set_engine(engine)
-                queue._engine = real
-            return self._engines[queue][1]
-
-    def _dispatcher(self, queue: Queue) -> Dispatcher | None:
-        real = _real_dispatcher(queue)
-        return None if real is None else SilentDispatcher(real)
+        client = self._clients.setdefault(config.place, new_client())
+        return replace(config, options={**config.options, "CLIENT": client, "MIN_REPLICAS": 0})
 
 
 class IsolatedQueuesMixin(TransactionTestCase):
@@ -123,18 +85,22 @@ def database_engine(queue: object) -> SQLEngine | None:
     return engine if engine is not None and isinstance(engine, _orm_engine()) else None
 
 
+def uses_fakeredis(queue: object) -> bool:
+    """Return whether the queue's jobs are in fakeredis."""
+    return isinstance(queue, Queue) and getattr(queue.engine, "is_fake", False)
+
+
 def warn_unless_isolated(queue: Queue) -> None:
     """Warn the caller of a test helper if the queue is shared with other processes."""
-    advice = "Use the isolated_queues pytest fixture or vtrr_django.testing.IsolatedQueuesMixin."
-    config = queue.config
+    advice, config = ADVICE, queue.config
     if not isinstance(queue, Queue):
         problem, advice = "its jobs are on a remote server", "Make sure that it is a test server."
-    elif database_engine(queue) is None and not getattr(queue.engine, "is_fake", False):
+    elif database_engine(queue) is None and not uses_fakeredis(queue):
         problem = f"its ENGINE is {config.engine!r}, which may hold jobs from outside this test"
     elif not _is_test_database(config.database):
         problem = f"database {config.database!r} is not a test database"
         advice += " If the queue has a temporary data_dir, ignore this warning."
-    elif config.celery_queue is not None and not isinstance(queue.dispatcher, SilentDispatcher):
+    elif config.celery_queue is not None and current_isolation() is None:
         problem = "it sends triggers to the Celery broker"
     else:
         return

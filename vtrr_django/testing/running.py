@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from vtrr_django import signals
 from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.domain.values import describe
+from vtrr_django.enqueuing.isolation import SilentDispatcher, current_isolation
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import Lease, LeaseTracker, RunnerSetup
@@ -19,10 +20,16 @@ from vtrr_django.execution.summary import WorkerSummary, summarize
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.testing.autocommit import simulate_autocommit
-from vtrr_django.testing.isolation import SilentDispatcher, database_engine, warn_unless_isolated
+from vtrr_django.testing.isolation import (
+    ADVICE,
+    database_engine,
+    uses_fakeredis,
+    warn_unless_isolated,
+)
 
 if TYPE_CHECKING:
     from vtrr_django.contrib.celery import VTRRQueue
+    from vtrr_django.engines.builtin import BuiltinEngine
 
 
 def run_jobs(
@@ -47,7 +54,8 @@ def run_jobs(
             ``released``, and ``max_jobs`` doesn't count it.
 
     Raises:
-        ConfigurationError: ``skip_delays`` was given, but the jobs are not in a database.
+        ConfigurationError: ``skip_delays`` was given, but the jobs are not in a database or
+            fakeredis.
     """
     given = queue if isinstance(queue, list | tuple) and queue else [queue]
     sources = dict.fromkeys(_checked_queue(one, skip_delays=skip_delays) for one in given)
@@ -81,10 +89,10 @@ def _checked_queue(queue: object, *, skip_delays: bool) -> Any:
         raise TypeError(
             f"queue: Must be a queue, its name or a non-empty list of them, not {describe(queue)}."
         )
-    if database_engine(source) is None and skip_delays:
+    if skip_delays and database_engine(source) is None and not uses_fakeredis(source):
         raise ConfigurationError(
-            f"skip_delays: Queue {source.name!r} must be in the test database. Use the "
-            "isolated_queues pytest fixture or vtrr_django.testing.IsolatedQueuesMixin."
+            f"skip_delays: Queue {source.name!r} must be in the test database or in fakeredis. "
+            + ADVICE
         )
     return source
 
@@ -94,11 +102,10 @@ class _Consumer:
 
     def __init__(self, queue: Queue, *, interrupt: bool) -> None:
         self._queue = queue
-        self._engine = database_engine(queue)
-        if self._engine is not None:
+        if (engine := database_engine(queue)) is not None:
             with _autocommit_for_receivers(queue):
                 # New tenants get their turn on commit, which a test never does.
-                self._engine.reclaim()
+                engine.reclaim()
         setup = RunnerSetup(interrupts=interrupt)
         self.tracker = LeaseTracker(queue.source, new_worker_id(), NoHooks(), setup)
         self._runner = _runner(queue)
@@ -112,13 +119,12 @@ class _Consumer:
 
     def lease_without_waiting(self) -> list[Lease]:
         """Skip rate limits and throttles, and then delays until there is a job."""
-        if self._engine is None:
-            return []
-        self._engine.controls.skip_limits()
+        engine = cast("BuiltinEngine", self._queue.engine)
+        engine.skip_limits()
         if (limiter := self._queue.limits.limiter) is not None:
             limiter.skip_wait()
         leases = self.lease()
-        while not leases and self._engine.skip_delay():
+        while not leases and engine.skip_delay():
             leases = self.lease()
         return leases
 
@@ -168,8 +174,8 @@ def _autocommit_for_receivers(queue: Queue) -> AbstractContextManager[None]:
 
 def _runner(queue: Queue) -> Runner:
     dispatcher = queue.dispatcher if isinstance(queue, Queue) else None
-    if not isinstance(dispatcher, SilentDispatcher):
+    if dispatcher is None or current_isolation() is None:
         return Runner()
     from vtrr_django.contrib.celery.triggers.inline import InlineRunner  # noqa: PLC0415 - needs Celery
 
-    return InlineRunner(dispatcher.real)
+    return InlineRunner(dispatcher.real if isinstance(dispatcher, SilentDispatcher) else dispatcher)

@@ -437,6 +437,12 @@ class RedisEngine(BuiltinEngine):
         else:
             self.commands.run("set_limits", "throttle", partition_key, length, "")
 
+    def skip_limits(self) -> None:
+        self.commands.run("skip_limits")
+
+    def skip_delay(self) -> bool:
+        return bool(self.commands.run("skip_delay", SET_ASIDE_SECONDS))
+
     def cancel(self, ids: Sequence[str]) -> list[str]:
         with_locks: list[str] = []
         removed: set[str] = set()

@@ -272,8 +272,10 @@ class SQLEngine(BuiltinEngine):
             return []
         return self._end_leases(partial(self._reclaimer.expire, expiries=expiries))
 
+    def skip_limits(self) -> None:
+        self.controls.skip_limits()
+
     def skip_delay(self) -> bool:
-        """For tests, move scheduled jobs forward until one is due. Return False if none exist."""
         held = f"SELECT id FROM {LOCK} WHERE queue = %s AND stage = {Stage.WAITING}"
         where = f"WHERE queue = %s AND state = %s AND scheduled_at < %s AND id NOT IN ({held})"
         params = [self.name, SCHEDULED, task_pauses.OFFSET, self.name]
