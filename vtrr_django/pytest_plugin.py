@@ -18,6 +18,14 @@ import pytest
 _FIXTURES = ("fakeredis_queues", "isolated_queues")
 """If a test has both, the first wins, because a project may give every test the second."""
 
+_MARKER_PARAMETERS = (
+    "transaction",
+    "reset_sequences",
+    "databases",
+    "serialized_rollback",
+    "available_apps",
+)
+
 _ACTIVE = pytest.StashKey[str]()
 """The fixture whose isolation covers the whole test."""
 
@@ -25,35 +33,34 @@ _ACTIVE = pytest.StashKey[str]()
 @pytest.fixture
 def isolated_queues(request: pytest.FixtureRequest) -> Iterator[None]:
     """Keep every queue's jobs in the test database, and send nothing to Redis or Celery."""
-    with _set_up(request, "isolated_queues", "db"):
+    with _set_up(request, "isolated_queues"):
         yield
 
 
 @pytest.fixture
 def fakeredis_queues(request: pytest.FixtureRequest) -> Iterator[None]:
     """Keep the jobs of Redis queues in an empty fakeredis, and send nothing to Redis or Celery."""
-    if not (find_spec("fakeredis") and find_spec("lupa")):
-        pytest.fail(
-            'The fakeredis_queues fixture needs fakeredis with Lua. Run: pip install "fakeredis[lua]"',
-            pytrace=False,
-        )
-    with _set_up(request, "fakeredis_queues", "transactional_db"):
+    if not _has_fakeredis():
+        message = 'The fakeredis_queues fixture needs a package. Run: pip install "fakeredis[lua]"'
+        pytest.fail(message, pytrace=False)
+    with _set_up(request, "fakeredis_queues"):
         yield
 
 
-def _set_up(
-    request: pytest.FixtureRequest, fixture: str, database_fixture: str
-) -> AbstractContextManager[None]:
+def _set_up(request: pytest.FixtureRequest, fixture: str) -> AbstractContextManager[None]:
     if not _has_django(request.config):
         pytest.fail(
             f"The {fixture} fixture needs a test database. Install pytest-django and set "
             "DJANGO_SETTINGS_MODULE.",
             pytrace=False,
         )
-    request.getfixturevalue(database_fixture)
-    # Only a fixture that was requested with getfixturevalue() is not active yet.
-    is_active = request.node.stash.get(_ACTIVE, None) in (fixture, _FIXTURES[0])
-    return nullcontext() if is_active else _isolation(fixture)
+    isolation: AbstractContextManager[None] = nullcontext()
+    if request.node.stash.get(_ACTIVE, None) not in (fixture, _FIXTURES[0]):
+        # The test has requested the fixture with getfixturevalue().
+        _allow_databases(request.node, fixture)
+        isolation = _isolation(fixture)
+    request.getfixturevalue("db")
+    return isolation
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:
@@ -68,25 +75,15 @@ def pytest_sessionstart(session: pytest.Session) -> None:
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     """Have pytest-django create the queues' test databases and allow access to them."""
-    if (fixture := _fixture_of(item)) is None:
-        return
+    if (fixture := _fixture_of(item)) is not None:
+        _allow_databases(item, fixture)
+
+
+def _allow_databases(item: pytest.Item, fixture: str) -> None:
     from vtrr_django.testing.isolation import with_queue_databases
 
     marker = item.get_closest_marker("django_db", pytest.mark.django_db.mark)
-    options = dict(
-        zip(
-            (
-                "transaction",
-                "reset_sequences",
-                "databases",
-                "serialized_rollback",
-                "available_apps",
-            ),
-            marker.args,
-            strict=False,
-        )
-    )
-    options |= marker.kwargs
+    options = dict(zip(_MARKER_PARAMETERS, marker.args, strict=False), **marker.kwargs)
     options["databases"] = with_queue_databases(options.get("databases") or ["default"])
     if fixture == "fakeredis_queues":
         options["transaction"] = True  # Jobs are only pushed to Redis after a commit.
@@ -107,7 +104,12 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
 def _isolation(fixture: str) -> AbstractContextManager[None]:
     from vtrr_django.testing.isolation import FakeRedisIsolation, isolate_queues
 
-    return FakeRedisIsolation() if fixture == "fakeredis_queues" else isolate_queues()
+    is_fake = fixture == "fakeredis_queues" and _has_fakeredis()  # If not, the fixture fails.
+    return FakeRedisIsolation() if is_fake else isolate_queues()
+
+
+def _has_fakeredis() -> bool:
+    return all(map(find_spec, ("fakeredis", "lupa")))
 
 
 def _fixture_of(item: pytest.Item) -> str | None:

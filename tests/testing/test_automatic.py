@@ -13,6 +13,8 @@ from django.test import LiveServerTestCase, TestCase, TransactionTestCase, overr
 from shop.tasks import QUEUES, enqueue_all
 from vtrr_django.testing import run_jobs
 
+DUMMY = {"BACKEND": "django.core.cache.backends.dummy.DummyCache"}
+
 def check(ready):
     assert int(ready) == 5
     for command in ("check", "vtrr_stats", "vtrr_reclaim"):
@@ -24,7 +26,7 @@ class RolledBack(TestCase):
         with self.captureOnCommitCallbacks(execute=True):
             ready = enqueue_all()
         check(ready)
-    @override_settings(CACHES={"default": {"BACKEND": "django.core.cache.backends.dummy.DummyCache"}})
+    @override_settings(CACHES={"default": DUMMY})
     def test_without_a_redis_cache(self):
         assert enqueue_all() == 5
 class Committed(TransactionTestCase):
@@ -52,6 +54,7 @@ if __name__ == "__main__":
         pytest.param("-m django test", "", 1, id="django"),
         pytest.param("-m django test --keepdb", IN_A_FILE, 2, id="keepdb"),
         pytest.param("-m django test --parallel 2", IN_A_FILE, 1, id="parallel"),
+        # Django 5.2 hangs if spawned processes need a copy of a named SQLite file.
         pytest.param("spawn.py test --parallel 2", "", 1, id="spawn"),
         pytest.param(PYTEST, "", 1, id="pytest"),
         pytest.param(f"{PYTEST} -n 2 --reuse-db --no-migrations", IN_A_FILE, 1, id="xdist"),
@@ -64,6 +67,37 @@ def test_each_runner(site, command, settings, times):
         for _ in range(times):
             output = site.run(command, settings)
             assert "Ran 4 tests" in output or "4 passed" in output
+
+
+LEFTOVERS = """
+from django.conf import settings
+from django.test import TestCase
+from shop.tasks import upload
+from vtrr_django.testing import assert_enqueued, run_jobs
+
+class Tests(TestCase):
+    def test_one(self):
+        queue = upload.owner
+        assert_enqueued(upload, times=0)
+        upload.enqueue(partition_key="a", msg_id="same")
+        assert run_jobs().succeeded == 1
+        upload.enqueue(partition_key="a", delay=60)
+        upload.enqueue(partition_key="a")
+        queue.pause_task(upload), queue.throttle(60), queue.pause("a")
+        assert run_jobs().jobs == 0
+    test_two = test_one
+    def test_with_other_settings(self):
+        queue = {"ENGINE": "redis", "URL": settings.URL, "PARTITION_RATE": "1/h"}
+        with self.settings(VTRR={"QUEUES": {"default": queue}}):
+            upload.queue(partition_key="a", tasks=[{}] * 2)
+            assert run_jobs().succeeded == 1
+"""
+
+
+def test_jobs_pauses_and_settings_end_with_their_test(site):
+    site.write({"test_it.py": LEFTOVERS})
+    with site.untouched():
+        assert "Ran 3 tests" in site.run("-m django test", IN_A_FILE)
 
 
 WITHOUT_A_DATABASE = """

@@ -23,7 +23,7 @@ def jobs(db): assert enqueue_all() == 5
 def test_fixture(jobs, fakeredis_queues, again):
     assert [queue.engine.config.engine for queue in QUEUES] == ["redis", "redis", "orm", "redis"]
     assert run_jobs(QUEUES).succeeded == 4
-    upload.enqueue(partition_key="left over")
+    upload.enqueue(partition_key="left over", delay=60)
     assert_enqueued(upload, times=1)
 
 @pytest.mark.django_db(False)

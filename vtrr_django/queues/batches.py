@@ -20,9 +20,9 @@ from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.job.batch_status import MAX_NAME_LENGTH, BatchStatus
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.job.status import BatchResult, JobStatus
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Key, storable
-from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.maintenance import FINISH_BATCHES_SECONDS

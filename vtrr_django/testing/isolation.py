@@ -1,4 +1,4 @@
-"""Keep a test's jobs in the test database, away from Redis and the Celery broker."""
+"""The isolation that a test can ask for. ``enqueuing/isolation.py`` has the automatic kind."""
 
 from __future__ import annotations
 
