@@ -69,6 +69,20 @@ def test_each_runner(site, command, settings, times):
             assert "Ran 4 tests" in output or "4 passed" in output
 
 
+def test_system_checks_leave_redis_alone(site):
+    test = """
+from django.core import checks
+from django.test import TestCase
+class Tests(TestCase):
+    def test_it(self): checks.run_checks(include_deployment_checks=True)
+"""
+    site.write({"test_it.py": test})
+    (site.folder / "shop/apps.py").unlink()  # It needs the Redis cache.
+    local = "CACHES['default'] = {'BACKEND': 'django.core.cache.backends.locmem.LocMemCache'}"
+    with site.untouched():
+        assert "Ran 1 test" in site.run("-m django test", f"{local}\n{IN_A_FILE}")
+
+
 LEFTOVERS = """
 from django.conf import settings
 from django.test import TestCase

@@ -12,6 +12,7 @@ from django.core.checks import CheckMessage, Error
 from vtrr_django import conf
 from vtrr_django.checks.utils import configured_queues, queue_path
 from vtrr_django.enqueuing.base import engine_class
+from vtrr_django.enqueuing.isolation import current_isolation
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import get_queue
 
@@ -41,6 +42,8 @@ def check_redis_servers(**kwargs: Any) -> Iterator[CheckMessage]:
 
 
 def _run_redis_check(function: str) -> Iterator[CheckMessage]:
+    if current_isolation() is not None:
+        return  # Tests don't use these connections.
     queues = [(name, config) for name, config in configured_queues() if config.engine == "redis"]
     if not queues or find_spec("redis") is None:
         return  # E003 reports the missing library.
