@@ -98,10 +98,8 @@ def test_e001_stands_alone(vtrr):
         assert ids(databases=["default"]) == ["vtrr.E001"]
 
 
-def test_e001_says_where_a_misplaced_setting_belongs(settings):
+def test_e001_says_where_a_misplaced_setting_belongs():
     assert "VTRR['TENANT_NAMES']" in only(TENANT_NAMES={}).msg
-    settings.VTRR = {"SHARES": {}}
-    assert "VTRR['QUEUES'][name]['SHARES']" in only().msg
 
 
 def test_e002_unknown_database():

@@ -70,6 +70,14 @@ def test_it_cannot_have_reliable_enqueue(name, settings):
     assert "not part of your transactions" in error(name)
 
 
+@pytest.mark.parametrize("vtrr", [{}, {"QUEUES": {"default": {}}}])
+def test_reliable_enqueue_may_be_the_default_of_all_queues(settings, hold_for, vtrr):
+    hold_for(get_queue())
+    settings.VTRR = {"RELIABLE_ENQUEUE": True, **vtrr}
+    assert not any("RELIABLE_ENQUEUE" in message.msg for message in about("default"))
+    assert not get_queue().config.reliable_enqueue
+
+
 def test_its_rate_cannot_be_by_weight(name, settings):
     settings.VTRR = {"QUEUES": {name: {"RATE": "100/s"}}}
     assert "vtrr.E021" not in [message.id for message in about(name)]

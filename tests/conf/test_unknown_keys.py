@@ -5,10 +5,10 @@ import re
 import pytest
 
 from vtrr_django import conf
-from vtrr_django.conf import unknown_keys
+from vtrr_django.conf import keys, unknown_keys
 from vtrr_django.exceptions import ConfigurationError
 
-SETTINGS = {*conf._TOP_KEYS, *conf._QUEUE_KEYS, *conf._ENGINE_OPTIONS}
+SETTINGS = {*keys.GLOBAL_KEYS, *keys.QUEUE_KEYS}
 
 
 def advice(settings):
@@ -49,7 +49,7 @@ def test_the_suggested_settings(key, expected, is_global):
 
 
 def test_a_suggestion_names_its_place_if_that_differs():
-    assert advice({"TENANT_LIMIT": 4}).endswith("belongs in VTRR['QUEUES'][name].")
+    assert advice({"TENANT_LIMIT": 4}).endswith("?")
     assert advice({"QUEUES": {"q": {"SECRTE": "x"}}}).endswith("belongs in VTRR.")
     assert advice({"QUEUES": {"q": {"TENANT_LIMIT": 4}}}).endswith("?")
 

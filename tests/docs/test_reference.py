@@ -10,6 +10,7 @@ from django.dispatch import Signal
 
 from tests.docs.pages import PAGES, ROOT, blocks, read, section, table_rows
 from vtrr_django import RetryPolicy, __version__, conf, signals
+from vtrr_django.conf.keys import ENGINE_OPTIONS, GLOBAL_KEYS, QUEUE_KEYS
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.engines import Engine
 
@@ -64,11 +65,12 @@ def documented_defaults(title):
 
 def test_settings_and_their_defaults():
     queue, top = documented_defaults("Queue settings"), documented_defaults("Global settings")
-    assert set(queue) == {*conf._QUEUE_KEYS, *conf._ENGINE_OPTIONS}
-    assert {*top, *conf.COMMON} == set(conf._TOP_KEYS)
+    assert set(queue) == set(QUEUE_KEYS)
+    assert set(top) == set(GLOBAL_KEYS)
     # Engine options are off unless they are set.
-    assert not any(queue.pop(key) for key in conf._ENGINE_OPTIONS)
+    assert not any(queue.pop(key) for key in ENGINE_OPTIONS)
     assert conf.parse({**top, "QUEUES": {"default": queue}}) == conf.parse({})
+    assert conf.parse(queue) == conf.parse({})
 
 
 def test_commands():

@@ -78,6 +78,7 @@ class Runner:
             for kind in jobs.KINDS
         }
         queues[self.plan.queue_name("plain")] |= self.plain
+        del queues[self.plan.queue_name("unset")]["RETRY"]
         return {
             "QUEUES": queues,
             "SECRET": SECRET,

@@ -100,6 +100,12 @@ def test_an_exception_is_retried_by_the_queues_policy(runner, key, kind):
     assert (job.status, seen(runner, key, "retries")) == ("completed", [0, 1])
 
 
+def test_an_exception_is_retried_by_default_except_with_make_fair(runner, key):
+    job = runner.run(key, FAIL, FAIL, kind="unset")
+    expected = [0] if isinstance(runner, runners.MakeFair) else [0, 1]
+    assert (job.status, seen(runner, key, "retries")) == ("failed", expected)
+
+
 @supported("self.retry()")
 def test_a_job_retries_up_to_its_tasks_limit(runner, key):
     runner.enqueue(key, *[RETRY] * 4)

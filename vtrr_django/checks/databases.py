@@ -13,7 +13,7 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 from django.db import connections, router
 
-from vtrr_django.checks.utils import configured_queues, queue_path
+from vtrr_django.checks.utils import configured_queues, queue_path, without_repeats
 from vtrr_django.connections import schemas
 from vtrr_django.models import Job
 from vtrr_django.routers import VTRRRouter, queue_databases
@@ -29,6 +29,7 @@ _SETS_WAL = re.compile(r"journal_mode\s*=\s*['\"]?wal\b", re.IGNORECASE)
 _BUSY_SECONDS = 1
 
 
+@without_repeats
 def check_databases(**kwargs: Any) -> Iterator[CheckMessage]:
     """E002, E005 to E007, W001: A database's settings are unsuitable. No server is queried."""
     known: dict[str, None] = {}

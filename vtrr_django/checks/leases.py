@@ -10,7 +10,7 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 from django.utils.module_loading import import_string
 
-from vtrr_django.checks.utils import configured_queues, queue_path
+from vtrr_django.checks.utils import configured_queues, queue_path, without_repeats
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.queues.queue import get_queue
@@ -21,6 +21,7 @@ SHORT_LEASE = 5.0
 """Below this many seconds, a brief pause of a process or store can let a lease expire."""
 
 
+@without_repeats
 def check_leases(**kwargs: Any) -> Iterator[CheckMessage]:
     """W002: Leases are too short to renew reliably. W003: Reclaim runs too rarely."""
     for name, config in configured_queues():
@@ -44,6 +45,7 @@ def check_leases(**kwargs: Any) -> Iterator[CheckMessage]:
             )
 
 
+@without_repeats
 def check_limits(**kwargs: Any) -> Iterator[CheckMessage]:
     """W004: ``PARTITION_LIMIT`` can never be reached."""
     for name, config in configured_queues():

@@ -10,8 +10,9 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 
 from vtrr_django import conf
-from vtrr_django.checks.utils import configured_queues, queue_path
+from vtrr_django.checks.utils import configured_queues, queue_path, without_repeats
 from vtrr_django.conf import errors, parsers
+from vtrr_django.conf.keys import CELERY_KEYS, REDIS_KEYS
 from vtrr_django.conf.rates import rate_warning
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.rates import Rate
@@ -19,8 +20,6 @@ from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import get_queue
 
 _MIDDLEWARE = "vtrr_django.middleware.tenant_middleware"
-_REDIS_KEYS = ("CACHE", "URL", "HASH_TAG", "MIN_REPLICAS")
-_CELERY_KEYS = ("DRAIN_SECONDS", "RECLAIM_QUEUE")
 
 
 def check_settings(**kwargs: Any) -> Iterator[CheckMessage]:
@@ -33,10 +32,19 @@ def check_settings(**kwargs: Any) -> Iterator[CheckMessage]:
         return
 
 
+@without_repeats
 def check_unused(**kwargs: Any) -> Iterator[CheckMessage]:
-    """W009: A setting has no effect on this kind of queue."""
+    """W009: A setting has no effect on its queue, or one beside ``QUEUES`` has none on any."""
+    unused = {name: _unused_keys(name, config) for name, config in configured_queues()}
     for name, config in configured_queues():
-        yield from _check_unused(name, config)
+        own = {**config.options, "RECLAIM_QUEUE": config.reclaim_queue}
+        own["MAX_CONCURRENCY"] = config.max_concurrency
+        for key, (lack, hint) in unused[name].items():
+            if config.has_own(key) and _is_set(key, own):
+                yield _unused(queue_path(name, key), key, f"this queue {lack}", hint)
+            is_used = any(key not in keys for keys in unused.values())
+            if not is_used and _is_set(key, conf.get_settings().defaults):
+                yield _unused(f"settings.VTRR[{key!r}]", key, f"every queue {lack}", hint)
 
 
 def check_middleware(**kwargs: Any) -> Iterator[CheckMessage]:
@@ -90,30 +98,30 @@ def check_ambiguous_rates(**kwargs: Any) -> Iterator[CheckMessage]:
             yield checks.Warning(warning, hint=hint, obj=path, id="vtrr.W027")
 
 
-def _check_unused(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
-    values = {**config.options, "RECLAIM_QUEUE": config.reclaim_queue}
+def _unused_keys(name: str, config: QueueConfig) -> dict[str, tuple[str, str]]:
+    """Return the settings that would have no effect on a queue, each with a reason and a hint."""
+    keys: dict[str, tuple[str, str]] = {}
     if config.engine == "orm":
-        reason, hint = "this queue's ENGINE is 'orm'", "Remove it, or set ENGINE to 'redis'."
-        yield from (_unused(name, key, reason, hint) for key in _REDIS_KEYS if values.get(key))
+        hint = "Remove it, or set ENGINE to 'redis'."
+        keys |= dict.fromkeys(REDIS_KEYS, ("has the ENGINE 'orm'", hint))
     if config.celery_queue is not None or get_queue(name).holds_for:
-        return
-    reason = "this queue has no CELERY_QUEUE"
-    hint = "Remove it, or set CELERY_QUEUE."
-    yield from (_unused(name, key, reason, hint) for key in _CELERY_KEYS if values.get(key))
-    if config.max_concurrency != QueueConfig().max_concurrency and not config.reserve:
-        yield _unused(
-            name,
-            "MAX_CONCURRENCY",
-            "this queue has neither a RESERVE nor a CELERY_QUEUE",
+        return keys
+    keys |= dict.fromkeys(CELERY_KEYS, ("has no CELERY_QUEUE", "Remove it, or set CELERY_QUEUE."))
+    if not config.reserve:
+        hint = (
             "Remove it, or set RESERVE. To choose how many jobs run at once, use vtrr_worker "
-            "--processes or --concurrency.",
+            "--processes or --concurrency."
         )
+        keys["MAX_CONCURRENCY"] = "has neither a RESERVE nor a CELERY_QUEUE", hint
+    return keys
 
 
-def _unused(name: str, key: str, reason: str, hint: str) -> CheckMessage:
-    return checks.Warning(
-        f"{key} has no effect because {reason}.",
-        hint=hint,
-        obj=queue_path(name, key),
-        id="vtrr.W009",
-    )
+def _is_set(key: str, values: Mapping[str, Any]) -> bool:
+    """Return whether a setting has a value other than its default."""
+    value = values.get(key)
+    return bool(value) and value != getattr(QueueConfig(), key.lower(), None)
+
+
+def _unused(path: str, key: str, reason: str, hint: str) -> CheckMessage:
+    message = f"{key} has no effect because {reason}."
+    return checks.Warning(message, hint=hint, obj=path, id="vtrr.W009")

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import wraps
 from typing import Any
 
 from django.apps import apps
+from django.core.checks import CheckMessage
 
 from vtrr_django import conf
 from vtrr_django.conf.task_backends import BACKPORT
@@ -14,6 +16,8 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.registry import known_queues
 from vtrr_django.tasks.task import Handler, Task
+
+Check = Callable[..., Iterator[CheckMessage]]
 
 
 def configured_queues() -> list[tuple[str, QueueConfig]]:
@@ -25,8 +29,18 @@ def configured_queues() -> list[tuple[str, QueueConfig]]:
 
 
 def queue_path(queue: str, key: str) -> str:
-    """Return the path of a queue's setting."""
-    return f"settings.VTRR['QUEUES'][{queue!r}][{key!r}]"
+    """Return where a configured queue's setting is written, which may be beside ``QUEUES``."""
+    return f"settings.{conf.get_config(queue).path(queue, key)}"
+
+
+def without_repeats(check: Check) -> Check:
+    """Report a message once, although each queue that inherits a setting produces it."""
+
+    @wraps(check)
+    def run(**kwargs: Any) -> Iterator[CheckMessage]:
+        return iter({(one.id, one.obj, one.msg): one for one in check(**kwargs)}.values())
+
+    return run
 
 
 def declared_tasks() -> Iterator[tuple[str, Any, bool, object]]:

@@ -10,6 +10,12 @@ from vtrr_django.domain.values import Duration, check_queue_name
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.queues.queue import Queue, get_queue
 
+_INHERITED = (
+    *("COST", "ENQUEUE_ON_COMMIT", "MAX_PAYLOAD_BYTES", "MAX_RESULT_BYTES"),
+    *("RESULT_TTL", "BATCH_TTL", "HISTORY_TTL"),
+)
+"""The defaults that also apply to a queue outside the settings, which only its own worker runs."""
+
 
 def local_queue(name: str, lease_seconds: Duration, completed_retention: int | None) -> Queue:
     """Return the configured queue of this name, or create one with these arguments.
@@ -29,5 +35,5 @@ def local_queue(name: str, lease_seconds: Duration, completed_retention: int | N
     if name in conf.queue_names(setting):
         return get_queue(name)
     options = {"LEASE_SECONDS": lease_seconds, "COMPLETED_RETENTION": completed_retention}
-    common = {key: setting[key] for key in conf.COMMON if key in setting}
+    common = {key: setting[key] for key in _INHERITED if key in setting}
     return Queue(name, conf.parse({**common, "QUEUES": {name: options}}).queues[name])

@@ -32,7 +32,8 @@ class Errors:
         """Raise one ConfigurationError with all recorded errors."""
         if not self._errors:
             return
-        combined = ConfigurationError("\n".join(map(str, self._errors)))
+        # Every queue that inherits two conflicting settings reports them.
+        combined = ConfigurationError("\n".join(dict.fromkeys(map(str, self._errors))))
         # Keep the traceback of a failed import.
         causes = (error.__cause__ for error in self._errors)
         raise combined from next(

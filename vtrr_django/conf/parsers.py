@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from django.utils.module_loading import import_string
@@ -139,6 +140,17 @@ def text(*, optional: bool = False) -> Callable[[Any, str], str | None]:
         return value
 
     return parse_text
+
+
+def celery_queue(value: Any, path: str) -> str | bool | None:
+    """Parse a name, True for the queue's default name, or None or False for no Celery queue."""
+    with suppress(ConfigurationError):
+        return boolean(value, path) or None
+    if value is None or (isinstance(value, str) and value):
+        return text(optional=True)(value, path)
+    raise ConfigurationError(
+        f"{path}: Must be True, False, None or a non-empty string, not {safe_repr(value)}."
+    )
 
 
 def _refuse_credentials(name: str, path: str) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -33,45 +33,48 @@ def named_rates(value: Any, path: str) -> dict[str, Rate | None]:
     return parsed
 
 
-def rate_or_name(value: Any, path: str) -> Any:
-    """Accept any ``RATE`` for now. :func:`resolve` parses it once the names are known."""
-    return value
+def rate_or_name(names: Collection[str] | None) -> parsers.Parser:
+    """Return a parser for a rate, None, or one of these names. Without them, any name is valid."""
+
+    def parse_rate(value: Any, path: str) -> Rate | str | None:
+        if isinstance(value, str):
+            is_name = value[:1].isalpha() and not parsers.is_none(value)
+            if is_name if names is None else value in names:
+                return value
+            if is_name:
+                hint = did_you_mean(value, names or ())
+                raise ConfigurationError(f"{path}: {value!r} is not in VTRR['RATES'].{hint}")
+        return parsers.rate(value, path)
+
+    return parse_rate
 
 
 def resolve(
-    queues: Mapping[str, QueueConfig], named: Mapping[str, Rate | None], errors: Errors
+    queues: Mapping[str, QueueConfig], named: Mapping[str, Rate | None]
 ) -> dict[str, QueueConfig]:
-    """Replace each queue's ``RATE`` with a ``QueueRate``."""
+    """Replace each queue's ``RATE``, which is a rate or a name, with a ``QueueRate``."""
     given: dict[str, Any] = {name: config.rate for name, config in queues.items()}
     resolved = dict(queues)
     for name, value in given.items():
-        path, rate = f"VTRR['QUEUES'][{name!r}]['RATE']", None
-        bucket, sharing = f"queue:{name}", [name]
-        if isinstance(value, str) and value in named:
-            rate, bucket = named[value], f"rate:{value}"
+        rate, bucket, sharing = value, f"queue:{name}", [name]
+        if isinstance(value, str):
+            rate, bucket = named.get(value), f"rate:{value}"
             sharing = sorted(other for other in given if given[other] == value)
-        elif isinstance(value, str) and value[:1].isalpha() and not parsers.is_none(value):
-            errors.add(f"{path}: {value!r} is not in VTRR['RATES'].{did_you_mean(value, named)}")
-        else:
-            with errors.collect():
-                rate = parsers.rate(value, path)
         database = queues[sharing[0]].database
         shared = None if rate is None else QueueRate(rate, bucket, database, tuple(sharing))
         resolved[name] = replace(queues[name], rate=shared)
     return resolved
 
 
-def share_by_weight(
-    queues: Mapping[str, QueueConfig], given: Mapping[str, Any], errors: Errors
-) -> dict[str, QueueConfig]:
+def share_by_weight(queues: Mapping[str, QueueConfig], errors: Errors) -> dict[str, QueueConfig]:
     """Override the global ``COST`` where a rate is by weight, so that tenants share its tokens."""
     changed = {}
     for name, config in queues.items():
         if config.rate is not None and config.rate.rate.by_weight and config.cost != "weight":
             changed[name] = replace(config, cost="weight")
-            if "COST" in given[name]:
+            if config.has_own("COST"):
                 errors.add(
-                    f"VTRR['QUEUES'][{name!r}]['COST']: Must be 'weight' because the RATE is by "
+                    f"{config.path(name, 'COST')}: Must be 'weight' because the RATE is by "
                     "weight. With 'runtime', the tenant with the largest jobs would get most of it."
                 )
     return {**queues, **changed}

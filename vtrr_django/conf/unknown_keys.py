@@ -83,23 +83,18 @@ _ADVICE: Final = {
 """Guesses that no single setting stands for."""
 
 
-def describe_unknown(
-    key: object, here: Collection[str], top: Collection[str], queue: Collection[str]
-) -> str:
-    """Explain a key that is not valid ``here``, given the global and the queues' settings."""
+def describe_unknown(key: object, here: Collection[str], top: Collection[str]) -> str:
+    """Explain a key that is not valid ``here``, given the global settings."""
     if key in top:
         return f"This is a global setting. Move it to VTRR[{key!r}]."
-    if key in queue:
-        return f"This is a queue setting. Move it to VTRR['QUEUES'][name][{key!r}]."
     given = str(key).upper()
     name = _CELERY_PREFIX.sub("", given)
     if advice := _ADVICE.get(given) or _ADVICE.get(name):
         hint = f" {advice}"
     else:
-        known = [*here, *top, *queue]
+        known = list(dict.fromkeys([*here, *top]))
         names = suggest(given, known, _SYNONYMS) or suggest(name, known, _SYNONYMS)
         hint = question(names)
         if names and names[0] not in here:
-            place = "VTRR" if names[0] in top else "VTRR['QUEUES'][name]"
-            hint += f" That belongs in {place}."
+            hint += " That belongs in VTRR."
     return f"Unknown setting.{hint} Valid settings are {', '.join(sorted(here))}."

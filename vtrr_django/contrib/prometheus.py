@@ -27,7 +27,8 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
-from vtrr_django.conf import MAX_METRICS_TENANTS, get_settings
+from vtrr_django.conf import get_settings
+from vtrr_django.conf.keys import MAX_METRICS_TENANTS
 from vtrr_django.connections import outside_transactions
 from vtrr_django.domain.http import basic
 from vtrr_django.domain.job import QueueStats

@@ -270,6 +270,11 @@ def check_queue_name(value: object, path: str) -> str:
     return str.__str__(value)
 
 
+def as_queue_name(text: str) -> str:
+    """Return the valid queue name that is closest to another name, such as a Celery queue's."""
+    return re.sub(r"[^A-Za-z0-9_-]", "_", text)[:MAX_QUEUE_NAME_LENGTH]
+
+
 def check_weight(value: object, path: str) -> int:
     """Return a weight: a whole number from 1 to 1,000,000."""
     return check_integer(value, path, MIN_WEIGHT, MAX_WEIGHT)

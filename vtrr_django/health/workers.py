@@ -128,7 +128,9 @@ def _stranded_jobs(probe: Probe, totals: Totals) -> int:
 def _cure(queue: Queue) -> str:
     """Say how to give a queue a worker."""
     celery = queue.config.celery_queue
-    fix = "Start vtrr_worker." if celery is None else f"Start a Celery worker with -Q {celery}."
+    fix = "Start vtrr_worker."
+    if celery is not None:
+        fix = f"Start a Celery worker with -Q {celery}, or add it to a worker's -Q."
     if source := queue.holds_for:
         fix = f"Start a Celery worker with -Q {source}. Its app must call make_fair()."
     elif celery is None and not _has_tasks(queue):

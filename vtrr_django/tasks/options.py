@@ -9,7 +9,7 @@ import inspect
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
-from typing import Any
+from typing import Any, cast
 
 from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import (
@@ -176,6 +176,15 @@ class TaskOptions:
         if "autoretry_for" in given:
             given = {**given, "autoretry_for": _as_tuple(given["autoretry_for"])}
         return cls(**given, given=frozenset(given))
+
+    def explicit_max_retries(self) -> int | None:
+        """Return the limit that the task or its base class sets, as opposed to Celery's default."""
+        if "max_retries" in self.given:
+            return self.max_retries
+        for base in getattr(self.base, "__mro__", ()):
+            if "max_retries" in vars(base) and not base.__module__.startswith("celery."):
+                return cast("int | None", base.max_retries)
+        return None
 
     def autoretry_policy(self) -> RetryPolicy:
         """Return Celery's automatic retry as a policy."""

@@ -111,15 +111,19 @@ class BaseTask:
     def policy(self, exc: BaseException) -> RetryPolicy | None:
         """Return the retry policy for an exception, or None if it is not retried.
 
-        ``autoretry_for`` takes precedence over the queue's ``RETRY`` setting. If the task sets
-        ``max_retries`` to a number, that number also replaces the limit in ``RETRY``.
+        ``autoretry_for`` takes precedence over the queue's ``RETRY`` setting. If the task or its
+        base class sets ``max_retries`` to a number, that number also replaces the limit in
+        ``RETRY``.
         """
         options, policy = self.options, self.owner.config.retry
         if options.autoretry_for and isinstance(exc, options.autoretry_for):
             return options.autoretry_policy()
-        if policy is None or options.max_retries is None or "max_retries" not in options.given:
-            return policy
-        return replace(policy, max_retries=options.max_retries)
+        if policy is None or isinstance(
+            exc, tuple(getattr(options.base, "dont_autoretry_for", ()))
+        ):
+            return None
+        limit = options.explicit_max_retries()
+        return policy if limit is None else replace(policy, max_retries=limit)
 
     def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
         """Return the number of seconds until the next retry, or None if the job should fail."""

@@ -33,6 +33,7 @@ KINDS = {
     "unique": {"unique": "until_started"},
     "ordered": {"lock": "endpoint", "ordered": True},
     "hung": {"max_retries": 2},
+    "unset": {"max_retries": 1},  # Its queue has no RETRY setting.
 }
 
 request_id = ContextVar("request_id", default=None)

@@ -50,12 +50,13 @@ class QueueRate(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class QueueConfig:
-    """The validated contents of ``VTRR["QUEUES"][name]``.
+    """The validated contents of ``VTRR["QUEUES"][name]``, and the defaults that it inherits.
 
     Each attribute is the lowercase name of a setting in ``docs/reference/settings.md``. Durations
     are in seconds, and a limit of None means no limit. ``options`` has the settings that only the
     engine reads, such as ``CACHE`` and ``URL``. ``has_plans`` is whether ``PARTITION_RATE`` or
-    ``PARTITION_LIMIT`` depends on the tenant.
+    ``PARTITION_LIMIT`` depends on the tenant. ``paths`` has the place in ``settings.VTRR`` of each
+    setting that is given.
     """
 
     engine: str = "orm"
@@ -96,11 +97,20 @@ class QueueConfig:
     health_max_ready: int | None = None
     health_max_wait: float | None = None
     options: Mapping[str, Any] = field(default_factory=dict)
+    paths: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
     has_plans: bool = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         has_plans = varies(self.partition_rate) or varies(self.partition_limit)
         object.__setattr__(self, "has_plans", has_plans)
+
+    def path(self, queue: str, key: str) -> str:
+        """Return where a setting is written, or else its place in the queue's entry."""
+        return self.paths.get(key) or f"VTRR['QUEUES'][{queue!r}][{key!r}]"
+
+    def has_own(self, key: str) -> bool:
+        """Return whether a setting is in the queue's entry, and not inherited or a default."""
+        return self.paths.get(key, "").startswith("VTRR['QUEUES']")
 
     @property
     def place(self) -> tuple[str | None, ...]:

@@ -144,7 +144,7 @@ def how_to_start_worker(queue: BaseQueue) -> str:
     elif queue.config.celery_queue is None:
         fix = gettext("Start one with “manage.py vtrr_worker --queue %(queue)s”.")
     else:
-        fix = gettext("Start a Celery worker that consumes the “%(queue)s” queue.")
+        fix = gettext("Start a Celery worker with “-Q %(queue)s”, or add it to a worker's -Q.")
     if not (queue.holds_for or queue.has_tasks):
         fix += " " + gettext(
             "If one is running, check that it imports the queue's tasks, and that they have not "

@@ -88,6 +88,28 @@ def test_a_queue_has_its_own_entry_or_copies_the_default_one(cover):
     assert [(config.prefetch, config.rate) for config in configs] == [(4, None), (3, None)]
 
 
+def test_its_queues_inherit_the_defaults_except_celery_queue(cover):
+    vtrr = {"CELERY_QUEUE": True, "RELIABLE_ENQUEUE": True, "PREFETCH": 3, "RATE": "api"}
+    cover(vtrr | {"RATES": {"api": "5/s"}}, task_queues=[Queue("mail")])
+    for name in ("default", "mail"):
+        config = get_queue(name).config
+        assert (config.celery_queue, config.reliable_enqueue, config.prefetch) == (None, False, 3)
+        assert config.rate.queues == ("default", "mail")
+
+
+@pytest.mark.parametrize("queues", ["all", None, {"celery": "default"}])
+@pytest.mark.parametrize("is_read_first", [False, True])
+def test_the_exemption_does_not_depend_on_the_import_order(site, settings, queues, is_read_first):
+    remove_the_line()
+    settings.VTRR = {"CELERY_QUEUE": True, "QUEUES": {"default": {}, "ocr": {}}}
+    app = site.new_app(task_default_queue="celery", task_queues=None, task_routes=None)
+    if is_read_first:
+        assert get_queue().declared_config.celery_queue == get_queue().config.celery_queue
+    make_fair(app, queues=queues)
+    for read in (conf.declared_settings, conf.get_settings):
+        assert [one.celery_queue for one in read().queues.values()] == [None, "vtrr_ocr"]
+
+
 def test_it_leaves_our_other_queues_alone(cover):
     entries = {"default": {}, "celery": {}, "ocr": {"CELERY_QUEUE": "triggers"}}
     assert cover({"QUEUES": entries}, task_queues=[Queue("triggers")]) == {"celery": "celery"}

@@ -44,6 +44,7 @@ class Plan:
                     **self.store,
                     "CELERY_QUEUE": self.name_of(queue),
                     "LEASE_SECONDS": 600,
+                    "RETRY": None,  # Most of these tests are about Celery's own retry options.
                     **more,
                 }
                 for queue, more in self.queues.items()

@@ -118,7 +118,8 @@ def test_idle_queues_are_maintained_together(queue, monkeypatch):
     ],
 )
 def test_a_retry_may_not_keep_its_lease_under_a_limit(settings, queue, limit, options, status):
-    settings.VTRR = {"QUEUES": {queue.name: {"CELERY_QUEUE": "limited", "LIMIT": limit}}}
+    config = {"CELERY_QUEUE": "limited", "LIMIT": limit, "RETRY": None}
+    settings.VTRR = {"QUEUES": {queue.name: config}}
 
     @queue.task
     def job(self: Any) -> None:

@@ -216,7 +216,7 @@ def test_requeue_sends_a_trigger(app, queue):
     app.conf.task_always_eager = True
     runs = []
 
-    @queue.task
+    @queue.task(max_retries=0)
     def job(self):
         runs.append(self.request.vtrr_job.id)
         if len(runs) == 1:
@@ -262,7 +262,7 @@ def test_eager_call_that_fails_runs_once(app, make_queue):
     app.conf.update(task_always_eager=True, task_eager_propagates=True)
     runs = []
 
-    @make_queue(CELERY_QUEUE="eager").task
+    @make_queue(CELERY_QUEUE="eager", RETRY=None).task
     def job(self, number):
         runs.append(number)
         raise LookupError
@@ -294,7 +294,7 @@ def test_eager_retries_and_failures(app, queue, caplog, propagates):
     job.enqueue("fails", partition_key="a")
     assert [one["reason"] for one in queue.stats()["recent_failures"]] == ["LookupError: fails"]
     job.enqueue("for ever", partition_key="a")
-    assert len(runs) == 7
+    assert runs[3:] == [(what, retries) for what in ("fails", "for ever") for retries in range(3)]
     assert queue.stats()["claimed"] == queue.stats()["scheduled"] == 0
     assert "vtrr_django.celery" not in {record.name for record in caplog.records}
 
@@ -480,6 +480,12 @@ def test_vtrr_queue(app, client):
     assert entry_name in app.conf.beat_schedule
     with pytest.raises(ValidationError):
         job.queue(partition_key="", tasks=[{}])
+
+
+def test_vtrr_queue_inherits_nothing_and_does_not_retry(app, client, settings):
+    settings.VTRR = {"RETRY": {"max_retries": 9}, "LIMIT": 2, "COST": "runtime"}
+    config = VTRRQueue(client, app, name="plain").queue.config
+    assert (config.retry, config.limit, config.cost) == (None, None, "weight")
 
 
 def test_vtrr_queue_has_one_task(app, client):

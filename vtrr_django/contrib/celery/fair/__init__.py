@@ -15,6 +15,8 @@ from typing import Any, Literal
 
 from celery import Celery, signals
 
+from vtrr_django import conf
+from vtrr_django.conf.parsing import HeldQueues
 from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.fair.all_queues import AllQueues
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, FairOptions, TenantFunction
@@ -22,6 +24,7 @@ from vtrr_django.contrib.celery.fair.sending import send_task
 from vtrr_django.contrib.celery.fair.step import FairStep
 from vtrr_django.contrib.celery.fair.tenants import keep_tenant_until_commit
 from vtrr_django.contrib.celery.internals import current_app
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import Queue, get_queue
@@ -57,10 +60,21 @@ def make_fair(
             f"{describe(tenant)}."
         )
     options = FairOptions(app, _hold(app, queues), tenant, rerun_after_crash, _loading_module())
+    if not options.covers_all:
+        conf.hold_queues(_held_with_celery_queue)
     by_app_name[app.main] = options
     _install(options)
     keep_tenant_until_commit()
     app.steps["consumer"].add(FairStep)
+
+
+def _held_with_celery_queue(configured: Mapping[str, QueueConfig]) -> HeldQueues:
+    """Return the queues that ``make_fair()`` names and that may have inherited ``CELERY_QUEUE``."""
+    return {
+        name: name
+        for name, config in configured.items()
+        if config.celery_queue and get_queue(name).holds_for
+    }
 
 
 def _install(options: FairOptions) -> None:

@@ -102,6 +102,11 @@ class CeleryRunnable:
             return self.runnable.run(context, job)
         return self.task.call_function(job)
 
+    def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
+        delay = self.runnable.retry_delay(exc, job)
+        # Celery retries eager tasks immediately, and no later trigger would run the job.
+        return 0.0 if delay and self.task.request.is_eager else delay
+
 
 class _SignalledRunnable(CeleryRunnable):
     """Accepts the soft limit's signal only while the watchdog's own code is not running."""

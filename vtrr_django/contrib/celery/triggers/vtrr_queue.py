@@ -107,6 +107,7 @@ class VTRRQueue:
             "RERUN_FINISHED_IDS": rerun_finished_ids,
             "MIN_REPLICAS": min_replicas,
             "RELIABLE_ENQUEUE": reliable_enqueue,
+            "RETRY": None,  # As in vtrr-queue, only Celery's retry options apply.
         }
         if reclaim_interval is not None:
             settings["RECLAIM_INTERVAL"] = reclaim_interval

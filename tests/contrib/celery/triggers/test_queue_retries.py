@@ -1,0 +1,18 @@
+"""A retry by the queue's RETRY, under a real worker."""
+
+import pytest
+
+from tests.races.waiting import until
+
+pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
+
+
+def test_a_long_delay_needs_no_beat(open_site):
+    retry = {"max_retries": 1, "base_delay": 300, "jitter": False}
+    with open_site("sqlite", "redis", {"plain": {"RETRY": retry, "RECLAIM_INTERVAL": 0.3}}) as site:
+        site.worker("-c", "1")
+        job_id = site.enqueue("plain", "late", ["raise", "Wanted"])
+        until(lambda: site.queue("plain").depth().scheduled, "the retry to be scheduled")
+        site.expire_leases("plain")
+        assert site.end_of("plain", job_id) == "Wanted"
+        assert site.starts("late") == [(0, 0), (1, 0)]
