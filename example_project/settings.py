@@ -42,26 +42,25 @@ INSTALLED_APPS = [
     "example_project.uploads",
 ]
 
-_UPLOADS: dict[str, Any] = {
-    "ENGINE": environment.engine(),
-    "COMPLETED_RETENTION": 10_000,
-    "PARTITION_RETENTION": 100,
-    # These jobs are too long to gain from prefetching, which would only delay some of them.
-    "PREFETCH": 1,
-    # Celery queues have no retries by default. This makes both runners behave the same.
-    "RETRY": {"max_retries": 3},
-}
-if _UPLOADS["ENGINE"] == "redis":
-    _UPLOADS |= {"URL": environment.redis_url(), "CELERY_QUEUE": "vtrr_uploads"}
-    CELERY_BROKER_URL = environment.redis_url()
-    CELERY_BROKER_TRANSPORT_OPTIONS = {"socket_timeout": 3, "socket_connect_timeout": 3}
-    CELERY_BROKER_CONNECTION_RETRY_ON_STARTUP = True
-    CELERY_WORKER_HIJACK_ROOT_LOGGER = False  # LOGGING below is meant for workers, too
-VTRR = {
+VTRR: dict[str, Any] = {
     "COST": "runtime",
-    "QUEUES": {"uploads": _UPLOADS},
     "TENANT_NAMES": "example_project.uploads.tenants.names",
+    "QUEUES": {
+        "uploads": {
+            "COMPLETED_RETENTION": 10_000,
+            "PARTITION_RETENTION": 100,
+            # These jobs are too long to gain from prefetching, which would only delay some of them.
+            "PREFETCH": 1,
+        },
+    },
 }
+if environment.engine() == "redis":
+    CACHES = {
+        "default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": environment.redis_url()}
+    }
+    CELERY_BROKER_URL = environment.redis_url()
+    VTRR |= {"ENGINE": "redis", "CACHE": "default", "CELERY_QUEUE": True}
+    CELERY_WORKER_HIJACK_ROOT_LOGGER = False  # LOGGING below is meant for workers, too
 
 DATABASES = {
     "default": {

@@ -38,7 +38,7 @@ def prepare(processes: Processes, data_dir: Path, redis_url: str | None = None) 
 
 
 def _prepare_redis(processes: Processes, data_dir: Path, url: str | None) -> str:
-    if missing := [name for name in ("redis", "celery") if find_spec(name) is None]:
+    if missing := [name for name in ("redis", "django_redis", "celery") if find_spec(name) is None]:
         raise DemoFailed(
             f"VTRR_ENGINE=redis requires {' and '.join(missing)}. Start the example with make, "
             "or run: pip install -e '.[redis,celery]'"

@@ -97,7 +97,8 @@ def add_files(project, page, without=None):
 
 
 def append(path, text):
-    path.write_text(f"{path.read_text()}\n{text}\n")
+    with path.open("a") as file:
+        file.write(f"\n{text}\n")
 
 
 def use_server(project, server):

@@ -26,9 +26,8 @@ def test_moving_a_task_to_another_queue(project, own_redis, runner, is_last_task
     settings, tasks = project / "mysite/settings.py", project / "uploads/tasks.py"
     if runner == "celery":
         use_redis_and_celery(project, own_redis())
-    append(settings, "VTRR['QUEUES']['ocr'] = VTRR['QUEUES']['default'].copy()")
+    append(settings, "VTRR['QUEUES']['ocr'] = {}")
     if runner == "celery":
-        append(settings, "VTRR['QUEUES']['ocr']['CELERY_QUEUE'] = 'vtrr_ocr'")
         append(settings, "VTRR['QUEUES']['default']['RECLAIM_INTERVAL'] = 0.5")
     (project / "mysite/urls.py").write_text("urlpatterns = []")
     others = "from vtrr_django import get_queue\n" if is_last_task else tasks.read_text()
@@ -79,7 +78,7 @@ def test_a_retry_message_survives_the_move_of_its_task(project, own_redis):
     settings, tasks = project / "mysite/settings.py", project / "uploads/tasks.py"
     use_redis_and_celery(project, own_redis())
     append(settings, "VTRR['COST'] = 'weight'")  # Otherwise, a retry waits in the queue.
-    append(settings, "VTRR['QUEUES']['ocr'] = VTRR['QUEUES']['default'] | {'CELERY_QUEUE': 'ocr'}")
+    append(settings, "VTRR['QUEUES']['ocr'] = {'CELERY_QUEUE': 'ocr'}")
     (project / "mysite/urls.py").write_text("urlpatterns = []")
     tasks.write_text(RETRIES_ONCE)
     run_code(project, "scan.enqueue('old.pdf', partition_key='acme')")
@@ -116,7 +115,7 @@ def send_old(mail: OldMail):
 def test_moving_a_handler_to_another_queue(project, own_redis):
     settings, tasks = project / "mysite/settings.py", project / "uploads/tasks.py"
     use_redis_and_celery(project, own_redis())
-    append(settings, "VTRR['QUEUES']['ocr'] = VTRR['QUEUES']['default'] | {'CELERY_QUEUE': 'ocr'}")
+    append(settings, "VTRR['QUEUES']['ocr'] = {'CELERY_QUEUE': 'ocr'}")
     others = tasks.read_text()
     tasks.write_text(others + HANDLER)
     run_code(project, "queue.publish(Mail('ann'))")

@@ -6,12 +6,23 @@ import subprocess
 import sys
 from contextlib import ExitStack
 
+import django
 import pytest
 
 from tests import services
 from tests.contrib.beat.nested import PYTEST
-from tests.docs.pages import blocks
-from tests.docs.project import add_files, python, run_code, run_commands, start, use_server
+from tests.docs.pages import blocks, example, read
+from tests.docs.project import (
+    add_files,
+    append,
+    celery_worker,
+    python,
+    run_code,
+    run_commands,
+    start,
+    use_redis_and_celery,
+    use_server,
+)
 from tests.races.waiting import until
 
 GUIDE = "guides/redis-and-celery"
@@ -47,11 +58,10 @@ class Deployment:
         self.broker = stack.enter_context(server.client())
         self.jobs = stack.enter_context(self.broker.from_url(server.url(3)))
 
-    def start(self, service, *more):
-        """Start the command of the guide's service. Later options replace its own."""
-        [unit] = [one for one in blocks(GUIDE, "ini") if f"mysite-{service}.service" in one]
-        command = re.search(r"ExecStart=/srv/mysite/.venv/bin/(.*)", unit)[1].split()
-        arguments = ("-m", *command, "-l", "INFO", *more)
+    def start(self, program, *more):
+        """Start the guide's worker or beat. Later options replace its own."""
+        command = re.search(rf"(?:bin/|`)(celery -A mysite {program}.*?)[`\n]", read(GUIDE))[1]
+        arguments = ("-m", *command.split(), "-l", "INFO", *more)
         return self.stack.enter_context(
             start(self.project, *arguments, preload="celery.bin.celery")
         )
@@ -108,7 +118,7 @@ def site(project, own_redis):
 @pytest.mark.extended
 def test_the_deployment(site):
     # A small tenant overtakes a flood.
-    worker = site.start("celery")
+    worker = site.start("worker")
     site.upload("big", 1000)
     worker.wait_for("Processing big-1.pdf")
     site.upload("small", 1)
@@ -129,12 +139,12 @@ def test_the_deployment(site):
     with (site.project / "mysite/settings.py").open("a") as settings:
         settings.write('VTRR["QUEUES"]["default"]["RECLAIM_QUEUE"] = "celery"\n')
     python(site.project, "manage.py", "migrate")
-    other = site.start("celery", "-X", "vtrr_default")
+    other = site.start("worker", "-X", "vtrr_default")
     other.wait_for("Reclaimed 1 expired lease")
     until(lambda: site.broker.llen("vtrr_default"), "a trigger")
     for process in (beat, other):
         process.kill()
-    worker = site.start("celery")
+    worker = site.start("worker")
     worker.wait_for("Processing ann-0.pdf")
     until(lambda: site.stats()["claimed"] == 0, "the job to end")
 
@@ -143,7 +153,7 @@ def test_the_deployment(site):
     assert site.run_crontab() == "", "Cron mails any output."
     assert site.stats()["ready"] == 1
     assert site.broker.llen("vtrr_default"), "It sends a trigger."
-    site.start("celery").wait_for("Processing bob-0.pdf")
+    site.start("worker").wait_for("Processing bob-0.pdf")
 
 
 @pytest.mark.extended
@@ -159,8 +169,6 @@ def test_the_tests_and_the_first_job(project, own_redis):
     assert "2 passed" in output
     assert "NotIsolatedWarning" not in output
     assert server.client().info("keyspace") == {}, "The documented tests must not use Redis."
-
-    assert "vtrr.W035" not in python(project, "manage.py", "check", "--deploy", "--tag", "vtrr")
 
     [block] = blocks(GUIDE, "console")
     enqueue, _, command = block.partition("celery -A")
@@ -181,3 +189,69 @@ assert client.post("/upload/", {"files": [SimpleUploadedFile("a.pdf", b"%PDF")]}
 assert not list(settings.MEDIA_ROOT.iterdir())
 """
     run_code(project, code)
+
+
+def use_readme(project, server, *snippets):
+    """Add the guide's Celery app, the README's settings for it, and more of the README."""
+    for name in ("mysite/celery.py", "mysite/__init__.py"):
+        append(project / name, example(GUIDE, f"# {name}"))
+    for code in (example("README", text) for text in ("CELERY_QUEUE", *snippets)):
+        append(project / code.split()[1], code)
+    use_server(project, server)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("page", ["README", GUIDE])
+def test_the_deployment_checks_have_no_message(project, own_redis, page):
+    if page == GUIDE:
+        use_redis_and_celery(project, own_redis())
+    else:
+        use_readme(project, own_redis())
+    output = python(project, "manage.py", "check", "--deploy")
+    assert re.findall(r"\(vtrr\.(\w+)\)", output) == [], output
+
+
+@pytest.mark.extended
+def test_a_worker_without_the_queue_is_told_what_to_add(project, own_redis):
+    use_readme(project, own_redis())
+    with celery_worker(project, "-l", "INFO") as worker:
+        worker.wait_for(" ready.")
+        run_code(project, "process_upload.enqueue('a.pdf', partition_key='acme', id='one')")
+        assert "-Q vtrr_default" in python(project, "manage.py", "vtrr_job", "one")
+        with start(project, "manage.py", "vtrr_health") as health:
+            assert "-Q vtrr_default, or add it to a worker's -Q" in health.end().out
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("lists_queues", [True, False])
+@pytest.mark.parametrize("snippets", [(), ("TASKS",)], ids=["queue.task", "TASKS"])
+def test_the_hint_for_both_celery_snippets_works(project, own_redis, snippets, lists_queues):
+    settings = project / "mysite/settings.py"
+    use_readme(project, own_redis(), "make_fair", *snippets)
+    if snippets and django.VERSION < (6, 0):
+        append(settings, "INSTALLED_APPS += ['django_tasks']")
+    if not lists_queues:
+        append(settings, "del VTRR['QUEUES']")
+    with start(project, "manage.py", "check") as check:
+        errors = check.end().err
+    assert re.findall(r"\(vtrr\.(E\w+)\)", errors) == ["E021"]
+
+    if lists_queues:
+        append(settings, "VTRR['QUEUES'] |= {" + re.search(r"Add (.*) to VTRR", errors)[1] + "}")
+    else:
+        append(settings, re.search(r"Set (VTRR.*?)\. ", errors)[1])
+    if snippets:
+        append(settings, "TASKS['default'] |= {" + re.search(r"TASKS, set (.*)\.", errors)[1] + "}")
+    assert "vtrr.E" not in python(project, "manage.py", "check")
+
+    append(project / "mysite/celery.py", "app.task(name='greet')(lambda: print('Hello'))")
+    code = """
+from mysite.celery import app
+app.send_task("greet")
+process_upload.enqueue("a.pdf", partition_key="acme")
+assert [get_queue(name).depth().ready for name in ("celery", "default")] == [1, 1]
+"""
+    run_code(project, code)
+    with celery_worker(project, "-Q", "vtrr_default,celery") as worker:
+        worker.wait_for("Processing a.pdf for acme")
+        worker.wait_for("Hello")

@@ -58,7 +58,7 @@ def test_the_changelog_starts_with_this_version():
 def documented_defaults(title):
     return {
         key: eval(default, {"RetryPolicy": RetryPolicy})  # noqa: S307 - our own documentation
-        for keys, [default], _ in table_rows(section("reference/settings", title))
+        for keys, [*_, default], _ in table_rows(section("reference/settings", title))
         for key in keys
     }
 

@@ -43,8 +43,9 @@ def test_the_readme_repeats_examples_that_are_run():
     assert '"COST": "runtime"' in example("tutorial/first-project", "VTRR =")
     assert task in blocks("tutorial/first-project", "python")
     assert enqueue in blocks("guides/tenants", "python")
-    for line in redis.splitlines():
-        assert line.strip(" ,") in read("guides/redis-and-celery")
+    assert settings.partition("# Only for SQLite")[2] in read("tutorial/first-project")
+    assert "transaction_mode" in settings
+    assert redis in blocks("guides/redis-and-celery", "python")
     for line in upload.splitlines():
         assert line in example("guides/redis-and-celery", "def upload")
     assert backend in blocks("guides/django-tasks", "python")
@@ -53,6 +54,6 @@ def test_the_readme_repeats_examples_that_are_run():
 
 def test_the_readmes_settings_for_celery_keep_retries():
     first, *_, redis = blocks("README", "python")[:4]
-    names = {"INSTALLED_APPS": []}
+    names = {"INSTALLED_APPS": [], "DATABASES": {"default": {}}}
     exec(first + redis, names)  # noqa: S102 - our own example
     assert parse(names["VTRR"]).queues["default"].retry.max_retries == 3

@@ -169,12 +169,14 @@ def test_the_queue_and_celery_use_the_redis_url_that_serve_saved(tmp_path):
     url = f"redis://127.0.0.1:{claim_port()}/5"
     (tmp_path / "redis-url").write_text(url)
     program = """
+from django.conf import settings
 from example_project import celery_app as app, wsgi
 from vtrr_django import get_queue
 app.loader.import_default_modules()
 app.finalize()
 assert "example_project.uploads.tasks.process_upload" in app.tasks
-print(get_queue("uploads").config.options["URL"], app.conf.broker_url, *app.conf.beat_schedule)
+cache = settings.CACHES[get_queue("uploads").config.options["CACHE"]]
+print(cache["LOCATION"], app.conf.broker_url, *app.conf.beat_schedule)
 """
     output = output_of("-c", program, VTRR_ENGINE="redis", VTRR_EXAMPLE_DATA=str(tmp_path))
 

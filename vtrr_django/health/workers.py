@@ -201,7 +201,7 @@ def _stalled(
     else:
         fix = gettext(
             "Triggers may have been lost. Check that the broker is available and that workers "
-            "consume the Celery queue %(queue)s."
+            "consume the Celery queue %(queue)s, with -Q %(queue)s."
         ) % {"queue": celery}
     return "critical", f"{problem} {fix}"
 

@@ -7,6 +7,15 @@ from tests.races.waiting import until
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
 
+def test_hooks_report_each_retry_and_then_the_failure(open_site):
+    retry = {"max_retries": 2, "base_delay": 0}
+    with open_site("sqlite", "redis", {"woven": {"RETRY": retry}}) as site:
+        site.worker("-c", "1")
+        site.enqueue("woven", "hooked", step := ["raise", "Wanted"])
+        assert site.heard("hook") == [("Wanted", ["hooked", step])]
+        assert site.journal.said("retry hook") == [("hooked", "Wanted")] * 2
+
+
 def test_a_long_delay_needs_no_beat(open_site):
     retry = {"max_retries": 1, "base_delay": 300, "jitter": False}
     with open_site("sqlite", "redis", {"plain": {"RETRY": retry, "RECLAIM_INTERVAL": 0.3}}) as site:
