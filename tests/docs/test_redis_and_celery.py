@@ -214,6 +214,10 @@ def test_the_deployment_checks_have_no_message(project, own_redis, page):
 @pytest.mark.extended
 def test_a_worker_without_the_queue_is_told_what_to_add(project, own_redis):
     use_readme(project, own_redis())
+    # The tutorial's worker may have run in the last minute.
+    run_code(
+        project, "from vtrr_django import models; models.WorkerSighting.objects.all().delete()"
+    )
     with celery_worker(project, "-l", "INFO") as worker:
         worker.wait_for(" ready.")
         run_code(project, "process_upload.enqueue('a.pdf', partition_key='acme', id='one')")
@@ -244,7 +248,7 @@ def test_the_hint_for_both_celery_snippets_works(project, own_redis, snippets, l
         append(settings, "TASKS['default'] |= {" + re.search(r"TASKS, set (.*)\.", errors)[1] + "}")
     assert "vtrr.E" not in python(project, "manage.py", "check")
 
-    append(project / "mysite/celery.py", "app.task(name='greet')(lambda: print('Hello'))")
+    append(project / "mysite/celery.py", "@app.task(name='greet')\ndef greet(): print('Hello')")
     code = """
 from mysite.celery import app
 app.send_task("greet")
