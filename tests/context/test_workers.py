@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 PROJECT = "tests.context.project"
 CELERY = ("-m", "celery", "-A", f"{PROJECT}.celery", "worker", "-Q", "jobs", "--without-mingle")
 RUNNERS = {
-    "vtrr_worker": (("manage.py", "vtrr_worker"), {"RETRY": None}),
+    "vtrr_worker": (("manage.py", "vtrr_worker"), {}),
     "celery": (CELERY, {"CELERY_QUEUE": "jobs"}),
     # A trigger runs several jobs, and because of the limit, a retry doesn't use a message.
     "drain": (
@@ -62,7 +62,7 @@ def site(request, tmp_path):
     env = {
         "DJANGO_SETTINGS_MODULE": f"{PROJECT}.settings",
         "VTRR_TEST_FOLDER": tmp_path,
-        "VTRR_TEST_QUEUE": json.dumps(queue),
+        "VTRR_TEST_QUEUE": json.dumps(queue | {"RETRY": None}),
     }
     if "CELERY_QUEUE" in queue:
         env["VTRR_TEST_BROKER"] = f"redis://127.0.0.1:{request.getfixturevalue('own_redis')().port}"

@@ -52,7 +52,7 @@ def test_idle_processes_do_not_use_up_the_retries(make_site, runner, action):
 
 
 def test_a_process_that_replaces_another_also_waits(make_site):
-    site = make_site("celery")
+    site = make_site("celery", uploads=NO_RETRIES)
     site.enqueue("query", range(3))
     with site.database_down():
         site.worker("--max-tasks-per-child=1")
@@ -63,7 +63,7 @@ def test_a_process_that_replaces_another_also_waits(make_site):
 
 def test_open_connections_do_not_end_the_wait_while_new_ones_are_refused(make_site, store):
     with new_login(store.alias) as login:
-        site = make_site("celery")
+        site = make_site("celery", uploads=NO_RETRIES)
         site.database |= login.settings
         with site.worker():
             site.until(
@@ -91,7 +91,7 @@ def test_celerys_own_tasks_wait_too(make_site):
 
 @both_runners
 def test_a_queue_without_queries_keeps_running(make_site, runner):
-    site = make_site(runner, uploads={}, thumbnails={})
+    site = make_site(runner, uploads=NO_RETRIES, thumbnails={})
     site.enqueue("query", range(5))
     with site.database_down():
         site.worker()

@@ -36,7 +36,7 @@ VTRR = {
     "QUEUES": {
         "default": {"RETRY": None},
         "short": {"SOFT_TIME_LIMIT": 0.3, "RETRY": None},
-        "triggered": {"CELERY_QUEUE": "triggers"},
+        "triggered": {"CELERY_QUEUE": "triggers", "RETRY": None},
         "held": {},
     }
 }
