@@ -10,12 +10,13 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error
 from django.utils.module_loading import import_string
 
-from vtrr_django.checks.utils import configured_queues, queue_path
+from vtrr_django.checks.utils import configured_queues, queue_path, without_repeats
 
 SHORT_VISIBILITY = 660.0
 """The longest backoff of Celery's ``autoretry_for`` (600 seconds), plus a minute."""
 
 
+@without_repeats
 def check_celery_queues(**kwargs: Any) -> Iterator[CheckMessage]:
     """E010: Two queues share a Celery queue. E014: Celery is not installed."""
     owners: dict[str, str] = {}
@@ -39,7 +40,7 @@ def check_celery_queues(**kwargs: Any) -> Iterator[CheckMessage]:
             yield Error(
                 f"Queues {first!r} and {name!r} use the same Celery queue, {celery_queue!r}, "
                 "so their triggers would be mixed up.",
-                hint="Give each queue its own CELERY_QUEUE.",
+                hint="Give each queue its own CELERY_QUEUE, or set it to True.",
                 obj=queue_path(name, "CELERY_QUEUE"),
                 id="vtrr.E010",
             )

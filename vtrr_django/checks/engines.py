@@ -10,13 +10,14 @@ from typing import Any
 from django.core.checks import CheckMessage, Error
 
 from vtrr_django import conf
-from vtrr_django.checks.utils import configured_queues, queue_path
+from vtrr_django.checks.utils import configured_queues, queue_path, without_repeats
 from vtrr_django.enqueuing.base import engine_class
 from vtrr_django.enqueuing.isolation import current_isolation
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import get_queue
 
 
+@without_repeats
 def check_engines(**kwargs: Any) -> Iterator[CheckMessage]:
     """E003: ``ENGINE`` cannot be imported. E004: It is not an engine."""
     hint = (
@@ -31,11 +32,13 @@ def check_engines(**kwargs: Any) -> Iterator[CheckMessage]:
             yield Error(str(error), hint=hint, obj=queue_path(name, "ENGINE"), id=check_id)
 
 
+@without_repeats
 def check_redis(**kwargs: Any) -> Iterator[CheckMessage]:
     """E012, W008: The Redis connection settings are unsuitable. This doesn't connect."""
     yield from _run_redis_check("check_connection")
 
 
+@without_repeats
 def check_redis_servers(**kwargs: Any) -> Iterator[CheckMessage]:
     """Check each Redis server's configuration. This connects, so it needs ``--deploy``."""
     yield from _run_redis_check("check_server")

@@ -27,14 +27,14 @@ def check_connection(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
     Nothing is sent to Redis, except by a cache's cluster client.
     """
     try:
-        client = connect(config.options, name)
+        client = connect(config.options, name, config.paths)
     except REDIS_ERRORS:
         return  # W014 reports this.
     except ConfigurationError as error:
         yield Error(
             str(error),
             hint="Set either CACHE or URL to point to this queue's Redis server.",
-            obj=_path(name),
+            obj=_where(name, config),
             id="vtrr.E012",
         )
         return
@@ -189,9 +189,5 @@ def _check_persistence(info: dict[str, Any], where: str) -> Iterator[CheckMessag
         )
 
 
-def _path(name: str) -> str:
-    return f"settings.VTRR['QUEUES'][{name!r}]"
-
-
 def _where(name: str, config: QueueConfig) -> str:
-    return f"{_path(name)}[{'CACHE' if config.options.get('CACHE') else 'URL'!r}]"
+    return f"settings.{config.path(name, 'CACHE' if config.options.get('CACHE') else 'URL')}"

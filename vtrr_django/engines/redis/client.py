@@ -53,12 +53,15 @@ redis-py's health check is not used, because it raises instead of reconnecting."
 _clients: dict[tuple[str, str], Client] = {}
 
 
-def connect(options: Mapping[str, Any], queue: str = "...") -> Client:
+def connect(
+    options: Mapping[str, Any], queue: str = "...", paths: Mapping[str, str] | None = None
+) -> Client:
     """Return the client for a queue's ``CACHE`` or ``URL``, or raise ConfigurationError.
 
     The client is shared between threads and is safe after a fork. Only a cache's cluster client
     connects immediately. A ``URL`` client never retries, because a command whose reply was lost may
     have run, and a second ack would be rejected. Closed connections are replaced before use.
+    ``paths`` has the places in the settings that errors name.
     """
     path = f"VTRR['QUEUES'][{queue!r}]"
     given = [(key, str(options[key])) for key in ("CACHE", "URL") if options.get(key)]
@@ -73,7 +76,8 @@ def connect(options: Mapping[str, Any], queue: str = "...") -> Client:
         make = _from_cache if key == "CACHE" else _from_url
         # There is no lock, because a fork could inherit it while held. The client that loses a race
         # is discarded before it connects.
-        found = _clients.setdefault((key, value), make(value, f"{path}[{key!r}]"))
+        where = (paths or {}).get(key, f"{path}[{key!r}]")
+        found = _clients.setdefault((key, value), make(value, where))
     return found
 
 

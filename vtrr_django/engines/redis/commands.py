@@ -88,7 +88,7 @@ class Commands:
         self, queue: str, config: QueueConfig, client: Client | None = None, mode: Mode = "claim"
     ) -> None:
         self.queue = queue
-        self._router = Router(queue, config.options, client)
+        self._router = Router(queue, config.options, client, config.paths)
         self.keys = key_names(queue, hash_tag=self._router.hash_tag)
         self.store_id = store_id(self.client, config.options, hash_tag=self._router.hash_tag)
         self.rules = f"{_rules(config)} {self.store_id}"

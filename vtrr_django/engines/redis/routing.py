@@ -39,12 +39,20 @@ class Router:
     a cluster slot, and ``absent_key`` is a key with the queue's prefix that never exists.
     """
 
-    def __init__(self, queue: str, options: Mapping[str, Any], client: Client | None = None):
+    def __init__(
+        self,
+        queue: str,
+        options: Mapping[str, Any],
+        client: Client | None = None,
+        paths: Mapping[str, str] | None = None,
+    ):
         self._queue = queue
         self._options = options
         self.client: Client | None
         try:
-            self.client = clients.adopt(client) if client else clients.connect(options, queue)
+            self.client = (
+                clients.adopt(client) if client else clients.connect(options, queue, paths)
+            )
         except REDIS_ERRORS:
             # Only cluster clients connect when they are created. The first command tries again.
             self.client = None
