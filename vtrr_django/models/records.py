@@ -130,4 +130,4 @@ class SiteRecord(models.Model):
         default_permissions = ()
 
     def __str__(self) -> str:
-        return self.key
+        return str(self.key)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from redis import exceptions as errors
 
@@ -23,6 +23,8 @@ from vtrr_django.engines.redis.packed import PackedCommand
 from vtrr_django.engines.redis.routing import NotReplicated, Router
 from vtrr_django.engines.redis.scripts import load
 from vtrr_django.exceptions import ConfigurationError, DataRejected, StoreUnavailable, VTRRError
+
+T = TypeVar("T")
 
 MIN_OUTBOX_SIZE: Final = 10_000
 """The outbox holds at least this many completed jobs even if the retention is lower, because the
@@ -153,10 +155,9 @@ class Commands:
             *replies, current = self._execute(lambda node: _send_many(node, checked))
             if text(current or NO_OWNER) != token:
                 raise self._unclaimed()
-            return replies
+            return list(replies)
 
-        replies: list[Any] = self._as_owner(send)
-        return replies
+        return self._as_owner(send)
 
     def call(self, *command: Any) -> Any:
         return self._as_owner(lambda token: self._execute(lambda node: _send(node, *command)))
@@ -167,7 +168,7 @@ class Commands:
             before = [("DEL", *self.keys.values())] if delete else []
             self.ownership.take(partial(self._run_together, before, "claim", NO_OWNER))
 
-    def _as_owner(self, send: Callable[[str], Any]) -> Any:
+    def _as_owner(self, send: Callable[[str], T]) -> T:
         """Call ``send`` with the owner's token, and again with a new one if that is outdated."""
         if self.ownership is None:
             return send(NO_OWNER)
