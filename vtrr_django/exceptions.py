@@ -118,8 +118,8 @@ class QueueTaken(StoreUnavailable):
     def __str__(self) -> str:
         return (
             f"Queue {self.queue!r} in the Redis at {self.address} belongs to another site's "
-            "database. Give each site its own Redis database number. If the queue should be this "
-            f'site\'s, run "manage.py vtrr_take_over --queue {self.queue}".'
+            "database. Give each site its own Redis database number and Celery broker. If the "
+            f'queue should be this site\'s, run "manage.py vtrr_take_over --queue {self.queue}".'
         )
 
 

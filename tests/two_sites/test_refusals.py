@@ -94,13 +94,26 @@ def test_a_running_process_is_refused_once_the_owner_has_changed(production, sta
 def test_a_refused_site_leaves_a_flushed_queue_to_its_owner(production, staging):
     production.enqueue("a")
     production.manage("vtrr_reclaim")
-    code = (
-        "from contextlib import suppress; from django.core.cache import cache\n"
-        "with suppress(Exception): queue.lease()\n"
-        "cache.clear(); queue.lease()"
-    )
-    assert REFUSAL in staging.shell(code, status=1)
+    assert REFUSAL in staging.enqueue("x")
+    staging.shell("from django.core.cache import cache; cache.clear()")
+    assert REFUSAL in staging.enqueue("y")
     assert production.work() == "a"
+
+
+@pytest.mark.parametrize("cure", ["wait", "take over"])
+def test_a_refused_site_gets_a_flushed_queue_whose_owner_has_left(production, staging, redis, cure):
+    production.enqueue("a")
+    staging.enqueue("x")
+    redis.flushdb()
+    assert REFUSAL in staging.enqueue("y")
+    if cure == "wait":
+        go_silent(redis)
+    else:
+        staging.manage("vtrr_take_over")
+    assert staging.work() == "xy"
+    redis.flushdb()
+    assert REFUSAL not in staging.enqueue("z")
+    assert "z" in staging.work()
 
 
 def test_a_silent_owner_only_loses_an_empty_queue(production, staging, redis):

@@ -4,7 +4,7 @@ import secrets
 from importlib import import_module
 from typing import Any
 
-from django.db import migrations, models
+from django.db import migrations
 
 from vtrr_django.db import fields
 
@@ -20,7 +20,7 @@ class CreateWithRow(CreateInDefault):  # type: ignore[misc, valid-type]
         super().database_forwards(app_label, schema_editor, from_state, to_state)
         model, alias = to_state.apps.get_model(app_label, self.name), schema_editor.connection.alias
         if self.allow_migrate_model(alias, model) and not schema_editor.collect_sql:
-            model.objects.using(alias).create(id=1, key=secrets.token_hex(16))
+            model.objects.using(alias).create(name="id", value=secrets.token_hex(16))
 
 
 class Migration(migrations.Migration):
@@ -32,8 +32,8 @@ class Migration(migrations.Migration):
         CreateWithRow(
             name="SiteRecord",
             fields=[
-                ("id", models.SmallIntegerField(primary_key=True, serialize=False)),
-                ("key", fields.KeyField(help_text="A random value.", max_length=32)),
+                ("name", fields.KeyField(max_length=32, primary_key=True, serialize=False)),
+                ("value", fields.KeyField(blank=True, max_length=32)),
             ],
             options={"default_permissions": ()},
         ),

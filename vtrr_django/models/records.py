@@ -121,13 +121,13 @@ class LeaseRecord(models.Model):
 
 
 class SiteRecord(models.Model):
-    """The only row identifies this database to Redis, so that no other site can use its queues."""
+    """This database's id, which its Redis queues remember, or a queue that has refused it."""
 
-    id = models.SmallIntegerField(primary_key=True)
-    key = KeyField(max_length=32, help_text="A random value.")
+    name = KeyField(primary_key=True, max_length=32)
+    value = KeyField(max_length=32, blank=True)
 
     class Meta:
         default_permissions = ()
 
     def __str__(self) -> str:
-        return str(self.key)
+        return str(self.name)

@@ -112,7 +112,7 @@ def test_every_file_and_every_key_is_used():
 @each_file
 def test_no_script_builds_a_key_and_none_decodes_a_payload(name):
     text = re.sub(r"pcall(?=\('(PUBLISH|INFO)')", "call", code(name))  # An ACL may deny these.
-    text = text.replace("pcall('HDEL', key.owner", "call('HDEL', key.owner")  # It may be a replica.
+    text = re.sub(r"pcall(?=\('H\w+', key.owner)", "call", text)  # It may refuse writes.
     text = re.sub(r"'(INFO', 'server|XGROUP', 'CREATE|XINFO', 'GROUPS|HKEYS)'", "'COMMAND'", text)
     for word in ("vtrr:", "cjson", "cmsgpack", "KEYS", "pcall", "key[", "loadstring"):
         assert word not in text

@@ -39,7 +39,7 @@ def check_connection(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
         )
         return
     if not config.reliable_enqueue and (alias := _shared_cache(config, client, comparable_address)):
-        yield _shared_cache_warning(alias, _where(name, config))
+        yield _shared_cache_warning(name, config, alias)
 
 
 def _pools(client: Any) -> list[Any]:
@@ -74,13 +74,13 @@ def _run_id(pool: Any) -> object:
     return redis.Redis(connection_pool=pool).info("server").get("run_id")
 
 
-def _shared_cache_warning(alias: str, where: str) -> CheckMessage:
+def _shared_cache_warning(name: str, config: QueueConfig, alias: str) -> CheckMessage:
     return checks.Warning(
-        f"This queue shares a Redis database with CACHES[{alias!r}], so cache.clear() will "
+        f"Queue {name!r} shares a Redis database with CACHES[{alias!r}], so cache.clear() will "
         "delete its jobs.",
-        hint="Give the queue its own database number at the end of its URL or LOCATION, or its "
-        "own server. A cluster has only one database.",
-        obj=where,
+        hint="Give the queue its own URL or CACHE, with another database number or server. A "
+        "cluster has only one database.",
+        obj=_where(name, config),
         id="vtrr.W008",
     )
 
@@ -119,7 +119,7 @@ def check_server(name: str, config: QueueConfig) -> Iterator[CheckMessage]:
     # Host names, Unix sockets and Sentinel can hide that two addresses are the same server.
     already_reported = _shared_cache(config, connect(config.options, name), comparable_address)
     if not already_reported and (alias := _shared_cache(config, node, _run_id)):
-        yield _shared_cache_warning(alias, where)
+        yield _shared_cache_warning(name, config, alias)
 
 
 def _try_commands(router: Router, name: str, config: QueueConfig) -> None:

@@ -19,13 +19,13 @@ from vtrr_django.exceptions import QueueTaken, StoreUnavailable
 NO_OWNER: Final = "-"
 
 SILENCE_SECONDS: Final = 300
-"""How long an owner keeps an empty queue without a sign of life. Maintenance gives one a minute."""
+"""How long an owner keeps an empty queue without a sign of life. Maintenance gives one a minute.
+
+After a flush, a site that was refused leaves the queue to its previous owner for as long.
+"""
 
 RECHECK_SECONDS: Final = 60.0
 """How long a process relies on a decision that was made without the database."""
-
-DEFER_SECONDS: Final = 90.0
-"""After a flush, how long a process that was refused leaves the queue to its previous owner."""
 
 Mode = Literal["read", "defer", "claim", "force"]
 
@@ -43,14 +43,14 @@ class Ownership:
         cache = settings.CACHES.get(config.options.get("CACHE", ""), {})
         self._prefix = str(cache.get("KEY_PREFIX", ""))
         self._token, self._expires = NO_OWNER, -math.inf
-        self._defers_until = -math.inf
+        self._name = _digest(f"{queue} {address}")
 
     def token(self) -> str:
         """Return the token, or raise QueueTaken. Only the first call waits for the database."""
         if time.monotonic() >= self._expires:
             # A refusal may be due to a database that has changed since this process last read it.
-            known = site.last_identity() if self._defers_until == -math.inf else None
-            self._check(known or site.identity())
+            known = site.last_identity()
+            self._check(known if known and self._name not in known.refusals else site.identity())
         return self._token
 
     def forget(self) -> None:
@@ -66,23 +66,25 @@ class Ownership:
         if isinstance(identity := site.identity(), Exception):
             raise _unidentified(self._queue, identity)
         run(*self._arguments("force", identity))
+        site.set_refused(self._name, False)
         self.forget()
 
     def _check(self, identity: site.Identity | Exception) -> None:
-        now = time.monotonic()
-        mode = "defer" if self._mode == "claim" and now < self._defers_until else self._mode
+        mode, now = self._mode, time.monotonic()
+        known = None if isinstance(identity, Exception) else identity
+        if known and mode == "claim" and self._name in known.refusals:
+            mode = "defer"
         reply, jobs = self._run(*self._arguments(mode, identity))
         token = text(reply)
-        if token and not (token == NO_OWNER and mode == "defer"):
-            self._token, self._defers_until = token, -math.inf
-            is_certain = token != NO_OWNER and not isinstance(identity, Exception)
-            self._expires = math.inf if is_certain else now + RECHECK_SECONDS
+        if known and mode != "read":
+            site.set_refused(self._name, not token)
+        if token:
+            self._token = token
+            self._expires = math.inf if known and token != NO_OWNER else now + RECHECK_SECONDS
             return
         self.forget()
         if isinstance(identity, Exception):
             raise _unidentified(self._queue, identity)
-        if not token:
-            self._defers_until = now + DEFER_SECONDS
         raise QueueTaken(self._queue, self._address, int(jobs))
 
     def _arguments(self, mode: Mode, identity: site.Identity | Exception) -> list[object]:

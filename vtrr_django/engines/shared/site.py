@@ -1,11 +1,12 @@
 """Identify the default database, which stands for the site.
 
-It is read in a thread with its own connection. The caller may be in an event loop or in a
+Its rows are used in a thread with its own connection. The caller may be in an event loop or in a
 transaction, may have selected a tenant's role, and must not wait long for a database that hangs.
 """
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import secrets
@@ -24,10 +25,14 @@ from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import SiteRecord
 
+logger = logging.getLogger("vtrr_django.queue")
+
 WAIT_SECONDS: Final = 3.0
 
 REUSE_SECONDS: Final = 10.0
 """How long a result is used for further calls, such as those of other queues."""
+
+_ID: Final = "id"
 
 _INSTANCE_SQL: Final = {
     "postgresql": (
@@ -43,10 +48,12 @@ class Identity(NamedTuple):
     """``id`` is in every copy of the database. ``instance`` is the same if it is recreated.
 
     That names a running server and a database on it, so it also changes with a restart.
+    ``refusals`` has the names that were given to :func:`set_refused`.
     """
 
     id: str
     instance: str
+    refusals: frozenset[str]
 
 
 @dataclass
@@ -87,6 +94,31 @@ def identity() -> Identity | Exception:
     return _state.known or _state.error or StoreUnavailable("It is not answering.")
 
 
+def set_refused(name: str, refused: bool) -> None:
+    """Tell the site's later processes whether a queue was last found to be another site's."""
+    known = _state.known
+    if known is None or (name in known.refusals) == refused:
+        return
+    _state.known = known._replace(refusals=known.refusals ^ {name})
+    writer = threading.Thread(target=_save, args=[name, refused], name="vtrr-site", daemon=True)
+    with suppress(RuntimeError):  # Python is exiting.
+        writer.start()
+        if not Store(DEFAULT_DB_ALIAS).in_transaction:  # That may have SQLite's lock.
+            writer.join(WAIT_SECONDS)
+
+
+def _save(name: str, refused: bool) -> None:
+    store = Store(DEFAULT_DB_ALIAS)
+    try:
+        with untraced(), repeatable(), closing(store.connection):
+            if refused:
+                _insert(store, SiteRecord(name=name))
+            else:
+                store.with_retries(SiteRecord.objects.using(store.alias).filter(name=name).delete)
+    except Exception as error:  # noqa: BLE001 - the next check of the queue tries again
+        logger.warning("Could not record which site a Redis queue belongs to: %s", error)
+
+
 def _update(may_create: bool) -> None:
     store = Store(DEFAULT_DB_ALIAS)
     try:
@@ -98,11 +130,14 @@ def _update(may_create: bool) -> None:
 
 def _read(store: Store) -> Identity | None:
     connection = store.connection
-    instance, key = _INSTANCE_SQL.get(connection.vendor, "''"), connection.ops.quote_name("key")
-    sql = f"SELECT {key}, {instance} FROM {SiteRecord._meta.db_table} site WHERE id = 1"
-    for site_id, server in store.read(sql):
-        return Identity(site_id, server or _file_instance(connection.settings_dict["NAME"]))
-    return None
+    instance = _INSTANCE_SQL.get(connection.vendor, "''")
+    sql = f"SELECT site.name, site.value, {instance} FROM {SiteRecord._meta.db_table} site"
+    rows = {name: (value, server) for name, value, server in store.read(sql)}
+    if _ID not in rows:
+        return None
+    site_id, server = rows.pop(_ID)
+    server = server or _file_instance(connection.settings_dict["NAME"])
+    return Identity(site_id, server, frozenset(rows))
 
 
 def _file_instance(path: str) -> str:
@@ -113,6 +148,10 @@ def _create(store: Store, may_create: bool) -> Identity | None:
     """Replace the row that the migration has inserted. ``manage.py flush`` deletes that."""
     if not may_create:
         raise StoreUnavailable("Its id will be created outside a transaction.")
-    row, rows = SiteRecord(id=1, key=secrets.token_hex(16)), SiteRecord.objects.using(store.alias)
-    store.with_retries(lambda: rows.bulk_create([row], ignore_conflicts=True))
+    _insert(store, SiteRecord(name=_ID, value=secrets.token_hex(16)))
     return _read(store)
+
+
+def _insert(store: Store, row: SiteRecord) -> None:
+    rows = SiteRecord.objects.using(store.alias)
+    store.with_retries(lambda: rows.bulk_create([row], ignore_conflicts=True))
