@@ -207,7 +207,9 @@ def test_the_deployment_checks_have_no_message(project, own_redis, page):
         use_redis_and_celery(project, own_redis())
     else:
         use_readme(project, own_redis())
-    output = python(project, "manage.py", "check", "--deploy")
+    with start(project, "manage.py", "check", "--deploy") as check:
+        output = check.end().err  # Django has its own errors for a new project.
+    assert "System check identified" in output
     assert re.findall(r"\(vtrr\.(\w+)\)", output) == [], output
 
 

@@ -36,6 +36,7 @@ WITHOUT_TENANT_DATA = {
     "QueueState",
     "QueueTotals",
     "RateBucket",
+    "SiteRecord",
     "TaskSample",
     "TaskTotals",
     "WorkerSighting",
@@ -43,6 +44,7 @@ WITHOUT_TENANT_DATA = {
     "current_virtual_time",
     "fences",  # Random tokens and generated ids.
     "lease_marks",  # Random tokens.
+    "owner",
     "state",
 }
 IN_A_REBUILD = {key for key in KEYS if key.startswith("old_")}

@@ -214,7 +214,7 @@ EVICTED = (
     *("inflight_task", "lease", "line", "backlog", "waiting", "scheduled", "due", "due_groups"),
     *("held", "partition", "round", "settings", "limits", "details", "lease_info"),
     *("state", "msg_id", "finished", "outbox_completed", "outbox_failed"),
-    *("outbox_results", "addresses", "receipts", "ended", "fences"),
+    *("outbox_results", "addresses", "receipts", "ended", "fences", "owner"),
 )
 RECREATED = (
     *("queue", "task", "meta", "line", "waiting", "scheduled", "due", "due_groups", "partition"),

@@ -69,7 +69,7 @@ class Unverified(StoreUnavailable):
     """A script did nothing, because Redis must first be compared with the database."""
 
 
-class Unclaimed(Unverified):
+class Unclaimed(StoreUnavailable):
     """A script did nothing, because the queue has lost or changed its owner."""
 
 

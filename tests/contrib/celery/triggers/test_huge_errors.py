@@ -25,7 +25,7 @@ HUGE = "start " + "x" * 1_000_000
 )
 def test_celery_receives_a_short_exception(app, make_queue, caplog, error, options, state):
     caplog.set_level(logging.INFO)
-    queue = make_queue(CELERY_QUEUE="errors")
+    queue = make_queue(CELERY_QUEUE="errors", RETRY=None)
 
     @queue.task(**options)
     def job(self):
