@@ -133,6 +133,7 @@ def test_message_survives_an_outage(site, send, broker_is_down):
     site.end_of("plain", site.enqueue("plain", "outage", ["fail next enqueue", broker_is_down]))
     label = f"survivor {broker_is_down}"
     message_id = send("plain", label)
-    if not broker_is_down:
+    has_record = site.queue("plain").config.reliable_enqueue  # Then it is not sent again.
+    if has_record or not broker_is_down:
         assert finish(site, "plain", message_id) == "completed"
     assert site.starts(label) == [(0, 0)]
