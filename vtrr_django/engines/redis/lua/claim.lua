@@ -2,10 +2,10 @@
 --
 -- NEEDS    clock
 -- KEYS     owner task inflight_task old_task staged outbox_completed outbox_failed outbox_results
--- ARGV     2 "read", "claim", "force", or "defer" to let a flushed queue's owner return first, 3
---          the site's id or "" if its database is unavailable, 4 its instance, 5 its address, 6 its
---          cache's prefix, 7 a new token, 8 the seconds after which a silent owner loses an empty
---          or flushed queue
+-- ARGV     2 "read", "claim", "force", or "defer" to let a flushed queue's owner return first,
+--          3 the site's id or "" if its database is unavailable, 4 its instance, 5 its address,
+--          6 its cache's prefix, 7 a new token, 8 the seconds after which a silent owner loses an
+--          empty or flushed queue
 -- RETURNS  1 the owner's token, "-" if there is no owner, or "" if it is another site, 2 the number
 --          of that site's jobs
 --
