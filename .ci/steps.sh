@@ -107,8 +107,9 @@ step_compat() {
     run_compat ../shared/compat
 }
 
-# The checker reads the metrics view without credentials, so accepting that break also accepts
-# whatever it would have compared next. This runs a copy that has followed the upgrade step.
+# The checker reads the metrics view without credentials, and passes an ambiguous option while it
+# checks unsent jobs. Accepting those breaks also accepts whatever it would have compared next, so
+# this runs a copy that has followed the upgrade steps.
 step_compat-metrics() {
     local copy=$scratch/compat
     prepare_compat
@@ -116,7 +117,8 @@ step_compat-metrics() {
     cp -r ../shared/compat CHANGELOG.md "$copy"
     chmod -R u+w "$copy"
     sed -i 's/prometheus\.metrics)/prometheus.public_metrics)/' "$copy/compat/kit/urls.py"
-    grep -vF 'The `metrics` view' .ci/accepted-breaks.txt >"$copy/.ci/accepted-breaks.txt" || true
+    sed -i 's/commit", msg_id="once"/&, kwargs={}/' "$copy/compat/kit/features/unsent.py"
+    sed '/^# The step "compat-metrics"/,$d' .ci/accepted-breaks.txt >"$copy/.ci/accepted-breaks.txt"
     (cd "$copy" && run_compat compat)
 }
 

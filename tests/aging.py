@@ -7,7 +7,7 @@ from datetime import timedelta
 from django.db.models import BigIntegerField, F, Value
 
 from vtrr_django.engines.shared.history import MIN_RETENTION_SECONDS
-from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.models import CompletedJob, FailedJob, JobKey
 
 
 def bigint(number: float) -> Value:
@@ -23,5 +23,6 @@ def age_history(
     for rows, column in (
         (CompletedJob.objects.using(database).filter(queue=queue), "completed_at"),
         (FailedJob.objects.using(database).filter(queue=queue), "failed_at"),
+        (JobKey.objects.using(database).filter(queue=queue), "ended_at"),
     ):
         rows.update(**{column: F(column) - earlier})

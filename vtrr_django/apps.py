@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 from contextlib import suppress
+from contextvars import copy_context
 from importlib import import_module
 from typing import Any
 
@@ -15,6 +16,7 @@ from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate
 from django.utils.translation import gettext_lazy
 
+from vtrr_django.domain.context import startup
 from vtrr_django.domain.context.environment import original_environment
 
 
@@ -33,6 +35,29 @@ def _install_procedures(using: str, **kwargs: Any) -> None:
     from vtrr_django.engines.sql.procedures.source import install
 
     install(using)
+
+
+def _record_startup_context() -> None:
+    from django.urls import get_script_prefix, set_script_prefix
+
+    if settings.FORCE_SCRIPT_NAME and get_script_prefix() == "/":
+        set_script_prefix(settings.FORCE_SCRIPT_NAME)  # A web server only sets it in requests.
+    startup.record()
+
+
+def _record_startup_context_when_ready(ours: AppConfig) -> None:
+    """Wrap the last app's ``ready()``, because Django sends no signal when it has been set up."""
+    if (last := list(apps.get_app_configs())[-1]) is ours:
+        copy_context().run(_record_startup_context)
+        return
+    ready = last.ready
+
+    def ready_and_record() -> None:
+        del last.ready
+        ready()
+        copy_context().run(_record_startup_context)
+
+    last.ready = ready_and_record  # type: ignore[method-assign]
 
 
 original_environment()  # Record it before any app's models or ready() can change it.
@@ -91,3 +116,5 @@ class VTRRConfig(AppConfig):
             from vtrr_django.contrib.beat import post_migrate as beat_entries
 
             beat_entries.connect(self)
+        if not apps.stored_app_configs:  # Otherwise a test is overriding INSTALLED_APPS.
+            _record_startup_context_when_ready(self)

@@ -15,7 +15,12 @@ pytestmark = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 
 
 @pytest.fixture
-def batch(queue):
+def tasks(queue):
+    return Tasks(queue)
+
+
+@pytest.fixture
+def batch(queue, tasks):
     """Tenant 7 finishes a job every ten seconds. It has a batch of 12 jobs, then 18 more."""
     for step in (-1, 0, 1):
         PartitionSample.objects.using(queue.config.database).create(
@@ -24,15 +29,14 @@ def batch(queue):
             partition_key="7",
             finishes=",".join("1" * 30),
         )
-    batch, _ = Tasks(queue).batch(*["ok"] * 13, key="7")
+    batch, _ = tasks.batch(*["ok"] * 13, key="7")
     put(queue.engine, *"7" * 18)
     assert queue.ack(queue.lease(1)[0])
     queue.archive()
     return batch
 
 
-def test_tenants_and_batches_are_estimated(queue, batch, root):
-    tasks = Tasks(queue)
+def test_tenants_and_batches_are_estimated(queue, tasks, batch, root):
     new, _ = tasks.batch("ok", key="new")
 
     assert queue.estimate(7).remaining == timedelta(minutes=5)

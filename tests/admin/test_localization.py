@@ -133,7 +133,9 @@ def test_share_is_read_in_the_users_number_format(queue, root, settings, languag
     [
         ("de", "10.000/d", ["10000/d", "10/d"], "0.125/s"),
         ("de", "5/1.500s", ["5/1500s", "5/1.5s"], "1.125/s"),
-        ("fr", "1,500/h", ["1500/h", "1.5/h"], "1.500/h"),
+        ("fr", "1,500/h", ["1500/h", "1.5/h"], "1.5/h"),
+        ("en", "10.000/d", ["10000/d", "10/d"], "1.5/m"),
+        ("en", "1000/M", ["1000/m", "1000/30d"], "1000/30d"),
     ],
 )
 def test_an_ambiguous_rate_is_rejected(

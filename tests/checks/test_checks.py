@@ -668,25 +668,20 @@ def test_w026_a_rate_that_no_queue_names(settings):
         ),
     ],
 )
-def test_w027_an_ambiguous_rate(settings, queue, key):
+def test_e001_an_ambiguous_rate(settings, queue, key):
     settings.VTRR = {"QUEUES": {"q": queue}}
     message = only()
-    assert (message.id, message.obj) == ("vtrr.W027", f"settings.VTRR['QUEUES']['q']{key}")
-    assert "is read as 10/d" in message.msg
+    assert message.id == "vtrr.E001"
+    assert key in message.msg
+    assert "Write 10000/d or 10/d." in message.msg
 
 
-def test_w027_a_capital_m(settings):
-    settings.VTRR = {"QUEUES": {"q": {"RATE": "1000/M by weight"}}}
-    message = only()
-    assert message.id == "vtrr.W027"
-    assert "not months" in message.msg
-
-
-def test_w027_reports_a_shared_rate_once(settings):
+def test_e001_reports_an_ambiguous_shared_rate_once(settings):
     queues = {"a": {"RATE": "api"}, "b": {"RATE": "api"}}
-    settings.VTRR = {"RATES": {"api": "10.000/d"}, "QUEUES": queues}
+    settings.VTRR = {"RATES": {"api": "1000/M by weight"}, "QUEUES": queues}
     message = only()
-    assert (message.id, message.obj) == ("vtrr.W027", "settings.VTRR['RATES']['api']")
+    assert message.id == "vtrr.E001"
+    assert "1000/30d by weight for months" in message.msg
 
 
 def test_w026_accepts_the_parsed_settings_of_standalone_queues(settings):

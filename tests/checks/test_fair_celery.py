@@ -83,3 +83,14 @@ def test_its_rate_cannot_be_by_weight(name, settings):
     assert "vtrr.E021" not in [message.id for message in about(name)]
     settings.VTRR = {"QUEUES": {name: {"RATE": "100/s by weight"}}}
     assert "have no weight" in error(name)
+
+
+@pytest.mark.parametrize("place", [{"CACHE": "default"}, {"URL": "redis://localhost/1"}])
+def test_e025_its_redis_database_has_a_cache(name, settings, place):
+    backend = "django.core.cache.backends.redis.RedisCache"
+    settings.CACHES = {"default": {"BACKEND": backend, "LOCATION": "redis://localhost/1"}}
+    settings.VTRR = {"ENGINE": "redis", **place, "QUEUES": {name: {}, "default": {}}}
+    [message] = about(name)
+    assert (message.id, message.is_serious()) == ("vtrr.E025", True)
+    settings.VTRR = {"ENGINE": "redis", "URL": "redis://localhost/2", "QUEUES": {name: {}}}
+    assert about(name) == []

@@ -98,7 +98,7 @@ def test_a_job_arrives_unchanged(pair):
     def odd(self: Any, *args: Any, **kwargs: Any) -> None: ...
 
     values = [None, True, 1.5, -0.0, 10**40, "é\u2028😀", '"\\', [], {}, {"": [1]}]
-    job_id = odd.enqueue(*values, partition_key="ÄÖ ü", msg_id="m 1", key=values)
+    job_id = odd.using(partition_key="ÄÖ ü", msg_id="m 1").enqueue(*values, key=values)
     [job] = local.lease()
     assert (job.id, job.task_name) == (job_id, odd.name)
     assert (job.args, job.kwargs) == (values, {"key": values})
@@ -190,8 +190,7 @@ def test_ordinary_values_are_converted(connect):
     @pair.remote.task
     def task(self, size, id=None): ...
 
-    with pytest.warns(UserWarning, match="parameter 'id'"):
-        task.queue(0, iter([{"args": [(1, 2)], "id": job_id}]))
+    task.queue(0, iter([{"args": [(1, 2)], "id": job_id}]))
     [job] = pair.remote.lease(worker_id=7, wait=second)
     assert (job.id, job.partition_key, job.args) == (str(job_id), "0", [[1, 2]])
     assert (job.lease_expires_at - job.enqueued_at).days == 1

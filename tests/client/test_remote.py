@@ -190,3 +190,9 @@ def test_wrong_arguments_are_named(name, values):
     for value in values:
         with pytest.raises(exceptions.ConfigurationError, match=name):
             RemoteQueue(base_url="http://jobs.test", **{name: value})
+
+
+def test_generated_ids_are_declared(api, queue):
+    queue.publish(Mail("a"))
+    queue.put_all([{"task": "t", "id": "own"}])
+    assert [one.headers.get("Vtrr-Generated-Ids") for one in api.seen] == ["1", None]

@@ -9,7 +9,7 @@ from tests.contract.stores import SQL_STORES, every_store, one_sql_store
 from vtrr_django.domain.job import Due, OutcomeKind
 from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.domain.settings.per_tenant import Plan
-from vtrr_django.domain.settings.rates import check_rate
+from vtrr_django.domain.settings.rates import check_rate, stored_rate
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.exceptions import ConfigurationError
@@ -238,3 +238,12 @@ def test_an_engine_without_rates_refuses_them(store):
         Custom("custom", store.engine(partition_rate=rate("1/s")).config)
     with pytest.raises(ConfigurationError, match=r"doesn't support throttle\(\)"):
         Custom("custom", store.engine().config).throttle(None, 1)
+
+
+@every_store
+def test_an_ambiguous_rate_of_an_earlier_release_keeps_its_meaning(store):
+    engine = store.engine()
+    engine.set_rate("a", stored_rate("10.000/d"))
+    for key in "aabb":
+        put(engine, key)
+    assert keys(take(engine, 4)) == ["a", "b", "b"]

@@ -218,13 +218,20 @@ IMPORTED = "completed [('Zoë', 'z@example.com')]"
 SPREADSHEETS = {
     "\ufeffname,email\r\nZoë,z@example.com\r\n,\r\n , \r\n\r\n".encode(): IMPORTED,
     '\ufeff"Email";"Name ";\rz@example.com; Zoë;\r;;\r'.encode(): IMPORTED,
-    b"name\temail\nAnn\ta@x\nAnn\tb@x\nAnn\ta@x\n": "completed [('Ann', 'a@x'), ('Ann', 'b@x')]",
+    b"name\temail\nA\ta@x.io\nA\tb@x.io\nA\ta@x.io\n": "[('A', 'a@x.io'), ('A', 'b@x.io')]",
+    b"name,email\nAnn,Ann@X.io\nAnnie,ann@x.io\n": "completed [('Ann', 'ann@x.io')]",
+    b"name,email\n" + b"Ann,ann@x.io\n" * 500 + b"A,ANN@x.io\n": "completed [('Ann', 'ann@x.io')]",
+    b"name,email\nRobert,bob@example.com\n": "completed []",  # He already has another username.
+    b"name,email\nAnn,Ann <ann@x.io>\n": "failed [] Line 2 has no valid email address.",
+    b"name,email\nAnn,ann@x.io;lee@x.io\n": "failed [] Line 2 has no valid email address.",
+    b"sep=;\r\nname;email\r\n": '"sep=" instruction',
+    '\ufeff"sep=,"\nname,email\n'.encode(): '"sep=" instruction',
     "name,email\nZoë,\n".encode("cp1252"): "CSV UTF-8",
     "name\temail\n".encode("utf-16"): "CSV UTF-8",
-    b"name,email\nAnn\n": "Line 2 has no email address.",
+    b"name,email\nAnn\n": "Line 2 has no valid email address.",
     b"name,email\nLee, Ann,ann@example.com\n": "failed [] Line 2 has more values than columns.",
-    b"name,email,note\nLee, Ann,ann@example.com,\n": "failed [] Line 2 has no email address.",
-    b'name,email\n"Lee, Ann",a@x, ,\n': "completed [('Lee, Ann', 'a@x')]",
+    b"name,email,note\nLee, Ann,ann@example.com,\n": "failed [] Line 2 has no valid email address.",
+    b'name,email\n"Lee, Ann",a@x.io, ,\n': "completed [('Lee, Ann', 'a@x.io')]",
     b"user,email\nAnn,\n": "must have the columns",
     b'name,email\n"Ann,\nBob,\n': "Check the quotes",
     b"": "must have the columns",
@@ -238,11 +245,13 @@ def test_the_csv_import_reads_what_spreadsheets_save_or_names_the_cause(project)
 import pathlib
 for content in {list(SPREADSHEETS)!r}:
     User.objects.all().delete()
+    User.objects.create(username="bob", email="Bob@example.com")
     pathlib.Path("users.csv").write_bytes(content)
     job_id = import_users.enqueue("users.csv", partition_key="acme")
     run_jobs(interrupt=True)
     job = queue.find(job_id)
-    users = list(User.objects.order_by("email").values_list("first_name", "email"))
+    added = User.objects.exclude(username="bob").order_by("email")
+    users = list(added.values_list("first_name", "email"))
     print("Result:", job.status, users, job.reason)
 """
     results = [line for line in run_code(project, code).splitlines() if line.startswith("Result:")]

@@ -233,19 +233,20 @@ def test_a_worker_without_the_queue_is_told_what_to_add(project, own_redis):
 @pytest.mark.parametrize("snippets", [(), ("TASKS",)], ids=["queue.task", "TASKS"])
 def test_the_hint_for_both_celery_snippets_works(project, own_redis, snippets, lists_queues):
     settings = project / "mysite/settings.py"
-    use_readme(project, own_redis(), "make_fair", *snippets)
+    use_readme(project, server := own_redis(), "make_fair", *snippets)
     if snippets and django.VERSION < (6, 0):
         append(settings, "INSTALLED_APPS += ['django_tasks']")
     if not lists_queues:
         append(settings, "del VTRR['QUEUES']")
     with start(project, "manage.py", "check") as check:
         errors = check.end().err
-    assert re.findall(r"\(vtrr\.(E\w+)\)", errors) == ["E021"]
+    assert re.findall(r"\(vtrr\.(E\w+)\)", errors) == ["E021", "E025"]
 
     if lists_queues:
         append(settings, "VTRR['QUEUES'] |= {" + re.search(r"Add (.*) to VTRR", errors)[1] + "}")
     else:
         append(settings, re.search(r"Set (VTRR.*?)\. ", errors)[1])
+    append(settings, f"VTRR['QUEUES']['celery']['URL'] = 'redis://127.0.0.1:{server.port}/5'")
     if snippets:
         append(settings, "TASKS['default'] |= {" + re.search(r"TASKS, set (.*)\.", errors)[1] + "}")
     assert "vtrr.E" not in python(project, "manage.py", "check")

@@ -32,6 +32,7 @@ from vtrr_django.execution import coroutines
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker import NoHooks, TaskContext
+from vtrr_django.worker.supervisor import Supervisor
 
 Job = Callable[[TaskContext], Coroutine[Any, Any, object]]
 
@@ -107,6 +108,29 @@ def test_a_coroutine_that_ignores_its_soft_limit_is_stuck_at_its_hard_one(
     assert replaced.is_set()
     assert source.outcomes == []
     assert (summary.stuck, summary.jobs) == (1, 1)
+
+
+def test_a_worker_restarts_if_it_sees_a_stuck_job_before_its_notice(source, overrun, monkeypatch):
+    go, replaced, supervise = threading.Event(), threading.Event(), Supervisor._supervise
+
+    def supervise_late(supervisor):
+        wait_until(lambda: not supervisor._unfinished_executors())
+        supervise(supervisor)
+
+    async def job(context: TaskContext) -> None:
+        with suppress(asyncio.CancelledError):
+            await overrun()
+        second = asyncio.create_task(overrun())
+        await asyncio.to_thread(go.wait, 60)
+        second.cancel()
+
+    monkeypatch.setattr(Supervisor, "_supervise", supervise_late)
+    declare(source, job, soft_time_limit=0.02, time_limit=1.02)
+    source.put()
+    with running([source], replace=replaced.set) as run:
+        run.end()
+        go.set()
+    assert replaced.is_set()
 
 
 @pytest.fixture

@@ -3,16 +3,17 @@
 import asyncio
 import sys
 import threading
+import time
 from contextlib import suppress
 from contextvars import Context
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import httpx
 import pytest
-from asgiref.sync import sync_to_async
+from asgiref.sync import async_to_sync, sync_to_async
 from django.db import connections
 from django.utils import translation
 
+from tests.execution.api_server import serve_api
 from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.starvation.workers import working
 from tests.worker.fakes import Running
@@ -23,31 +24,13 @@ from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
 
+api = pytest.fixture(serve_api, name="api")
+
 
 @pytest.fixture
 def queue(make_queue):
     with tenant("acme"):
-        yield make_queue(EVENT_LOOP="shared", RETRY=None)
-
-
-@pytest.fixture
-def api():
-    """A server that keeps its connections open, and lists the requested ``paths``."""
-
-    class Handler(BaseHTTPRequestHandler):
-        protocol_version = "HTTP/1.1"
-
-        def do_GET(self):
-            server.paths.append(self.path)
-            self.send_response_only(204)
-            self.end_headers()
-
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.socket.listen(100)
-        server.paths, server.url = [], f"http://127.0.0.1:{server.server_port}"
-        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
-        yield server
-        server.shutdown()
+        yield make_queue(RETRY=None)
 
 
 def ended(queue, job_id):
@@ -165,6 +148,7 @@ def test_new_jobs_do_not_fill_the_slots_while_the_loop_is_blocked(queue, monkeyp
 
     @queue.task
     async def block(self):
+        await asyncio.sleep(0)
         assert go.wait(20)
 
     unblock = queue.task(name="unblock")(lambda self: go.set())
@@ -208,33 +192,135 @@ def test_a_hard_limit_only_releases_the_other_jobs_if_the_loop_hangs(queue, capl
     until(lambda: "finished after its hard time limit" in caplog.text, "the job's thread")
 
 
-@pytest.mark.extended
-def test_time_limits_keep_running_if_a_finished_jobs_task_hangs_the_loop(queue, caplog):
-    background, go, end = [], asyncio.Event(), threading.Event()
+def test_jobs_return_to_a_loop_that_was_blocked(queue, monkeypatch):
+    monkeypatch.setattr(shared_loop, "REPLACE_SECONDS", 0.1)
+    loops = []
+
+    @queue.task
+    async def block(self):
+        loops.append(asyncio.get_running_loop())
+        [shared] = [one for one in shared_loop._loops if one.loop is loops[-1]]
+        until(lambda: not shared.is_usable.is_set(), "the loop to count as blocked")
+
+    with working(queue):
+        for _ in range(2):
+            assert_completed(queue, block.enqueue())
+    assert loops[0] is loops[1]
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_the_jobs_on_a_hung_loop_run_again_on_a_new_one(queue, monkeypatch, caplog, has_ended):
+    monkeypatch.setattr(shared_loop, "_loops", [])  # A loop logs each task only once a minute.
+    monkeypatch.setattr(shared_loop, "REPLACE_SECONDS", 0.2)
+    monkeypatch.setattr(shared_loop, "HUNG_SECONDS", 0.6)
+    monkeypatch.setattr(shared_loop, "SNOOZE_SECONDS", 0)
+    background, loops, cancelled, go, end = [], [], [], asyncio.Event(), threading.Event()
 
     async def hang():
         await go.wait()
-        end.wait(WAIT_TIMEOUT)
+        end.wait(30)
 
     @queue.task
-    async def leave_task(self):
+    async def start(self):
         background.append(asyncio.create_task(hang()))
+        if not has_ended:
+            await background[0]
 
-    @queue.task(time_limit=1)
-    async def wait(self):
-        go.set()
-        await background[0]
+    @queue.task(time_limit=0.5)
+    async def healthy(self):
+        loops.append(asyncio.get_running_loop())
+        if len(loops) == 1:
+            go.set()
+            try:
+                await asyncio.sleep(30)
+            finally:
+                cancelled.append(True)
 
-    with working(queue):
+    with working(queue, slots=2):
         try:
-            assert_completed(queue, first := leave_task.enqueue())
-            wait.enqueue(partition_key="globex")
-            until(lambda: "exceeded its hard time limit" in caplog.text, "the limit", 20)
-            until(lambda: "is blocking" in caplog.text, "the warning", 20)
+            first = start.enqueue()
+            until(lambda: queue.find(first).finished_at if has_ended else background, "the task")
+            assert_completed(queue, victim := healthy.enqueue(partition_key="globex"))
         finally:
             end.set()
-    until(lambda: "finished after its hard time limit" in caplog.text, "the job's thread")
+        assert_completed(queue, first)
+    assert len(set(loops)) == 2
+    assert (queue.find(victim).timeouts, queue.find(victim).delivery_count) == (0, 0)
     assert [one.job_id for one in caplog.records if "is blocking" in one.message] == [first]
+    until(lambda: cancelled, "the first run to be cancelled")
+
+
+def test_a_job_that_blocks_the_loop_expires_only_its_own_timeouts(queue):
+    started, go = [], asyncio.Event()
+
+    @queue.task
+    async def healthy(self):
+        async with asyncio.timeout(0.8):
+            started.append(self.job)
+            await go.wait()
+            await asyncio.sleep(0.01)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(asyncio.Event().wait(), 0.01)
+
+    @queue.task
+    async def block(self):
+        while not started:  # noqa: ASYNC110 - the jobs start in any order
+            await asyncio.sleep(0.01)
+        async with asyncio.timeout(0.8):
+            until(lambda: shared_loop.stalled_seconds(started[0]) > 1, "both timeouts to pass")
+            go.set()
+            await asyncio.sleep(0.1)
+
+    with working(queue, slots=2):
+        blocker, victim = block.enqueue(), healthy.enqueue(partition_key="globex")
+        assert_completed(queue, victim)
+        assert ended(queue, blocker).error_class == "builtins.TimeoutError"
+
+
+def test_a_timeout_that_was_extended_still_expires(queue):
+    started = []
+
+    @queue.task
+    async def wait(self):
+        async with asyncio.timeout(0.5):
+            started.append(self.job)
+            await asyncio.sleep(30)
+
+    @queue.task
+    async def block(self):
+        while not started:  # noqa: ASYNC110 - the jobs start in any order
+            await asyncio.sleep(0.01)
+        time.sleep(0.3)  # noqa: ASYNC251 - it is meant to block
+
+    with working(queue, slots=2):
+        block.enqueue()
+        assert ended(queue, wait.enqueue()).error_class == "builtins.TimeoutError"
+
+
+def test_tasks_that_never_await_block_side_by_side(queue):
+    all_running = threading.Barrier(3)
+
+    @queue.task
+    async def block(self):
+        all_running.wait(WAIT_TIMEOUT)
+
+    with working(queue, slots=3):
+        assert_completed(queue, *[block.enqueue(partition_key=key) for key in "abc"])
+
+
+def test_a_job_runs_on_the_loop_of_its_async_caller(queue):
+    loops = []
+
+    @queue.task
+    async def note(self):
+        await sync_to_async(loops.append)(asyncio.get_running_loop())
+
+    async def view():
+        await sync_to_async(run_jobs)(queue)
+        return asyncio.get_running_loop()
+
+    note.enqueue()
+    assert [async_to_sync(view)()] == loops
 
 
 def test_reporting_progress_does_not_block_the_loop_while_the_store_hangs(queue, monkeypatch):
@@ -244,6 +330,7 @@ def test_reporting_progress_does_not_block_the_loop_while_the_store_hangs(queue,
 
     @queue.task
     async def report(self):
+        await asyncio.sleep(0)
         self.progress(1)
         go.set()
 
@@ -330,8 +417,8 @@ def test_concurrent_jobs_resume_their_own_steps(queue):
     assert sorted(done) == [(key, name) for key in keys for name in ("a", "b", "first")]
 
 
-def test_only_the_queues_with_the_setting_share_the_loop(make_queues):
-    queues, loops = make_queues({"EVENT_LOOP": "shared"}, {}, {"EVENT_LOOP": "shared"}), []
+def test_queues_share_the_loop_unless_they_opt_out(make_queues):
+    queues, loops = make_queues({"EVENT_LOOP": "shared"}, {"EVENT_LOOP": "job"}, {}), []
 
     async def note(self):
         await sync_to_async(loops.append)(asyncio.get_running_loop())
@@ -344,8 +431,8 @@ def test_only_the_queues_with_the_setting_share_the_loop(make_queues):
 
 
 @pytest.mark.parametrize("error", ["closed", "wrapped", "unrelated"])
-def test_without_the_setting_the_error_says_what_to_do(make_queue, error):
-    queue, loops = make_queue(RETRY=None), []
+def test_with_a_loop_for_each_job_the_error_says_what_to_do(make_queue, error):
+    queue, loops = make_queue(EVENT_LOOP="job", RETRY=None), []
 
     @queue.task
     async def reuse(self):
@@ -364,12 +451,14 @@ def test_without_the_setting_the_error_says_what_to_do(make_queue, error):
     assert ('"EVENT_LOOP": "shared"' in job.reason) is (error != "unrelated")
 
 
-def test_greenlets_are_refused(queue, monkeypatch):
+def test_beside_greenlets_each_job_gets_its_own_loop(queue, monkeypatch):
     monkeypatch.setattr("vtrr_django.connections.async_jobs.is_green", lambda: True)
+    loops = []
 
     @queue.task
-    async def nothing(self): ...
+    async def note(self):
+        await sync_to_async(loops.append)(asyncio.get_running_loop())
 
-    job_id = nothing.enqueue()
-    run_jobs(queue)
-    assert "gevent" in queue.find(job_id).reason
+    note.enqueue()
+    assert run_jobs(queue).succeeded == 1
+    assert loops[0].is_closed()

@@ -81,7 +81,8 @@ def test_a_queue_whose_store_is_away_keeps_no_other_from_its_turn(
         call_command(*command)
 
     assert "uploads" in capsys.readouterr().out.splitlines()[-1]
-    assert measured == (["uploads"] if command[0] == "vtrr_reclaim" and verb != "measure" else [])
+    expected = {"reclaim_and_dispatch": ["uploads"], "prune": ["mails", "uploads"]}.get(verb, [])
+    assert measured == (expected if command[0] == "vtrr_reclaim" else [])
 
 
 def test_each_queue_that_failed_is_told(shop, monkeypatch):

@@ -7,7 +7,7 @@ import pytest
 from tests.contract.jobs import put
 from tests.management.manage import call
 from tests.management.output import error_of, line_with
-from vtrr_django import get_queue
+from vtrr_django import ValidationError, get_queue
 from vtrr_django.queues.all_tenants import or_all
 
 
@@ -29,12 +29,14 @@ def test_vtrr_share_sets_and_resets_a_rate(ocr, capsys):
     assert "rate 1/m" in call(*command, "--unset-rate")
 
 
-def test_vtrr_share_warns_about_an_ambiguous_rate(ocr, capsys):
+@pytest.mark.parametrize(("rate", "spelling"), [("10.000/d", "10000/d"), ("1000/M", "1000/30d")])
+def test_an_ambiguous_rate_is_refused(ocr, rate, spelling):
     command = ("vtrr_share", "--queue=ocr", "--partition=acme")
-    call(*command, "--rate=10,000/d")
-    assert capsys.readouterr().err == ""
-    assert "rate 10.000/d" in call(*command, "--rate=10.000/d")
-    assert "is read as 10/d. Write 10000/d or 10/d." in capsys.readouterr().err
+    assert spelling in error_of(*command, "--share=2", f"--rate={rate}")
+    with pytest.raises(ValidationError, match=spelling):
+        ocr.set_partition("acme", rate=rate)
+    assert ocr.partitions() == []
+    assert f"rate {spelling}" in call(*command, f"--rate={spelling}")
 
 
 @pytest.mark.extended
@@ -67,15 +69,6 @@ def test_vtrr_resume_reports_the_throttles_that_remain(ocr):
     assert [job.partition_key for job in ocr.lease(2)] == ["acme"]
 
 
-def test_a_capital_m_gets_one_warning(ocr, capsys, caplog):
-    assert "rate 1000/m" in call("vtrr_share", queue="ocr", tenant="acme", rate="1000/M")
-    assert "not months" in capsys.readouterr().err
-    ocr.set_partition("acme", rate="1000/MIN")
-    assert not caplog.records
-    ocr.set_partition("acme", rate="1000 per 3M, burst 5")
-    assert "not months" in caplog.text
-
-
 def test_the_wait_after_a_large_job_is_shown_until_it_is_ended(transactional_db, settings):
     settings.VTRR = {"QUEUES": {"llm": {"RATE": "1/m by weight"}}}
     queue = get_queue("llm")
@@ -90,8 +83,11 @@ def test_the_wait_after_a_large_job_is_shown_until_it_is_ended(transactional_db,
     assert "Nothing changed" in call("vtrr_resume")
 
 
-def test_a_capital_m_from_a_function_is_logged_once(db, settings, caplog):
-    settings.VTRR = {"QUEUES": {"q": {"PARTITION_RATE": lambda key: "77/M"}}}
-    for key in ("acme", "globex"):
-        get_queue("q").set_partition(key, share=2)
-    assert caplog.text.count("not months") == 1
+def test_an_ambiguous_rate_from_a_function_only_affects_its_tenant(db, settings):
+    rates = {"acme": "77/M", "globex": "77/m"}
+    settings.VTRR = {"QUEUES": {"q": {"PARTITION_RATE": rates.get}}}
+    task = get_queue("q").task(name="rated")(lambda self: None)
+    with pytest.raises(ValidationError, match="77/30d"):
+        task.enqueue(partition_key="acme")
+    task.enqueue(partition_key="globex")
+    assert [job.partition_key for job in get_queue("q").lease(2)] == ["globex"]

@@ -107,13 +107,15 @@ def test_one_tenants_errors_stop_nobody(make_site, store, runner):
     site = make_site(runner, uploads=NO_RETRIES)
     (own := site.new_relay()).go_down(Link.cut)
     site.settings["DATABASES"] = {"own": site.database | {"HOST": "127.0.0.1", "PORT": own.port}}
+    # On MariaDB, an interrupted SLEEP() sometimes returns 1 instead of raising an error.
+    scan = "SELECT COUNT(*) FROM seq_1_to_9000000000 WHERE MOD(seq, 7) = 1"
     timeout, disconnect = {
         "postgres": (
             "SET LOCAL statement_timeout = 1; SELECT pg_sleep(9)",
             "SELECT pg_terminate_backend(pg_backend_pid())",
         ),
         "mariadb": (
-            "SET STATEMENT max_statement_time = 0.001 FOR SELECT SLEEP(9)",
+            f"SET STATEMENT max_statement_time = 0.001 FOR {scan}",
             "KILL CONNECTION_ID()",
         ),
     }[store.name]

@@ -9,6 +9,7 @@ import json
 import pytest
 from django.apps import apps
 from django.contrib.auth.models import User
+from django.utils.timezone import now
 
 from tests.admin.helpers import log_in, run
 from tests.contract.jobs import ack_all, end, job, put, take_prefetches
@@ -20,7 +21,7 @@ from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.enqueuing.insertion import Insertion
 from vtrr_django.enqueuing.unsent.saving import SavedCall
-from vtrr_django.models import RuntimeAverage, UnsentJob
+from vtrr_django.models import JobKey, RuntimeAverage, UnsentJob
 from vtrr_django.schedules.run import ScheduleRun
 from vtrr_django.steps.records import Saved
 
@@ -107,6 +108,9 @@ def use_everything(store, queue, key, admin):
     schedule.run_now()
     ScheduleRun(schedule)()
     queue.set_partition(key, share=2, limit=50, rate="1000/s")
+    JobKey.objects.using(queue.config.database).create(
+        queue=queue.name, id=f"pruned-{key}", partition_key=key, failed=False, ended_at=now()
+    )
     finish_jobs("archived-")
     queue.archive()
     for name in ("partition", "q"):

@@ -1,7 +1,6 @@
 """Warnings and errors for common mistakes when enqueuing. Unexpected warnings fail a test."""
 
 import io
-import linecache
 from functools import partial
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from tests.races.roles import Note
 from vtrr_django import ValidationError
 from vtrr_django.backend import fair_task
 from vtrr_django.middleware import tenant_middleware
+from vtrr_django.testing import assert_enqueued
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -36,34 +36,68 @@ def bill(queue):
     return bill
 
 
-def test_an_option_that_shadows_a_parameter_warns_once_at_the_call(queue, bill):
-    async def enqueue_async():
-        await bill.aenqueue(id="d", partition_key="a")
-        await bill.aqueue("a", [{"id": "e"}])
-
-    def enqueue():
-        bill.enqueue(id="a", partition_key="a")
-        bill.queue("a", [{"id": "b"}, {"id": "c"}])
-        async_to_sync(enqueue_async)()
-
-    with pytest.warns(UserWarning, match=r'kwargs=\{"id": \.\.\.\}') as caught:
-        enqueue()
-    calls = [linecache.getline(one.filename, one.lineno).split("(")[0].strip() for one in caught]
-    assert calls == ["bill.enqueue", "bill.queue", "await bill.aenqueue", "await bill.aqueue"]
-    assert [(job.id, job.kwargs) for job in queue.lease(5)] == [(one, {}) for one in "abcde"]
+@pytest.fixture
+def save(queue):
+    return queue.task(name="save")(lambda self, **fields: None)
 
 
-def test_passing_the_options_default_value_also_warns(bill):
-    with pytest.warns(UserWarning, match="parameter 'priority'"):
-        bill.enqueue(1, 2, 3, priority=0, partition_key="a")
+RECORD = {"id": 12, "name": "box", "weight": 30}
 
 
-def test_there_is_no_warning_without_the_option_or_with_a_value(queue, bill):
+def test_a_record_with_the_names_of_options_is_refused(queue, save):
+    assert_absent = partial(assert_enqueued, save, times=0)
+    for enqueue in (save.enqueue, async_to_sync(save.aenqueue), assert_absent):
+        message = problem("id", enqueue, **RECORD, partition_key="a")
+        assert "could take id, weight." in message
+        assert 'enqueue(kwargs={"id": ...})' in message
+        assert "using(id=...).enqueue(...)" in message
+        problem("id", enqueue, id=12, partition_key="a")
+    problem("on_commit", async_to_sync(save.aenqueue), on_commit=False, partition_key="a")
+    assert queue.depth().ready == 0
+
+
+def test_both_spellings_keep_the_whole_record(queue, save):
+    save.enqueue(kwargs=RECORD, partition_key="a", weight=2)
+    save.using(partition_key="a", weight=3).enqueue(**RECORD)
+    save.enqueue(name="box", partition_key="a")
+    found = [(job.kwargs, job.weight) for job in queue.lease(5)]
+    assert found == [(RECORD, 2), (RECORD, 3), ({"name": "box"}, 1)]
+
+
+def test_an_option_that_is_also_a_parameter_is_refused(queue, bill):
+    problem("id", bill.enqueue, id=None, partition_key="a")
+    problem("priority", bill.enqueue, 1, 2, 3, priority=0, partition_key="a")
+    named = queue.task(lambda self, partition_key=None: None)
+    problem("partition_key", named.enqueue, partition_key="a")
+    problem("partition_key", async_to_sync(named.aenqueue), partition_key="a")
+
+
+def test_an_option_is_accepted_if_the_parameter_has_a_value(queue, bill):
     bill.enqueue(partition_key="a")
     bill.enqueue(7, id="a", partition_key="a")
     bill.enqueue(id="b", kwargs={"id": None, "priority": "high"}, partition_key="a")
     assert queue.depth().ready == 3
     assert queue.find("b").kwargs == {"id": None, "priority": "high"}
+
+
+def test_a_record_is_not_taken_for_an_item(queue, bill, save):
+    for task in (bill, save):
+        using = task.using(partition_key="a")
+        for call in (
+            partial(task.queue, "a"),
+            partial(async_to_sync(task.aqueue), "a"),
+            using.queue,
+            async_to_sync(using.aqueue),
+        ):
+            assert '{"kwargs": {"id": ...}}' in problem("tasks[1].id", call, [{}, {"id": 12}])
+    assert save.queue("a", [{"id": "job", "kwargs": {}}]) == ["job"]
+    assert queue.depth().ready == 1
+
+
+def test_a_task_that_declares_no_parameter_takes_options_without_other_keywords(queue):
+    forward = queue.task(lambda self, *args, **kwargs: None)
+    assert forward.enqueue(1, id="job", partition_key="a") == "job"
+    problem("id", forward.enqueue, **RECORD, partition_key="a")
 
 
 def test_a_required_parameter_that_is_shadowed_is_an_error(queue):

@@ -66,11 +66,21 @@ def test_the_checks_import_the_tenants_function(make_queue):
 
 
 @pytest.mark.stores("sqlite")
-def test_the_checks_warn_about_a_step_that_exceeds_its_field(make_queue):
+@pytest.mark.parametrize(
+    ("cron", "advice"),
+    [
+        ("*/90 * * * *", "every=timedelta(minutes=90)"),
+        ("0 5,0-23/25 * * *", "every=timedelta(hours=25)"),
+        ("0 0 1/32 * *", "every=timedelta(days=32)"),
+        ("0 0 1 */13 *", "at most 12."),
+        ("0 0 * * */14", "every=timedelta(days=14)"),
+    ],
+)
+def test_a_step_that_exceeds_its_field_is_refused(make_queue, cron, advice):
     queue = make_queue()
     queue.schedule("largest", Note(), cron="*/60 */24 */31 */12 */7")
-    queue.schedule("minutes", Note(), cron="*/90 * * * *")
-    queue.schedule("others", Note(), cron="0 5,0-23/25 1/32 */13 */8")
-    messages = [one.msg for one in run_checks(tags=["vtrr"]) if one.id == "vtrr.W028"]
-    terms = ["'*/90'", "'0-23/25'", "'1/32'", "'*/13'", "'*/8'"]
-    assert all(term in message for term, message in zip(terms, messages, strict=True))
+    queue.schedule("uneven", Note(), cron="*/7 */5 * * *")
+    with invalid("Schedule 'too large', cron") as caught:
+        queue.schedule("too large", Note(), cron=cron)
+    assert advice in str(caught.value)
+    assert set(queue.schedules) == {"largest", "uneven"}

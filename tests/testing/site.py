@@ -17,6 +17,7 @@ DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "site.d
 CACHES = {"default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": URL}}
 TASKS = {"default": {"BACKEND": "vtrr_django.backend.FairBackend", "QUEUES": ["by_url"]}}
 CELERY_BROKER_URL = URL
+SILENCED_SYSTEM_CHECKS = ["vtrr.E025"]
 VTRR = {"QUEUES": {
     "default": {"ENGINE": "redis", "CACHE": "default", "CELERY_QUEUE": "uploads"},
     "by_url": {"ENGINE": "redis", "URL": URL},

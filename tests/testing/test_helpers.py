@@ -141,8 +141,8 @@ def test_a_broker_and_a_development_database_are_not_isolated(make_queue):
 def test_assert_enqueued_compares_what_it_is_given(configure):
     queue, tomorrow = configure(), timezone.now() + timedelta(days=1)
     task = queue.task(lambda self, path, pages=(), **extra: None)
-    first = task.enqueue("a", [1, 2], partition_key="7", priority=3, delay=60, times=5, x=1)
-    task.enqueue(path="b", partition_key="8", scheduled_at=tomorrow)
+    first = task.using(partition_key="7", priority=3, delay=60).enqueue("a", [1, 2], times=5, x=1)
+    task.using(partition_key="8", scheduled_at=tomorrow).enqueue(path="b")
     task.enqueue("c", partition_key="8")
 
     [job] = assert_enqueued(task, path="a", pages=(1, mock.ANY), partition_key=7, priority=3)

@@ -26,7 +26,7 @@ from tests.unsent.helpers import (
 from vtrr_django import StoreUnavailable
 from vtrr_django.locks import rows as lock_rows
 from vtrr_django.models import FailedJob, JobRecord
-from vtrr_django.models.tables import COMPLETED, FAILED, RECORD
+from vtrr_django.models.tables import COMPLETED, FAILED, KEY, RECORD
 
 ORDERED = {"lock": "x", "ordered": True}
 
@@ -119,10 +119,19 @@ def execute(sql):
 def role():
     """The name of the connection's role, which may only read the history."""
     name = f"tenant_{uuid.uuid4().hex[:8]}"
-    execute(f"CREATE ROLE {name}; GRANT SELECT ON {COMPLETED}, {FAILED} TO {name}")
+    execute(f"CREATE ROLE {name}; GRANT SELECT ON {COMPLETED}, {FAILED}, {KEY} TO {name}")
     execute(f"SET ROLE {name}")
     yield name
     execute(f"RESET ROLE; DROP OWNED BY {name}; DROP ROLE {name}")
+
+
+@postgres
+def test_the_error_names_the_grant_for_the_history(queue, role):
+    execute(f"RESET ROLE; REVOKE ALL ON {KEY} FROM {role}; GRANT ALL ON {RECORD} TO {role}")
+    execute(f"SET ROLE {role}")
+    refused = pytest.raises((DatabaseError, StoreUnavailable), match=f"GRANT SELECT ON .*{KEY}")
+    with refused, transaction.atomic():
+        put(queue, "A", id="k")
 
 
 @postgres
@@ -191,3 +200,15 @@ def test_a_transaction_that_commits_after_a_rebuild(queue, server):
         Background(others).result()
     queue.reclaim()
     assert drain(queue) == ["B", "A"]
+
+
+@postgres
+@pytest.mark.parametrize("reliable", [True, False])
+def test_a_commit_that_becomes_a_rollback_sends_nothing(configure, reliable):
+    queue, calls = configure(RELIABLE_ENQUEUE=reliable), []
+    with transaction.atomic():
+        queue.put_all([{"task": "work"}])
+        transaction.on_commit(lambda: calls.append("as in plain Django"))
+        with pytest.raises(DatabaseError), connection.cursor() as cursor:
+            cursor.execute("SELECT 1 / 0")
+    assert (queue.depth().ready, unsent(), calls) == (0, 0, ["as in plain Django"])

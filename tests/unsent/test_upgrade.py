@@ -9,6 +9,7 @@ from django.utils import timezone
 
 from tests.batches.helpers import Tasks, summary
 from tests.unsent.helpers import drain, evict, flush, output, put, ready, records, restores
+from vtrr_django.domain.settings.rates import stored_rate
 from vtrr_django.engines.shared import losses
 from vtrr_django.health import check_health
 from vtrr_django.models import JobRecord, UnsentJob
@@ -129,6 +130,24 @@ def test_vtrr_reclaim_restores_orphaned_jobs(moved, configure):
     assert (ready(tasks.queue, "paused"), has_orphans(tasks.queue)) == (["P"], False)
     assert "Restored 0 orphaned jobs" in output("vtrr_reclaim", "--orphaned")
     assert configure().lease(10) == []  # The old Redis must not run them again.
+
+
+@pytest.mark.parametrize("loss", ["flush", "move"])
+def test_an_ambiguous_rate_of_an_earlier_release_is_restored(configure, server, clock, loss):
+    queue = configure()
+    queue.set_partition("a", rate=stored_rate("10.000/d"))
+    put(queue, "AB")
+    output("vtrr_reclaim")
+    if loss == "flush":
+        flush(server)
+    else:
+        configure(URL=server.url(1))
+    clock.advance(600)
+    output("vtrr_reclaim")
+    output("vtrr_reclaim", "--orphaned")
+    clock.advance(61)
+    assert [job.args for job in queue.lease(2)] == [["A"]]
+    assert "rate 10.000/d" in output("vtrr_share", "--partition=a")
 
 
 def test_vtrr_purge_deletes_orphaned_jobs(moved):

@@ -283,4 +283,5 @@ def parse_datetime(text: str) -> datetime:
         raise ValueError("The date must be valid and between the years 1970 and 8999.")
     if settings.USE_TZ:
         return timezone.make_aware(value) if timezone.is_naive(value) else value
-    return timezone.make_naive(value) if timezone.is_aware(value) else value
+    zone = timezone.get_default_timezone()
+    return timezone.make_naive(value, zone) if timezone.is_aware(value) else value

@@ -6,6 +6,8 @@ import re
 from typing import Any, Final
 
 from vtrr_django.api.endpoint import ApiCall
+from vtrr_django.domain.http.protocol import GENERATED_IDS_HEADER
+from vtrr_django.domain.job.own_ids import with_generated_id
 from vtrr_django.domain.payloads.payload import restore_arguments
 from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import child_path, describe
@@ -15,6 +17,17 @@ from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.all_tenants import ALL_TENANTS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.discovery import load_tasks
+
+PUBLISH_HEADERS: Final[dict[str, dict[str, Any]]] = {
+    GENERATED_IDS_HEADER: {
+        "type": "integer",
+        "enum": [1],
+        "description": (
+            "Send it if the ids are new UUIDv7 values that only make this request safe to repeat. "
+            "They are then forgotten with their jobs' history, instead of after a day."
+        ),
+    },
+}
 
 _SENDS_NULL: Final = re.compile(r"vtrr-django/0\.6\.")
 """0.6.0's clients send null for an omitted tenant. Their jobs must not fail during a deployment."""
@@ -38,9 +51,11 @@ def publish(call: ApiCall) -> dict[str, Any]:
         _with_options(job, f"jobs[{index}]" if path else "") if "options" in job else job
         for index, job in enumerate(jobs)
     ]
-    if call.data.get("successor"):
-        return {"ids": enqueue(call.queue, items, exempt=Exempt.BACKLOG)}
-    return {"ids": call.queue.put_all(items, path=path)}
+    exempt = Exempt.BACKLOG if call.data.get("successor") else Exempt.NOTHING
+    if (generated := call.request.headers.get(GENERATED_IDS_HEADER)) not in (None, "1"):
+        raise ValidationError(GENERATED_IDS_HEADER, "Must be 1, or be omitted.")
+    adjust = with_generated_id if generated else None
+    return {"ids": enqueue(call.queue, items, path=path, exempt=exempt, adjust=adjust)}
 
 
 def _with_options(job: dict[str, Any], path: str) -> dict[str, Any]:
@@ -54,7 +69,7 @@ def _with_options(job: dict[str, Any], path: str) -> dict[str, Any]:
 def _check_celery_task(queue: Queue, task: object, path: str) -> None:
     """Reject a job that Celery would never run."""
     if not isinstance(task, str) or queue.resolve(task) is not None:
-        return  # put_all() rejects other types.
+        return  # enqueue() rejects other types.
     load_tasks()  # The server may have imported only some of them.
     if queue.resolve(task) is None:
         raise ValidationError(

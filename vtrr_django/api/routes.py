@@ -52,6 +52,7 @@ ENDPOINTS: Final = (
             "safe to repeat, give each job an id or a msg_id."
         ),
         body=request_schemas.PUBLISH,
+        headers=queue_actions.PUBLISH_HEADERS,
         response="Ids",
         status=201,
         errors={

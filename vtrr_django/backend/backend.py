@@ -17,7 +17,7 @@ from vtrr_django import conf
 from vtrr_django.backend.checks import INSTALL_HINT, check_backend
 from vtrr_django.backend.compat import DEFAULT, calling_package, framework_of, get_framework
 from vtrr_django.backend.lookup import find_job, new_result_id
-from vtrr_django.backend.metadata import import_task, load_task
+from vtrr_django.backend.metadata import import_task, is_reloaded, load_task
 from vtrr_django.backend.results import new_result, normalized_contents, stored_result, update
 from vtrr_django.backend.target import DjangoTarget
 from vtrr_django.backend.task import FairTask, fair_class, own_limits, with_options
@@ -165,9 +165,14 @@ def _check_call(task: Any, kwargs: Mapping[str, Any]) -> None:
             f"{task.name}.using(partition_key=...).enqueue(...)."
         )
     try:
-        import_task(task.module_path)
+        declared = import_task(task.module_path)
     except (ImportError, SuspiciousOperation) as error:
         raise framework_of(task).InvalidTask(
             f"A worker could not import the task {task.module_path}. Define it with @task at the "
             "top level of a module."
         ) from error
+    if declared.func is not task.func and not is_reloaded(task, declared):
+        raise framework_of(task).InvalidTask(
+            f"Two different functions have the path {task.module_path}, so a worker would run the "
+            "other one. Define each task with its own def and name, at the top level of a module."
+        )

@@ -27,10 +27,29 @@ def import_task(path: str) -> Any:
     if task_package(found):
         return found
     # After "send_task = task(send)", the path leads to the function.
-    for value in list(vars(import_module(path.rpartition(".")[0])).values()):
-        if task_package(value) and value.func is found:
-            return value
-    raise SuspiciousOperation(f"{path} is not a task, so it will not be called.")
+    if (task := _module_task(path, found)) is None:
+        raise SuspiciousOperation(f"{path} is not a task, so it will not be called.")
+    return task
+
+
+def is_reloaded(task: Any, declared: Any) -> bool:
+    """Return whether a reload of the task's module has replaced it with ``declared``."""
+    return _layers(task.func) == _layers(declared.func) and not _module_task(
+        task.module_path, task.func
+    )
+
+
+def _layers(function: Any) -> list[str]:
+    """Return the names in the source of a function's wrappers, and of the function."""
+    wrapped = getattr(function, "__wrapped__", None)
+    code = getattr(function, "__code__", None)
+    return [code.co_qualname if code else "", *(_layers(wrapped) if wrapped else ())]
+
+
+def _module_task(path: str, function: object) -> Any:
+    """Return the task of this function among the globals of the module in ``path``, or None."""
+    values = list(vars(import_module(path.rpartition(".")[0])).values())
+    return next((one for one in values if task_package(one) and one.func is function), None)
 
 
 def dump_metadata(task: Any, backend: str, enqueued_at: datetime) -> dict[str, Any]:

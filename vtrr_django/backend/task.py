@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, fields, make_dataclass, replace
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from functools import cache
 from inspect import Signature
 from typing import Any, Self, cast
 
-from django.utils import timezone
-
 from vtrr_django.backend.compat import DEFAULT, framework_of
+from vtrr_django.backend.results import project_time
 from vtrr_django.batches.other_backends import has_other_backend
 from vtrr_django.domain import values
 from vtrr_django.domain.context.current_tenant import new_job_tenant, tenant
@@ -125,7 +124,8 @@ class FairMixin(Options):
     def using(self, *, run_after: datetime | timedelta | None = None, **options: Any) -> Self:
         """Return a copy with these options, and Django's. A timedelta counts from now."""
         if isinstance(run_after, timedelta):
-            run_after = timezone.now() + run_after
+            # Adding to a naive local time would be an hour off across a change of the clocks.
+            run_after = project_time(datetime.now(UTC) + run_after)
         ours = {name: value for name in _NAMES if (value := options.pop(name, None)) is not None}
         if isinstance(ours.get("lock"), str):
             ours["lock"] = as_template(ours["lock"])

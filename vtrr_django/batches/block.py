@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack
 from functools import partial
 from typing import Any, Self
 
 from asgiref.sync import sync_to_async
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
-from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db import DEFAULT_DB_ALIAS
 
 from vtrr_django.batches.callback import callback_kwargs, check_supported
 from vtrr_django.batches.other_backends import (
@@ -19,7 +18,7 @@ from vtrr_django.batches.other_backends import (
     runs_immediately,
     watch_other_backends,
 )
-from vtrr_django.db.transactions import pending_callbacks
+from vtrr_django.db.other_transactions import CommitWait, other_transactions, unless_rolled_back
 from vtrr_django.domain import chunks
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import current_job
@@ -28,8 +27,9 @@ from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.payloads.payload import load_payload
+from vtrr_django.engines.base import Engine
 from vtrr_django.enqueuing.base import BaseQueue
-from vtrr_django.enqueuing.enqueue import must_wait
+from vtrr_django.enqueuing.enqueue import must_wait, waiter_for
 from vtrr_django.enqueuing.insertion import Exempt, Insertion
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.backlog import check_backlog
@@ -40,17 +40,6 @@ from vtrr_django.steps.calls import RESUMABLE
 from vtrr_django.steps.run import Steps
 
 _Call = tuple[BaseQueue, Sequence[NewJob]]
-
-
-class _RollbackMarker:
-    """An ``on_commit`` callback that shows whether an inner ``atomic()`` block was rolled back."""
-
-    def __init__(self, connection: BaseDatabaseWrapper) -> None:
-        self.connection, self.has_run = connection, False
-        connection.on_commit(self)
-
-    def __call__(self) -> None:
-        self.has_run = True
 
 
 def _steps_opener() -> Callable[[], Steps] | None:
@@ -102,9 +91,9 @@ class BatchBlock:
         self._queue = queue
         self._fields, self._parent = fields, parent  # Without fields, it extends the parent's.
         self._count = self._size = 0
-        self._calls: list[tuple[BaseQueue, Sequence[NewJob], _RollbackMarker | None]] = []
+        self._calls: list[tuple[BaseQueue, Sequence[NewJob], CommitWait]] = []
         self._indexes: dict[BaseQueue, JobIndex] = defaultdict(JobIndex)
-        self._depths: dict[str, int] | None = None
+        self._was_opened = False
         self._stack = ExitStack()
 
     @property
@@ -116,11 +105,10 @@ class BatchBlock:
         return self._open(opener() if (opener := _steps_opener()) else None)
 
     def _open(self, steps: Steps | None) -> Self:
-        if self._depths is not None:
+        if self._was_opened:
             raise RuntimeError("A batch has one with block. Its members can call extend_batch().")
         self.record.open(steps)
-        opened = connections.all(initialized_only=True)
-        self._depths = {connection.alias: len(connection.atomic_blocks) for connection in opened}
+        self._was_opened = True
         if self._fields is not None:
             self._stack.enter_context(tenant(self._fields["partition_key"]))
         watch_other_backends()
@@ -155,10 +143,10 @@ class BatchBlock:
             queue.engine.lock_for_writing()
             known = known_ids(queue.engine, jobs)
             ids = list(map(str, map(self._indexes[queue].get_or_add, jobs, known)))
-        commit = None
-        for alias in (DEFAULT_DB_ALIAS, queue.config.database):
-            if len(connections[alias].atomic_blocks) > (self._depths or {}).get(alias, 0):
-                commit = _RollbackMarker(connections[alias])
+        others = other_transactions(DEFAULT_DB_ALIAS)
+        commit = self._calls[-1][2] if self._calls else None  # A block can have a million calls.
+        if commit is None or not commit.is_current(others, DEFAULT_DB_ALIAS):
+            commit = CommitWait(others, DEFAULT_DB_ALIAS, lambda: None)
         if not self.record.is_in_step():
             self._outside_steps += jobs
         self._calls.append((queue, jobs, commit))
@@ -178,13 +166,7 @@ class BatchBlock:
 
     def _kept_calls(self) -> list[_Call]:
         """Return the calls, except those whose savepoint or transaction was rolled back."""
-        opened = {commit.connection for *_, commit in self._calls if commit is not None}
-        waiting = {id(one) for connection in opened for one in pending_callbacks(connection)}
-        return [
-            (queue, jobs)
-            for queue, jobs, commit in self._calls
-            if commit is None or commit.has_run or id(commit) in waiting
-        ]
+        return [(queue, jobs) for queue, jobs, commit in self._calls if not commit.is_rolled_back]
 
     def _is_stored(self) -> bool:
         """Return whether a resumable job has only repeated a block of an earlier run."""
@@ -223,14 +205,20 @@ class BatchBlock:
                 saving.create, self._queue, self.id, self._fields, insertions, self._outcomes
             )
         engines = {self._queue.engine, *(one.engine for one in insertions)}
+        if wait_for := waiter_for(self._queue.engine):
+            wait_for(partial(self._submit, work, engines))
+        else:
+            self._submit(work, engines)
+
+    def _submit(self, work: Callable[..., object], engines: Collection[Engine]) -> None:
         waits = any(must_wait(engine, True) for engine in engines)
         if any(
             one.is_reliable and job_records(one).store.alias == DEFAULT_DB_ALIAS for one in engines
         ):
             work(unsent=True)
-            transaction.on_commit(partial(self._store, lambda: None))
+            unless_rolled_back(partial(self._store, lambda: None))
         elif waits:
-            transaction.on_commit(partial(self._store, work))
+            unless_rolled_back(partial(self._store, work))
         else:
             self._store(work)
 

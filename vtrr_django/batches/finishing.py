@@ -7,27 +7,28 @@ purged from Redis, or that an older release has ended.
 from __future__ import annotations
 
 import math
-import sys
 import time
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
-from django.db.models import QuerySet, Value
+from django.db.models import Value
 from django.db.models.functions import Coalesce
 
 from vtrr_django.batches.callback import load_callback, without_payload
 from vtrr_django.batches.cancelling import CANCEL_PAGE_SIZE, cancel_members
 from vtrr_django.batches.reading import PAGE_SIZE, BatchReader
-from vtrr_django.db.cursor import Cursor
-from vtrr_django.db.deleting import delete_rows
+from vtrr_django.db.cursor import Cursor, Row
+from vtrr_django.db.deleting import delete_rows, read_chunks
 from vtrr_django.db.fields import InstantField, from_microseconds
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.turns import in_turns
 from vtrr_django.engines.shared import other_stores
+from vtrr_django.engines.shared.archiving import ARCHIVE_CHUNK
 from vtrr_django.engines.shared.lookups import Lookup, first_values
 from vtrr_django.enqueuing.base import BaseQueue, logger
 from vtrr_django.enqueuing.insertion import Exempt, Insertion
@@ -44,7 +45,6 @@ from vtrr_django.models.batches import (
     FAILED,
     MEMBER,
     PENDING,
-    Batch,
     BatchMember,
 )
 
@@ -75,16 +75,17 @@ class Batches(BatchReader):
 
     def finish_all(self) -> int:
         """Check all of the queue's batches."""
-        return self._check(self.own)
+        chunks = read_chunks(self.store, self.own.filter(finished_at=None), "cancel_requested_at")
+        return sum(map(self._check, in_turns("batches", chunks)))
 
     def finish(self, ids: Collection[str]) -> int:
         """Check these batches. Return how many have finished now."""
+        unfinished = self.batches.filter(finished_at=None).values_list("id", "cancel_requested_at")
         pages = chunked(list(ids), PAGE_SIZE)
-        return sum(self._check(self.batches.filter(id__in=page)) for page in pages)
+        return sum(self._check(self.read(unfinished.filter(id__in=page))) for page in pages)
 
-    def _check(self, batches: QuerySet[Batch]) -> int:
+    def _check(self, rows: Sequence[Row]) -> int:
         """Look closer only at the batches whose first or last pending member is not live."""
-        rows = self.read(batches.filter(finished_at=None).values_list("id", "cancel_requested_at"))
         ends = self.store.call(partial(_pending_ends, ids=[batch_id for batch_id, _ in rows]))
         pks = {pk for found in ends.values() for pk in found}
         members = self.store.with_retries(lambda: self.members.in_bulk(pks)).values()
@@ -129,7 +130,9 @@ class Batches(BatchReader):
         for page in self.pages(batch_id, PENDING):
             missing = self._missing(page)
             for name, ids in self._by_queue(missing).items():
-                self.queue.sibling(name).engine.archive(sys.maxsize)
+                while self.queue.sibling(name).engine.archive(ARCHIVE_CHUNK) >= ARCHIVE_CHUNK:
+                    if time.monotonic() > self._deadline:
+                        return False
                 self.store.transact(partial(self._record, batch_id, name, ids))
             if not (missing or cancel):
                 break
@@ -168,6 +171,8 @@ class Batches(BatchReader):
         gone = other_stores.gone(self.queue.sibling(queue).engine, jobs)  # Some may be requeued.
         pks = {job: pk for pk, job, _ in rows if job in gone}
         states = dict.fromkeys(pks, CANCELLED)
+        for job, failed in Lookup(tables.KEY, "id", "id, failed").rows(cursor, queue, pks):
+            states[job] = FAILED if failed else COMPLETED
         for table, state in _HISTORY.items():
             states |= {job: state for (job,) in Lookup(table, "id", "id").rows(cursor, queue, pks)}
         for state in set(states.values()):
@@ -207,18 +212,18 @@ class Batches(BatchReader):
             insertion.announce()
         return closed
 
-    def prune(self) -> None:
+    def prune(self) -> Iterator[object]:
         """Delete the batches that are older than ``BATCH_TTL``, once their callbacks have run."""
         if (ttl := self.queue.config.batch_ttl) is None:
             return
         expired = self.own.filter(finished_at__lt=self.store.now() - round(ttl * 1_000_000))
-        for batch_id, *callback in self.read(expired.values_list("id", "callback_job", "store")):
-            if not self.has_live_callback(batch_id, *callback):
-                for _ in self.delete(batch_id):
-                    if time.monotonic() > self._deadline:
-                        return
+        for chunk in read_chunks(self.store, expired, "callback_job", "store"):
+            for batch_id, *callback in chunk:
+                if not self.has_live_callback(batch_id, *callback):
+                    yield from self.delete(batch_id)
+            yield None
 
-    def drop_callback_payloads(self, before: int) -> None:
+    def drop_callback_payloads(self, before: int) -> Iterator[None]:
         """Remove the callbacks' arguments from batches that finished before a time in microseconds.
 
         A batch only still has them if an older release finished it, or if its process then died.
@@ -228,6 +233,7 @@ class Batches(BatchReader):
             batch = self.batches.filter(id=batch_id)
             for stored in self.read(batch.values_list("callback_job", flat=True)):
                 self.store.with_retries(partial(batch.update, callback_job=without_payload(stored)))
+            yield
 
     def erase(self, key: str) -> Iterator[dict[str, int]]:
         """Delete a tenant's batches without calling back, and yield after each step."""

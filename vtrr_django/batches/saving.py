@@ -14,6 +14,7 @@ from vtrr_django.batches.finishing import Batches
 from vtrr_django.db.bulk_insert import insert_rows
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.other_transactions import unless_rolled_back
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
@@ -106,7 +107,7 @@ def _after_records(
                 raise
             queue.engine.on_left_undone(error)
 
-    transaction.on_commit(save_or_leave)
+    unless_rolled_back(save_or_leave)
 
 
 def create_finished(
@@ -297,7 +298,7 @@ class _UnsentAddition(_Addition):
 
     def announce(self) -> None:
         if self._is_wanted:
-            transaction.on_commit(self._send)
+            unless_rolled_back(self._send)
 
     def _send(self) -> None:
         if self._repeats_unsent_job:  # Maintenance sends the earlier one first.

@@ -19,7 +19,6 @@ from vtrr_django.checks.leases import check_leases, check_limits
 from vtrr_django.checks.orphans import check_orphans_in_databases, check_orphans_in_stores
 from vtrr_django.checks.schemas import check_tenant_schemas
 from vtrr_django.checks.settings import (
-    check_ambiguous_rates,
     check_middleware,
     check_rates,
     check_settings,
@@ -39,7 +38,6 @@ def register() -> None:
         check_redis,
         check_unused,
         check_rates,
-        check_ambiguous_rates,
         check_middleware,
         check_databases,
         check_isolation_options,

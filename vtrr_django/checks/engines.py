@@ -34,7 +34,7 @@ def check_engines(**kwargs: Any) -> Iterator[CheckMessage]:
 
 @without_repeats
 def check_redis(**kwargs: Any) -> Iterator[CheckMessage]:
-    """E012, W008: The Redis connection settings are unsuitable. This doesn't connect."""
+    """E012, E025, W008: The Redis connection settings are unsuitable. This doesn't connect."""
     yield from _run_redis_check("check_connection")
 
 
@@ -52,4 +52,19 @@ def _run_redis_check(function: str) -> Iterator[CheckMessage]:
         return  # E003 reports the missing library.
     check = getattr(import_module("vtrr_django.engines.redis.checks"), function)
     for name, config in queues:
-        yield from check(name, get_queue(name).config if get_queue(name).holds_for else config)
+        if get_queue(name).holds_for:
+            yield from map(_for_make_fair, check(name, get_queue(name).config))
+        else:
+            yield from check(name, config)
+
+
+def _for_make_fair(message: CheckMessage) -> CheckMessage:
+    """Make a shared cache an error, because the project has not chosen to go without records."""
+    if message.id != "vtrr.W008":
+        return message
+    text = f"{message.msg} The jobs of make_fair() can't be restored from the database."
+    hint = (
+        "Give the queue its own URL, with a database number that no cache uses. If it has waiting "
+        "jobs, use its current number and give the cache another."
+    )
+    return Error(text, hint, message.obj, "vtrr.E025")

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from django.core import checks
 from django.core.checks import CheckMessage, Error
 
 from vtrr_django.checks.utils import configured_queues
@@ -16,7 +15,7 @@ from vtrr_django.schedules.tenants import tenants_function
 
 
 def check_schedules() -> Iterator[CheckMessage]:
-    """E022: A schedule could not enqueue its jobs. W028: Its cron step is too large."""
+    """E022: A schedule could not enqueue its jobs."""
     for queue in known_queues() if configured_queues() else ():
         for name, schedule in list(queue.schedules.items()):
             try:
@@ -24,14 +23,6 @@ def check_schedules() -> Iterator[CheckMessage]:
             except (ConfigurationError, ImportError, ValidationError) as error:
                 message = f"Schedule {name!r} on queue {queue.name!r} cannot run. {error}"
                 yield Error(message, obj=schedule.task_name, id="vtrr.E022")
-            for field, term in schedule.timetable.oversized_steps():
-                yield checks.Warning(
-                    f"In schedule {name!r} on queue {queue.name!r}, {term!r} only matches its "
-                    f"first value, because the step exceeds the range of the {field} field.",
-                    hint="Use a smaller step, or replace cron with every for a longer interval.",
-                    obj=schedule.task_name,
-                    id="vtrr.W028",
-                )
 
 
 def _try(schedule: Schedule) -> None:

@@ -13,9 +13,7 @@ from vtrr_django import conf
 from vtrr_django.checks.utils import configured_queues, queue_path, without_repeats
 from vtrr_django.conf import errors, parsers
 from vtrr_django.conf.keys import CELERY_KEYS, REDIS_KEYS
-from vtrr_django.conf.rates import rate_warning
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.queue import get_queue
 
@@ -75,27 +73,6 @@ def check_rates(**kwargs: Any) -> Iterator[CheckMessage]:
                 obj=f"settings.VTRR['RATES'][{name!r}]",
                 id="vtrr.W026",
             )
-
-
-def check_ambiguous_rates(**kwargs: Any) -> Iterator[CheckMessage]:
-    """W027: A rate's decimal point or unit may have been meant differently."""
-    rates: dict[str, object] = {}
-    for name, config in configured_queues():
-        if config.rate is not None:
-            kind, _, shared = config.rate.bucket.partition(":")
-            named = f"settings.VTRR['RATES'][{shared!r}]"
-            rates[named if kind == "rate" else queue_path(name, "RATE")] = config.rate.rate
-        path = queue_path(name, "PARTITION_RATE")
-        if isinstance(config.partition_rate, Mapping):
-            rates |= {f"{path}[{key!r}]": rate for key, rate in config.partition_rate.items()}
-        else:
-            rates[path] = config.partition_rate
-    for path, rate in rates.items():
-        if isinstance(rate, Rate) and (warning := rate_warning(rate)):
-            hint = "In a rate, a point marks decimals and a comma marks thousands."
-            if warning == rate.warning:
-                hint = "A rate's units are ms, s, m, h, d and w, in either case."
-            yield checks.Warning(warning, hint=hint, obj=path, id="vtrr.W027")
 
 
 def _unused_keys(name: str, config: QueueConfig) -> dict[str, tuple[str, str]]:

@@ -65,7 +65,7 @@ class RemoteQueue(RemoteLeases):
             ``timeout`` longer. Workers wait out any outage regardless.
         http_options: Arguments for ``httpx.Client`` and ``httpx.AsyncClient``, such as ``verify``.
         context: What to carry from the code that enqueues to the jobs, as in ``VTRR["CONTEXT"]``.
-        event_loop: With ``"shared"``, async jobs run on one loop, as with ``EVENT_LOOP``.
+        event_loop: With ``"job"``, each async job gets its own loop, as with ``EVENT_LOOP``.
 
     Raises:
         ConfigurationError: An argument is invalid.
@@ -83,7 +83,7 @@ class RemoteQueue(RemoteLeases):
         patience: Duration = 30.0,
         http_options: Mapping[str, Any] | None = None,
         context: Sequence[object] = (),
-        event_loop: Literal["job", "shared"] = "job",
+        event_loop: Literal["job", "shared"] = "shared",
     ) -> None:
         try:
             self._propagators = check_propagators(context, "context")
@@ -189,10 +189,11 @@ class RemoteQueue(RemoteLeases):
 
     def _send_jobs(self, jobs: Sequence[NewJob], path: str) -> Flow[list[str]]:
         ids: list[str] = []
+        generated = not any(job.given_id for job in jobs)
         for chunk in chunks(map(dump_job, jobs), MAX_JOBS_PER_REQUEST if path else 1):
             content = dump_list("jobs", chunk) if path else chunk[0]
             try:
-                body = yield from self._transport.request("jobs", content)
+                body = yield from self._transport.request("jobs", content, generated_ids=generated)
             except QuotaExceeded as error:
                 error.done = len(ids)
                 if not is_successor(current_job(), [job.id for job in jobs]):

@@ -19,7 +19,7 @@ import httpx
 from vtrr_django.client.connections import Connections
 from vtrr_django.client.errors import parse_response
 from vtrr_django.client.serialization import ResponseBody
-from vtrr_django.domain.http.protocol import CONCURRENCY_HEADER
+from vtrr_django.domain.http.protocol import CONCURRENCY_HEADER, GENERATED_IDS_HEADER
 from vtrr_django.domain.http.signature import signed_headers
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.limits.throttles import parse_retry_after
@@ -37,6 +37,7 @@ class HttpCall(NamedTuple):
     content: bytes
     wait: float
     slots: int
+    generated_ids: bool
 
 
 T = TypeVar("T")
@@ -63,17 +64,19 @@ class Transport:
         retry: bool = True,
         wait: float = 0.0,
         slots: int = 0,
+        generated_ids: bool = False,
     ) -> Flow[ResponseBody]:
         """Make a request, retrying temporary failures with exponential backoff and jitter.
 
         A request that isn't idempotent is only retried if it can't have reached the server.
         ``wait`` extends the read timeout for a long poll. ``slots`` is a worker's concurrency.
+        ``generated_ids`` is whether the caller has chosen none of the new jobs' ids.
         """
         deadline = time.monotonic() + (self.retry_seconds if retry else 0.0)
         backoff = MIN_BACKOFF
         while True:
             sent_at = time.monotonic()
-            result = yield HttpCall(route, content, wait, slots)
+            result = yield HttpCall(route, content, wait, slots, generated_ids)
             try:
                 data = parse_response(
                     result,
@@ -149,6 +152,8 @@ class Transport:
         )
         if step.slots:  # Older servers would reject a new field in the body.
             request.headers[CONCURRENCY_HEADER] = str(step.slots)
+        if step.generated_ids:
+            request.headers[GENERATED_IDS_HEADER] = "1"
         # Every attempt needs a new nonce. An httpx.Auth would replace the one in http_options.
         if self.secret is not None:
             headers = signed_headers(self.secret, request.method, request.url.path, step.content)

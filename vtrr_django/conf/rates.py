@@ -15,7 +15,7 @@ from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.domain.values import check_queue_name
 from vtrr_django.exceptions import ConfigurationError
 
-_ONE_SEPARATOR = re.compile(r"(?<![\d.,_])\d+[.,]\d+(?![\d.,_])")
+_ONE_COMMA = re.compile(r"(?<![\d.,_])\d+,\d+(?![\d.,_])")
 
 
 def named_rates(value: Any, path: str) -> dict[str, Rate | None]:
@@ -80,22 +80,11 @@ def share_by_weight(queues: Mapping[str, QueueConfig], errors: Errors) -> dict[s
     return {**queues, **changed}
 
 
-def rate_spellings(text: str, *, thousand_separator: str, decimal_separator: str) -> list[str]:
-    """Return both meanings of a valid rate if it is ambiguous in a locale, or an empty list."""
-    for number in _ONE_SEPARATOR.finditer(text.lower().partition("burst")[0]):
-        if "," in number[0] and decimal_separator != ",":
-            continue  # Unlike other numbers, a rate never has a decimal comma.
+def comma_spellings(text: str) -> list[str]:
+    """Return both meanings of a rate such as "1,500/h" for a user who writes decimal commas."""
+    for number in _ONE_COMMA.finditer(text.lower().partition("burst")[0]):
         try:
-            parse_number(number[0], float, thousand_separator=thousand_separator)
+            parse_number(number[0], float)
         except AmbiguousNumberError as error:
             return [text[: number.start()] + one + text[number.end() :] for one in error.spellings]
     return []
-
-
-def rate_warning(rate: Rate) -> str | None:
-    """Return a warning if a rate's decimal point or unit may have been meant differently."""
-    if spellings := rate_spellings(rate.text, thousand_separator=".", decimal_separator="."):
-        large, small = spellings
-        warning = f"The rate {rate} is ambiguous, and is read as {small}. Write {large} or {small}."
-        return f"{warning} {rate.warning}" if rate.warning else warning
-    return rate.warning

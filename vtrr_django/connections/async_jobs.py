@@ -7,13 +7,16 @@ executor. Each job has its own, even on the shared loop, and its threads end wit
 from __future__ import annotations
 
 import asyncio
+import dis
+import inspect
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import cache
-from typing import Any, TypeVar
+from functools import cache, lru_cache
+from types import CodeType
+from typing import Any, Final, TypeVar
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -24,10 +27,11 @@ from vtrr_django.connections.multitenant import tenant_in_coroutines, with_curre
 from vtrr_django.connections.pools import queue_for_pools, return_pooled_connections
 from vtrr_django.db.sqlite_greenlets import is_green
 from vtrr_django.domain.context.current_job import CURRENT_JOB
-from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution import coroutines, shared_loop
 
 T = TypeVar("T")
+
+_LOOP_NAMES: Final = frozenset({"asyncio", "create_task", "ensure_future", "get_running_loop"})
 
 
 class _AsyncJobState(threading.local):
@@ -99,15 +103,30 @@ def _install_executor(loop: asyncio.AbstractEventLoop) -> None:
     loop.set_default_executor(_SharedLoopExecutor(thread_name_prefix="asyncio"))
 
 
+def _should_share(function: Callable[..., Awaitable[object]]) -> bool:
+    return (
+        _may_use_loop(getattr(function, "__code__", None))  # Otherwise it could only block it.
+        and not is_green()  # Django would refuse the queries of every greenlet while it runs.
+        and _job_executor.get() is None  # The job that has called this one may be blocking it.
+        and not shared_loop.caller_has_loop()  # An eager job uses the clients of the async views.
+    )
+
+
+@lru_cache(maxsize=1024)
+def _may_use_loop(code: CodeType | None) -> bool:
+    """Return False for an ``async def`` function that neither awaits nor starts a task."""
+    if code is None or not code.co_flags & inspect.CO_COROUTINE:
+        return True
+    awaits = any(one.opname == "YIELD_VALUE" for one in dis.get_instructions(code))
+    return awaits or not _LOOP_NAMES.isdisjoint(code.co_names)
+
+
 def run_on_shared_loop(
     function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any
 ) -> object:
-    """Run an async task on the process's event loop, and return its result."""
-    if is_green():  # Django would refuse the queries of every greenlet while that loop runs.
-        raise ConfigurationError(
-            '"EVENT_LOOP": "shared" cannot be used with gevent or eventlet. Use vtrr_worker, or '
-            "Celery's prefork or threads pool."
-        )
+    """Run an async task on the process's event loop if it should, and return its result."""
+    if not _should_share(function):
+        return run_on_own_loop(function, *args, **kwargs)
     executor = _JobExecutor()
 
     @contextmanager

@@ -30,6 +30,7 @@ from vtrr_django.connections.pools import (
 from vtrr_django.connections.running_queries import cancel_query, end_queries, track_query
 from vtrr_django.db import deadlines, failover, sessions
 from vtrr_django.db.transactions import take_callbacks
+from vtrr_django.domain.context import startup
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import NoHooks
@@ -194,10 +195,11 @@ class DjangoHooks(NoHooks):
 
 
 def prepare_thread() -> None:
-    """Set up this thread's caches and connections, once. Call this outside a job's context."""
+    """Set up this thread's context, caches and connections, once. Call this outside a job."""
     if _thread.prepared or _thread.borrowed:
         return
     _thread.prepared = True
+    startup.inherit()
     _thread.has_connected |= bool(
         connections.all(initialized_only=True)
     )  # Before this was imported.

@@ -1,4 +1,4 @@
-"""Find a tenant's rows without locks, and delete rows by primary key."""
+"""Find rows without locks, and delete rows by primary key."""
 
 from __future__ import annotations
 
@@ -6,10 +6,11 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any
 
-from django.db.models import Model
+from django.db.models import Model, QuerySet
 
 from vtrr_django.db.cursor import Row
 from vtrr_django.db.store import Store
+from vtrr_django.domain.chunks import chunked
 
 CHUNK_SIZE = 200
 
@@ -34,6 +35,17 @@ def scan(
         after = rows[-1][1] if len(rows) == CHUNK_SIZE else end
         if ours := [row[1:] for row in rows if row[0] == queue]:
             yield ours
+
+
+def read_chunks(store: Store, rows: QuerySet[Any], *columns: Any) -> Iterator[Sequence[Row]]:
+    """Yield chunks of primary keys and ``columns``. No query returns more than ``SCAN_SIZE``."""
+    rest = ordered = rows.order_by("pk").values_list("pk", *columns)
+    page: list[Row]
+    while page := store.with_retries(partial(list, rest[:SCAN_SIZE])):
+        yield from chunked(page, CHUNK_SIZE)
+        if len(page) < SCAN_SIZE:
+            return
+        rest = ordered.filter(pk__gt=page[-1][0])
 
 
 def delete_rows(store: Store, table: str, column: str, values: Sequence[Any]) -> int:

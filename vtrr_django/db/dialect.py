@@ -16,6 +16,7 @@ _SQLITE_NAMES = {
     "vtrr_completed_id": "sqlite_autoindex_vtrr_django_completedjob_1",
     "vtrr_failed_id": "sqlite_autoindex_vtrr_django_failedjob_1",
     "vtrr_result_id": "sqlite_autoindex_vtrr_django_jobresult_1",
+    "vtrr_key_id": "sqlite_autoindex_vtrr_django_jobkey_1",
     "vtrr_record_id": "sqlite_autoindex_vtrr_django_jobrecord_1",
     "vtrr_member_job": "sqlite_autoindex_vtrr_django_batchmember_1",
     "vtrr_partition_key": "sqlite_autoindex_vtrr_django_partition_1",

@@ -23,6 +23,8 @@ else:
     _CharField, _TextField = models.CharField, models.TextField
     _BigIntegerField, _DateTimeField = models.BigIntegerField, models.DateTimeField
 
+from vtrr_django.db.times import assume_time_zone
+
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 
@@ -101,6 +103,7 @@ class InstantField(_BigIntegerField):
             value = models.DateTimeField().to_python(value)
         if isinstance(value, datetime):
             # Like DateTimeField, interpret naive values in the project's time zone.
+            value = assume_time_zone(value)
             return timezone.make_aware(value) if timezone.is_naive(value) else value
         return super().to_python(value)
 

@@ -1,6 +1,6 @@
 """Run callbacks after the caller's transaction, whether it is atomic or manual.
 
-Only this module uses ``run_on_commit``, Django's private list of a transaction's callbacks.
+This uses ``run_on_commit``, Django's private list of a transaction's callbacks.
 """
 
 from __future__ import annotations
@@ -150,6 +150,13 @@ def _bind(connection: BaseDatabaseWrapper, index: int, savepoints: object, enter
         # A cancelled coroutine's thread may be committing meanwhile.
         if entry[0] is savepoints and entries is connection.run_on_commit:
             entries[index] = bound
+
+
+def disable_callback(connection: BaseDatabaseWrapper, index: int, savepoints: object) -> None:
+    """Replace a callback if it is still pending. The others keep their index, for :func:`_bind`."""
+    entries = connection.run_on_commit
+    if index < len(entries) and entries[index][0] is savepoints:
+        entries[index] = (set(entries[index][0]), lambda: None, False)
 
 
 def record_partition_locks(connection: BaseDatabaseWrapper) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import math
 import time
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NoReturn
 
@@ -45,7 +46,7 @@ from vtrr_django.domain.leasing.steps_turns import Standings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
-from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.exceptions import ConfigurationError, count_progress
 
 
 class Unset:
@@ -422,6 +423,10 @@ class Engine(ABC):
     def prune(self, batch: int = 1000) -> dict[str, int]:
         """Trim the history and expired results; return ``{"completed": n, "failed": m}``."""
 
+    def prune_in_chunks(self) -> Iterator[Mapping[str, int]]:
+        """Like :meth:`prune`, but yield the counts whenever maintenance may pause the work."""
+        yield self.prune()
+
     def pause(
         self, partition_key: str | None = None, *, shares: Mapping[str, float] = NO_SHARES
     ) -> None:
@@ -680,3 +685,12 @@ class Engine(ABC):
         while len(jobs := self.dead_letters(limit=limit)) >= limit:
             limit *= 10
         return [job.id for job in jobs if job.partition_key == partition_key]
+
+
+def add_up_pruned(chunks: Iterator[Mapping[str, int]]) -> dict[str, int]:
+    """Run the chunks of :meth:`Engine.prune_in_chunks`, and return their totals."""
+    pruned = Counter(completed=0, failed=0)
+    with count_progress(pruned.total):
+        for counts in chunks:
+            pruned.update(counts)
+    return dict(pruned)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from vtrr_django.domain.job import LeasedJob, Outcome, Reclaimed
 from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
-from vtrr_django.engines.base import Engine
+from vtrr_django.engines.base import Engine, add_up_pruned
 
 
 class BuiltinEngine(Engine):
@@ -24,6 +24,10 @@ class BuiltinEngine(Engine):
     @abstractmethod
     def _reclaim(self, limit: int, deadline: float) -> list[Reclaimed]:
         """Reclaim up to ``limit`` expired leases, but none after the monotonic ``deadline``."""
+
+    @abstractmethod
+    def _prune(self, chunk: int) -> Iterator[Mapping[str, int]]:
+        """Prune about ``chunk`` rows at a time, and yield the counts of each chunk."""
 
     @abstractmethod
     def skip_limits(self) -> None:
@@ -61,3 +65,9 @@ class BuiltinEngine(Engine):
 
     def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
         return self._reclaim(limit, released.RECLAIM_DEADLINE.get())
+
+    def prune_in_chunks(self) -> Iterator[Mapping[str, int]]:
+        return super().prune_in_chunks() if self._is_replaced("prune") else self._prune(1000)
+
+    def prune(self, batch: int = 1000) -> dict[str, int]:
+        return add_up_pruned(self._prune(batch))

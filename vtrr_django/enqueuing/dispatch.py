@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from datetime import UTC, datetime
 from itertools import islice
 from typing import Any, Protocol, cast
 
 from django.db import connections
-from django.utils import timezone
 
 from vtrr_django.db.transactions import after_commit, pending_callbacks
 from vtrr_django.domain import integrations
@@ -102,5 +102,5 @@ def _delay_of(job: NewJob) -> float:
     if job.delay is not None:
         return job.delay
     if job.due_at is not None:
-        return (job.due_at - timezone.now()).total_seconds()
+        return (job.due_at - datetime.now(UTC)).total_seconds()
     return 0.0

@@ -7,11 +7,14 @@ writes them in its own transaction uses :class:`Insertion`.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
 
+from vtrr_django.db.other_transactions import CommitWait, other_transactions
 from vtrr_django.db.store import in_transaction, is_manual
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
@@ -25,7 +28,8 @@ from vtrr_django.exceptions import VTRRError
 from vtrr_django.limits.backlog import check_backlog, compare_backlogs, read_limits
 from vtrr_django.limits.plans import Declared, read_declared
 from vtrr_django.limits.settings import read_each
-from vtrr_django.limits.unsent import job_records
+from vtrr_django.limits.unsent import has_key, job_records, known_ids
+from vtrr_django.limits.waiting import waiting_jobs
 from vtrr_django.tasks.items import Items
 
 CHUNK = 500
@@ -134,12 +138,22 @@ def _submit(
     exempt: Exempt = Exempt.NOTHING,
     declared: Declared | None = None,
 ) -> list[str]:
-    """Insert accepted jobs when ``with batch()`` ends, after the commit, or now."""
+    """Insert accepted jobs when ``with batch()`` ends, after the caller's commits, or now."""
     if not jobs:
         return []
     if (batch := OPEN_BATCH.get()) is not None and batch.is_open:
         return batch.add(queue, jobs)
-    return submit(Insertion(queue, jobs, declared, exempt), on_commit)
+    insertion, engine = Insertion(queue, jobs, declared, exempt), queue.engine
+    on_commit = engine.config.enqueue_on_commit if on_commit is None else on_commit
+    if not (on_commit and (wait_for := waiter_for(engine))):
+        return submit(insertion, on_commit)
+    known: Sequence[str | None] = [None] * len(jobs)
+    if any(map(has_key, jobs)):
+        engine.lock_for_writing()
+        known = known_ids(engine, jobs)
+    return waiting_jobs(queue.name).add(
+        jobs, known, wait_for, lambda rest: submit(insertion.only(rest), on_commit=True)
+    )
 
 
 def submit(insertion: Insertion, on_commit: bool | None = None) -> list[str]:
@@ -162,17 +176,44 @@ def submit(insertion: Insertion, on_commit: bool | None = None) -> list[str]:
 
 def must_wait(engine: Engine, on_commit: bool) -> bool:
     """Return whether ``on_commit`` defers storing jobs until the default database commits."""
-    alias = engine.transaction_alias
-    if not on_commit or alias == DEFAULT_DB_ALIAS:
-        return False
-    if alias is not None and in_transaction(connections[alias]):
+    if not on_commit or _joined_alias(engine) == engine.transaction_alias:
         return False
     default = connections[DEFAULT_DB_ALIAS]
     # With "AUTOCOMMIT": False, only atomic() shows that a transaction is intended.
-    if is_manual(default) and (default.in_atomic_block or default.settings_dict["AUTOCOMMIT"]):
-        raise transaction.TransactionManagementError(
-            f"Queue {engine.name!r} is not stored in the default database, so it cannot wait for "
-            "a commit while autocommit is off. Nothing was enqueued. Use atomic() with autocommit "
-            "on, or enqueue with on_commit=False after you commit."
-        )
+    if default.in_atomic_block or default.settings_dict["AUTOCOMMIT"]:
+        _refuse_manual(engine, default)
     return default.in_atomic_block
+
+
+def waiter_for(engine: Engine) -> Callable[[Callable[[], object]], CommitWait] | None:
+    """Return what defers a function until the transactions that :func:`submit` ignores commit.
+
+    Return None if there are no such transactions.
+    """
+    alias = _joined_alias(engine)
+    if not (others := other_transactions(alias)):
+        return None
+    must_wait(engine, True)  # Raise its error while the caller can still roll back.
+    for connection in others:
+        _refuse_manual(engine, connection)
+    return partial(CommitWait, others, alias)
+
+
+def _joined_alias(engine: Engine) -> str:
+    """Return the database whose transaction :func:`submit` joins or waits for."""
+    alias = engine.transaction_alias
+    if alias is None or alias == DEFAULT_DB_ALIAS or not in_transaction(connections[alias]):
+        return DEFAULT_DB_ALIAS
+    return alias
+
+
+def _refuse_manual(engine: Engine, connection: BaseDatabaseWrapper) -> None:
+    if is_manual(connection):
+        name = "the default database"
+        if connection.alias != DEFAULT_DB_ALIAS:
+            name = f"database {connection.alias!r}"
+        raise transaction.TransactionManagementError(
+            f"Queue {engine.name!r} is not stored in {name}, so it cannot wait for a commit while "
+            "autocommit is off. Nothing was enqueued. Use atomic() with autocommit on, or enqueue "
+            "with on_commit=False after you commit."
+        )

@@ -7,8 +7,9 @@ from copy import copy
 from enum import Flag, auto
 from typing import TYPE_CHECKING
 
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db import DEFAULT_DB_ALIAS, connections
 
+from vtrr_django.db.other_transactions import unless_rolled_back
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import MatchedId, NewJob
 from vtrr_django.domain.job.locks import stored_lock
@@ -110,8 +111,7 @@ class Insertion:
             name, self.jobs, lambda: self._run_for(commit.unhandled(name, self.jobs))
         )
         ids = pending.ids(duplicates(self.engine, self.jobs))
-        # Don't pass robust=True, because the caller must learn that the jobs were not stored.
-        transaction.on_commit(pending)
+        unless_rolled_back(pending)  # It isn't robust, so the caller learns of a failure.
         return list(map(str, ids))
 
     def only(self, jobs: Sequence[NewJob]) -> Insertion:

@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import Any, Protocol, cast
 
+from vtrr_django.db.times import assume_time_zone
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.job.progress import LISTENERS, check_progress
 from vtrr_django.domain.job.steps import StepMethods
@@ -225,7 +226,7 @@ class TaskContext(StepMethods):
             kwargs: Must match the job's keyword arguments.
             exc: The cause of the retry. It is raised if no retries are left.
             throw: If False, return the ``Retry`` instead of raising it.
-            eta: When to retry. A naive datetime is treated as UTC.
+            eta: When to retry. A naive datetime is in UTC, or in ``TIME_ZONE`` without ``USE_TZ``.
             countdown: Seconds to wait, or a timedelta. Defaults to ``default_retry_delay``.
             max_retries: Overrides the task's ``max_retries``.
             queue: Ignored, as under Celery. The job keeps its queue.
@@ -277,7 +278,8 @@ def check_same_arguments(
 
 
 def seconds_until(when: datetime | float | None) -> float:
-    """Convert a retry's ``eta`` or ``countdown`` to a delay. A naive datetime is treated as UTC."""
+    """Convert a retry's ``eta`` or ``countdown`` to a delay."""
     if isinstance(when, datetime):
+        when = assume_time_zone(when)  # With USE_TZ, a naive time is in UTC, as in Celery.
         when = (when.replace(tzinfo=when.tzinfo or UTC) - datetime.now(UTC)).total_seconds()
     return max(0.0, when or 0.0)

@@ -15,12 +15,12 @@ import gc
 import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from contextlib import AbstractContextManager, suppress
 from operator import itemgetter
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 
-from asgiref.sync import async_to_sync
+from asgiref.sync import AsyncToSync, async_to_sync, markcoroutinefunction
 
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.forks import at_fork, fork_safe_lock
@@ -39,6 +39,10 @@ _set_async_exc.restype = ctypes.c_int
 
 class _Stopped(JobStopped, asyncio.CancelledError):
     """Raised at an ``await``. Libraries clean up after it as they do after any cancellation."""
+
+
+class Abandoned(BaseException):
+    """Raised in a thread that no longer waits for its coroutine, because the loop has hung."""
 
 
 class _Stoppable:
@@ -63,12 +67,21 @@ class _Coroutine:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._task: asyncio.Task[Any] | None = None
         self._exception: type[BaseException] | None = None
-        self._cancelled = self._ended = self._stopping = False
+        self._cancelled = self._ended = self._stopping = self._is_abandoned = False
+        self._executor: Any = None
         self.job = CURRENT_JOB.get()
+
+    @markcoroutinefunction
+    def start(self, *call: Any) -> Awaitable[object]:
+        """Return the coroutine. ``async_to_sync`` calls this in the thread that will wait."""
+        self._executor = AsyncToSync.executors.current
+        return self.run(*call)
 
     async def run(
         self, function: Callable[..., Awaitable[object]], args: Any, kwargs: Any
     ) -> object:
+        if self._is_abandoned:
+            return None
         _skip_join_at_exit()
         self._task = asyncio.current_task()
         self._loop = asyncio.get_running_loop()
@@ -97,6 +110,20 @@ class _Coroutine:
         """Raise ``JobStopped`` at the coroutine's next ``await``. This is safe in any thread."""
         with suppress(RuntimeError):  # the loop is closed: the coroutine has ended
             cast("asyncio.AbstractEventLoop", self._loop).call_soon_threadsafe(self._stop)
+
+    def abandon(self) -> None:
+        """Raise ``Abandoned`` in the waiting thread, once it has served its pending calls."""
+        if self._executor is None or self._is_abandoned or self._ended:
+            return
+        self._is_abandoned, has_callback = True, threading.Event()
+
+        def leave(future: object) -> NoReturn:  # Unlike a call, a callback can raise there.
+            self._executor._broken = True  # No thread will serve later calls.
+            raise Abandoned
+
+        with suppress(RuntimeError):  # The coroutine has ended meanwhile.
+            self._executor.submit(has_callback.wait).add_done_callback(leave)
+        has_callback.set()
 
     def _stop(self) -> None:
         if self._task is not None and not (self._cancelled or self._ended):
@@ -153,7 +180,7 @@ def run_in(
         thread.stack.append(coroutine)  # Interrupts now go to the coroutine.
         thread.deliver_pending_exception()
         with scope:
-            return async_to_sync(coroutine.run)(function, args, kwargs)
+            return async_to_sync(coroutine.start)(function, args, kwargs)
     except BaseException:
         # If a signal handler interrupted this thread, the coroutine must not keep running.
         coroutine.interrupt(asyncio.CancelledError)
@@ -167,6 +194,14 @@ def running_jobs() -> list[tuple[LeasedJob, Callable[[], None]]]:
     """Return each job that has a running coroutine, and the function that stops it."""
     running = [one for thread in _threads.copy().values() for one in thread.stack[:]]
     return [(one.job, one.stop) for one in running if one.job is not None and one._loop is not None]
+
+
+def abandon(tokens: Container[str]) -> None:
+    """Make the threads of these jobs stop waiting for their coroutines, which are cancelled."""
+    for thread in _threads.copy().values():
+        for coroutine in thread.stack[:]:
+            if coroutine.job is not None and coroutine.job.token in tokens:
+                coroutine.abandon()
 
 
 def depth() -> int:

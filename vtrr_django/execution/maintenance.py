@@ -2,6 +2,9 @@
 
 ``vtrr_worker``, Celery workers, the HTTP server, Celery beat and ``vtrr_reclaim`` all use this
 module. It is safe for several of them to maintain the same queue at once.
+
+One thread runs all of a store's steps, so none may take long. A step with much to do stops after a
+limit of its own, or pauses through ``domain/turns.py``, and continues after the other due steps.
 """
 
 from __future__ import annotations
@@ -10,8 +13,8 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
@@ -20,6 +23,7 @@ from django.db import DEFAULT_DB_ALIAS
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.leasing.request import REPORT_SECONDS
+from vtrr_django.domain.turns import Turns
 from vtrr_django.domain.values import pluralize
 from vtrr_django.execution.forced_stops import ForcedStops
 from vtrr_django.execution.groups import in_group
@@ -89,7 +93,8 @@ BEAT_INTERVAL: Final = 60.0
 class MaintenanceStep:
     """A queue's periodic action, run every ``interval`` seconds and next at monotonic ``due``.
 
-    It is skipped if ``claim`` returns False, because another process has run it.
+    It is skipped if ``claim`` returns False, because another process has run it. An action that
+    has paused is due again at once.
     """
 
     action: Callable[[], object]
@@ -98,18 +103,26 @@ class MaintenanceStep:
     outage: Outage
     hooks: WorkerHooks | None
     claim: Callable[[], bool] | None = None
+    turns: Turns = field(default_factory=Turns)
 
     @property
     def is_due(self) -> bool:
         return self.due <= time.monotonic()
 
+    @property
+    def is_paused(self) -> bool:
+        return self.turns.has_more
+
     def run(self) -> object:
         self.due = time.monotonic() + self.interval
-        with untraced(), repeatable():
+        is_ours = self.claim is None or self.outage.failures or self.is_paused
+        with untraced(), repeatable(), self.turns.take():
             if self.hooks is not None:
                 self.hooks.before_store()
-            is_ours = self.claim is None or self.outage.failures or self.claim()
-            return self.action() if is_ours else None
+            result = self.action() if is_ours or (self.claim and self.claim()) else None
+        if self.is_paused:
+            self.due = time.monotonic()
+        return result
 
     def try_run(self) -> float:
         """Run the step and log any error. Return the seconds to back off, or 0 on success."""
@@ -119,6 +132,24 @@ class MaintenanceStep:
             return self.outage.failed(error)
         self.outage.recovered()
         return 0.0
+
+
+def run_round(steps: Iterable[MaintenanceStep], run: Callable[[MaintenanceStep], object]) -> None:
+    """Call ``run`` for the due steps, the longest overdue first, until one of them pauses.
+
+    Otherwise, the pauses of many queues would add up.
+    """
+    for step in sorted(steps, key=lambda step: step.due):
+        if step.is_due:
+            run(step)
+            if step.is_paused:
+                return
+
+
+def finish_paused(steps: Collection[MaintenanceStep]) -> None:
+    """Run the steps that are due until none is paused, for a caller that has no next round."""
+    while any(step.is_paused for step in steps):
+        run_round(steps, MaintenanceStep.try_run)
 
 
 RunStep = Callable[[JobSource, Callable[[], int]], object]
@@ -258,7 +289,10 @@ class MaintenanceThread(BackgroundThread):
     def run_now(self, *names: str) -> None:
         """Run these steps, even if another process has just done so."""
         for step in self.steps(names):
-            (replace(step, claim=None) if step.claim else step).try_run()
+            forced = replace(step, claim=None) if step.claim else step
+            forced.try_run()
+            if self.stopping:  # No tick will continue it.
+                finish_paused([forced])
 
     @property
     def is_firing(self) -> bool:
@@ -286,13 +320,15 @@ class MaintenanceThread(BackgroundThread):
     def tick(self) -> float:
         for name in STEPS:
             self._run_together(name)
-            for step in self.steps([name]):
-                if step.is_due and not self.stopping:
-                    self.busy_since = time.monotonic()
-                    step.try_run()
-            if name == self.ready_after:
+            run_round(self.steps([name]), self._run_unless_stopping)
+            if name == self.ready_after and not any(one.is_paused for one in self.steps([name])):
                 self.ready.set()
         return min((step.due for step in self.steps()), default=math.inf)
+
+    def _run_unless_stopping(self, step: MaintenanceStep) -> None:
+        if not self.stopping:
+            self.busy_since = time.monotonic()
+            step.try_run()
 
     def steps_by_queue(self, name: str) -> dict[LeaseTracker, MaintenanceStep]:
         """Return one step of each queue that has it."""
@@ -312,7 +348,8 @@ class MaintenanceThread(BackgroundThread):
             tracker: step
             for thread in self.threads_of_store()
             for tracker, step in thread.steps_by_queue(name).items()
-            if step.due <= now + EARLY * step.interval and not step.outage.failures
+            if step.due <= now + EARLY * step.interval
+            and not (step.outage.failures or step.is_paused)
         }
         if len(soon) <= 1:
             return

@@ -1,4 +1,4 @@
-"""The event loop that a process's async jobs share if their queue has ``"EVENT_LOOP": "shared"``.
+"""The event loop that a process's async jobs share, unless their ``EVENT_LOOP`` is ``"job"``.
 
 Each job keeps its thread, which waits for the coroutine and serves its ``sync_to_async`` calls.
 Never raise an exception in the loop's thread from outside, because it could hit another job.
@@ -15,7 +15,6 @@ from collections.abc import Iterator
 from concurrent.futures import Executor
 from contextlib import contextmanager
 from contextvars import Context
-from dataclasses import dataclass
 from typing import Any, Final, NoReturn
 from weakref import WeakKeyDictionary
 
@@ -25,7 +24,9 @@ from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import Snooze
+from vtrr_django.execution import coroutines
 from vtrr_django.execution.logs import label, logger
+from vtrr_django.execution.loop_timeouts import Stall, extend_timeouts
 
 CHECK_INTERVAL: Final = 0.05
 BLOCKED_SECONDS: Final = 0.5
@@ -36,6 +37,17 @@ LOG_INTERVAL: Final = 60.0
 START_SECONDS: Final = 5.0
 """How long a new job waits for a blocked loop before it is left to another process."""
 
+SNOOZE_SECONDS: Final = 1.0
+
+REPLACE_SECONDS: Final = 30.0
+"""How long one call may block the loop before later jobs get another one.
+
+That is a last resort, because a client's open connections belong to the old loop.
+"""
+
+HUNG_SECONDS: Final = 120.0
+"""How long started jobs wait for such a call. They then run again, which repeats their work."""
+
 
 class _NoThread(Executor):
     """Keeps asgiref from using a thread whose connections no job or ``TENANT_SCOPE`` has set up."""
@@ -44,18 +56,11 @@ class _NoThread(Executor):
         raise RuntimeError("This asyncio task has no running job, so it cannot use sync_to_async.")
 
 
-@dataclass
-class _Stall:
-    """How long other jobs have blocked the loop since a job started."""
-
-    seconds: float = 0.0
-
-
 class _SharedLoop:
     """A loop with two threads. One runs it, and the other finds the jobs that block it.
 
     ``running`` has an entry for each job that is using the loop, by lease token. ``blocker`` is
-    the running job that the last check found blocking it.
+    the job whose task the last check found blocking it, even if that job has ended.
     """
 
     def __init__(self) -> None:
@@ -63,19 +68,24 @@ class _SharedLoop:
         self.loop.set_task_factory(self._create_task)
         AsyncToSync.loop_thread_executors[self.loop] = _NoThread()  # type: ignore[assignment]
         self.blocker: LeasedJob | None = None
-        self.running: dict[str, _Stall] = {}
+        self.running: dict[str, Stall] = {}
+        extend_timeouts(self.loop, self._own_stall)
         self.has_new_job = threading.Event()
         self._owners: WeakKeyDictionary[asyncio.Task[Any], LeasedJob | None] = WeakKeyDictionary()
         self._logged_at: dict[str, float] = {}
         self.thread = threading.Thread(target=self._run, name="vtrr-event-loop", daemon=True)
         self.thread.start()
         threading.Thread(target=self._watch, name="vtrr-event-loop-watch", daemon=True).start()
-        self.ping().wait()  # Older versions of asgiref ignore a loop that is not running yet.
+        self.is_usable = self.ping()
+        self.is_usable.wait()  # Older versions of asgiref ignore a loop that is not running yet.
 
     def _create_task(self, loop: Any, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
         task = asyncio.Task(coroutine, loop=loop, **options)
         self._owners[task] = CURRENT_JOB.get()  # Python 3.11 cannot read a task's context.
         return task
+
+    def _own_stall(self) -> Stall | None:
+        return None if (job := CURRENT_JOB.get()) is None else self.running.get(job.token)
 
     def _run(self) -> None:
         asyncio.set_event_loop(self.loop)
@@ -105,23 +115,35 @@ class _SharedLoop:
             now, task = time.monotonic(), asyncio.current_task(self.loop)
             # Unlike the clock, this count doesn't advance while the whole process is frozen.
             checks = checks + 1 if task is previous else 0
-            job = None if task is None else self._owners.get(task)
+            self.blocker = job = None if task is None else self._owners.get(task)
             if job is not None and checks * CHECK_INTERVAL >= BLOCKED_SECONDS:
                 self._log(job, now)
-            # A finished job's task has no time limit, so only those of other jobs can end it.
-            self.blocker = job if job is not None and job.token in self.running else None
             for token, stall in self.running.copy().items():
-                if self.blocker is not None and token != self.blocker.token:
+                if job is not None and token != job.token:
                     stall.seconds += now - checked_at
+            if checks * CHECK_INTERVAL >= REPLACE_SECONDS:
+                self.mark_blocked()
+            if job is not None and checks * CHECK_INTERVAL >= HUNG_SECONDS:
+                self.abandon_jobs_except(job)
             previous, checked_at = task, now
         self.blocker = None
+
+    def mark_blocked(self) -> None:
+        """Give later jobs another loop until this one responds again."""
+        if self.is_usable.is_set():
+            self.is_usable = self.ping()
+
+    def abandon_jobs_except(self, blocker: LeasedJob) -> None:
+        """Free the threads of the jobs that are waiting for this loop, and snooze those jobs."""
+        coroutines.abandon(self.running.copy().keys() - {blocker.token})
 
     def _log(self, job: LeasedJob, now: float) -> None:
         if now >= self._logged_at.get(job.task_name, -math.inf) + LOG_INTERVAL:
             self._logged_at[job.task_name] = now
             logger.warning(
                 "Job %s is blocking the shared event loop, so the other async jobs of this process "
-                "cannot run. Call slow synchronous code with sync_to_async().",
+                "cannot run. Call slow synchronous code with sync_to_async(), or give its queue "
+                '"EVENT_LOOP": "job".',
                 label(job),
                 extra={
                     "queue": job.queue,
@@ -132,23 +154,24 @@ class _SharedLoop:
             )
 
 
-_current: _SharedLoop | None = None
+_loops: list[_SharedLoop] = []
+"""The process's loop, and the substitutes that jobs have needed while it was blocked."""
 _starting = fork_safe_lock()
 
 
 def _get_loop() -> _SharedLoop:
-    global _current  # noqa: PLW0603 - a process has one loop
+    """Return the oldest usable loop, because the project's async objects belong to that."""
     with _starting:
-        shared = _current = _current or Context().run(_SharedLoop)  # Threads may inherit a context.
-    return shared
+        for shared in _loops:
+            if shared.is_usable.is_set():
+                return shared
+        if _loops:
+            logger.warning("The shared event loop is blocked. Jobs will use a new one meanwhile.")
+        _loops.append(Context().run(_SharedLoop))  # Threads may inherit a context.
+        return _loops[-1]
 
 
-def _forget_loop() -> None:
-    global _current  # noqa: PLW0603
-    _current = None
-
-
-at_fork(after_in_child=_forget_loop)
+at_fork(after_in_child=_loops.clear)
 
 
 @contextmanager
@@ -160,36 +183,49 @@ def selected() -> Iterator[None]:
     before = state.copy()
     try:
         state.update(main_event_loop=shared.loop, main_event_loop_pid=os.getpid())
-        shared.running[token] = _Stall()
+        shared.running[token] = Stall()
         shared.has_new_job.set()
         if shared.blocker is not None and not shared.ping().wait(START_SECONDS):
-            raise Snooze(START_SECONDS)
+            raise Snooze(SNOOZE_SECONDS)
         yield
+    except coroutines.Abandoned:
+        if job is not None:
+            logger.warning("Job %s will run again, because its event loop has hung.", label(job))
+        raise Snooze(SNOOZE_SECONDS) from None
     finally:
         shared.running.pop(token, None)
         state.clear()  # The thread's next job may need a loop of its own.
         state.update(before)
 
 
+def caller_has_loop() -> bool:
+    """Return whether a loop, such as an ASGI server's, is waiting for this thread."""
+    state = vars(SyncToAsync.threadlocal)
+    loop = state.get("main_event_loop")
+    return bool(loop and loop.is_running() and state.get("main_event_loop_pid") == os.getpid())
+
+
 def is_current_thread() -> bool:
     """Return whether the caller is running on the shared loop."""
-    return (shared := _current) is not None and shared.thread is threading.current_thread()
+    return any(shared.thread is threading.current_thread() for shared in _loops)
 
 
 def stalled_seconds(job: LeasedJob) -> float:
     """Return how long other jobs have kept a job from running by blocking the shared loop."""
-    stall = shared.running.get(job.token) if (shared := _current) else None
-    return 0.0 if stall is None else stall.seconds
+    return sum(stall.seconds for shared in _loops if (stall := shared.running.get(job.token)))
+
+
+def _loops_blocked_by(job: LeasedJob) -> list[_SharedLoop]:
+    return [one for one in _loops if (blocker := one.blocker) and blocker.token == job.token]
 
 
 def blocked_by(job: LeasedJob) -> set[str]:
     """If a job is blocking the loop, return the lease tokens of all the jobs on that loop."""
-    if (shared := _current) and (blocker := shared.blocker) and blocker.token == job.token:
-        return set(shared.running.copy())
-    return set()
+    return {token for shared in _loops_blocked_by(job) for token in shared.running.copy()}
 
 
 def replace_if_blocked_by(job: LeasedJob) -> None:
-    """Give later jobs a new loop if this job, which is past its hard time limit, blocks it."""
-    if blocked_by(job):
-        _forget_loop()
+    """Move the other jobs to a new loop if this job, which is past its hard limit, blocks it."""
+    for shared in _loops_blocked_by(job):
+        shared.mark_blocked()
+        shared.abandon_jobs_except(job)

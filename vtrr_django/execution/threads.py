@@ -8,6 +8,7 @@ import time
 from abc import ABC, abstractmethod
 from contextlib import AbstractContextManager, nullcontext
 
+from vtrr_django.domain.context import startup
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.execution.hooks import WorkerHooks, call_hook
@@ -57,6 +58,7 @@ class BackgroundThread(StoreThread, ABC):
         self.wake()
 
     def run(self) -> None:
+        startup.inherit()  # Signal receivers and callbacks run here.
         try:
             while not self.stopping:
                 self.busy_since = time.monotonic()

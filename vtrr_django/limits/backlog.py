@@ -20,6 +20,7 @@ from vtrr_django.limits.pending import JobIndex, pending_jobs
 from vtrr_django.limits.settings import read_setting
 from vtrr_django.limits.successors import is_successor
 from vtrr_django.limits.unsent import count_recorded, count_stored, known_ids
+from vtrr_django.limits.waiting import waiting_jobs
 from vtrr_django.unique.drafts import open_drafts
 
 COUNT_MARGIN: Final = 10_000
@@ -61,6 +62,9 @@ def compare_backlogs(
         JobIndex() if engine.transaction_alias == DEFAULT_DB_ALIAS else pending_jobs(engine.name)
     )
     counts = _count_waiting(engine, limits, index)
+    if in_memory := waiting_jobs(engine.name).index:
+        index = in_memory
+        counts = {key: counts[key] + index.tenants[key] for key in limits}
     requested = Counter(job.partition_key for job in jobs)
     full = {key for key in limits if counts[key] + requested[key] > limits[key]}
     if not full:

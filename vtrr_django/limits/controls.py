@@ -106,8 +106,6 @@ class QueueLimits:
         was_blocked = not only_share and is_blocked(engine, key)
         if not isinstance(rate, Unset):
             engine.set_rate(key, rate)
-            if rate is not None and rate.warning:
-                logger.warning("Tenant %r in queue %s: %s", key, self._queue.name, rate.warning)
         if engine.config.has_plans:
             update_plans(engine, [key])
         engine.set_partition(key, share=share, limit=limit, shares=self._shares(key))

@@ -90,6 +90,9 @@ class JobIndex:
             if job.msg_id is not None:
                 self._by_msg_id.pop(job.msg_id, None)
 
+    def get(self, job_id: str) -> NewJob | None:
+        return self._by_id.get(job_id)
+
     def get_or_add(self, job: NewJob, stored: str | None) -> str:
         """Return the id of a duplicate here or in the store (``stored``), or else add ``job``."""
         other = self._by_id.get(job.id)

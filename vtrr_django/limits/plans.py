@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Mapping
-from functools import lru_cache, partial
+from functools import partial
 from typing import NamedTuple
 
 from vtrr_django.domain.settings.config import QueueConfig, Shares
@@ -50,15 +50,7 @@ def read_plans(config: QueueConfig, keys: Collection[str]) -> dict[str, Plan]:
 
 
 def _check_rate(value: object, path: str) -> Rate | None:
-    rate = None if value == "" else check_rate(value, path)  # A blank CharField means no limit.
-    if rate is not None and rate.warning:
-        _warn_once(rate.warning)
-    return rate
-
-
-@lru_cache(maxsize=1024)
-def _warn_once(warning: str) -> None:
-    logger.warning("PARTITION_RATE: %s", warning)
+    return None if value == "" else check_rate(value, path)  # A blank CharField means no limit.
 
 
 def update_plans(engine: Engine, keys: Collection[str]) -> list[str]:

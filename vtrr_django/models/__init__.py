@@ -2,7 +2,7 @@
 
 from vtrr_django.models.batches import Batch, BatchMember
 from vtrr_django.models.interfaces import BulkAction, ImportedJob, Nonce
-from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobResult
+from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobKey, JobResult
 from vtrr_django.models.locks import LockRequest
 from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
 from vtrr_django.models.records import JobRecord, LeaseRecord, QueueRecord, SiteRecord, TenantRecord
@@ -29,6 +29,7 @@ __all__ = [
     "FailedJob",
     "ImportedJob",
     "Job",
+    "JobKey",
     "JobProgress",
     "JobRecord",
     "JobResult",

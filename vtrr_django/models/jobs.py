@@ -146,3 +146,33 @@ class FailedJob(EndedJobFields):
             models.Index(fields=["queue", "parent_id"], name="vtrr_failed_parent"),
             models.Index(fields=["queue", "msg_id"], name="vtrr_failed_msg_id"),
         ]
+
+
+class JobKey(models.Model):
+    """What recognizes a repeated ``id`` or ``msg_id`` after retention has deleted a job's history.
+
+    ``digest`` is a hash of the arguments, or empty if the job's id was generated.
+    """
+
+    seq = models.BigAutoField(primary_key=True)
+    id = KeyField(max_length=values.MAX_ID_LENGTH)
+    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
+    partition_key = KeyField(max_length=values.MAX_PARTITION_KEY_LENGTH, blank=True)
+    task_name = KeyField(max_length=values.MAX_TASK_NAME_LENGTH)
+    msg_id = KeyField(max_length=values.MAX_MSG_ID_LENGTH, null=True, blank=True)
+    digest = KeyField(max_length=32, blank=True)
+    failed = models.BooleanField()
+    ended_at = ExactDateTimeField()
+
+    class Meta:
+        default_permissions = ()
+        constraints: ClassVar = [
+            models.UniqueConstraint(fields=["queue", "id"], name="vtrr_key_id"),
+        ]
+        indexes: ClassVar = [
+            models.Index(fields=["queue", "msg_id"], name="vtrr_key_msg_id"),
+            models.Index(fields=["queue", "ended_at"], name="vtrr_key_at"),
+        ]
+
+    def __str__(self) -> str:
+        return f"{self.task_name} {self.id}"

@@ -1,7 +1,7 @@
 """Table names and fragments for raw SQL."""
 
 from vtrr_django.domain.job.states import State
-from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobResult
+from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobKey, JobResult
 from vtrr_django.models.locks import LockRequest
 from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
 from vtrr_django.models.records import JobRecord
@@ -13,6 +13,7 @@ QUEUE = QueueState._meta.db_table
 COMPLETED = CompletedJob._meta.db_table
 FAILED = FailedJob._meta.db_table
 RESULT = JobResult._meta.db_table
+KEY = JobKey._meta.db_table
 AVERAGE = RuntimeAverage._meta.db_table
 BUCKET = RateBucket._meta.db_table
 LOCK = LockRequest._meta.db_table

@@ -5,26 +5,24 @@ Each step finds its own work by age, so a call that was interrupted is completed
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
 from django.db.models import CharField, F, Model, Value
 
 from vtrr_django.batches.finishing import Batches
-from vtrr_django.db.deleting import CHUNK_SIZE
+from vtrr_django.db.deleting import read_chunks
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.progress import UNKNOWN_TIME
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.engines.shared import other_stores
+from vtrr_django.engines.shared.archiving import archive_all
 from vtrr_django.engines.shared.find import find_finished
 from vtrr_django.engines.shared.retention import Pruner
 from vtrr_django.enqueuing.base import BaseQueue
-from vtrr_django.exceptions import count_progress
 from vtrr_django.models import FailedAttempt, JobProgress, JobStep
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
 
@@ -61,11 +59,10 @@ class _Row(NamedTuple):
     store: str | None
 
 
-def expire_history(queue: BaseQueue) -> Counter[str]:
-    """Apply ``HISTORY_TTL``, if it is set. Count the deleted "completed" and "failed" jobs."""
-    if (ttl := queue.config.history_ttl) is None:
-        return Counter()
-    return _Expiry(queue, ttl).run()
+def expire_history(queue: BaseQueue) -> Iterator[Mapping[str, int]]:
+    """Apply ``HISTORY_TTL``, if it is set. Yield each chunk's "completed" and "failed" jobs."""
+    if (ttl := queue.config.history_ttl) is not None:
+        yield from _Expiry(queue, ttl).run()
 
 
 class _Expiry:
@@ -78,39 +75,37 @@ class _Expiry:
         self._store.lock_for_writing()
         self._cutoff = self._store.now() - round(seconds * SECOND)
 
-    def run(self) -> Counter[str]:
-        deleted: Counter[str] = Counter()
-        with count_progress(deleted.total):
-            self._archive_all()
-            self._delete_jobs(RESULT, "vtrr_result", "completed_at")
-            deleted["completed"] = self._delete_jobs(COMPLETED, "vtrr_completed", "completed_at")
-            deleted["failed"] = self._delete_jobs(FAILED, "vtrr_failed", "failed_at")
-            for details in _DETAILS:
-                self._delete_details(details)
-            Batches(self._queue).drop_callback_payloads(self._cutoff)
-        return deleted
+    def run(self) -> Iterator[Mapping[str, int]]:
+        yield from ({} for _ in archive_all(self._engine))
+        yield from ({} for _ in self._delete_jobs(RESULT, "vtrr_result", "completed_at"))
+        for count in self._delete_jobs(COMPLETED, "vtrr_completed", "completed_at"):
+            yield {"completed": count}
+        for count in self._delete_jobs(FAILED, "vtrr_failed", "failed_at"):
+            yield {"failed": count}
+        for details in _DETAILS:
+            yield from ({} for _ in self._delete_details(details))
+        yield from ({} for _ in Batches(self._queue).drop_callback_payloads(self._cutoff))
 
     def _archive_all(self) -> bool:
         """Move the finished jobs from Redis to the history. Return False if they may remain."""
         waiting = self._engine.transaction_alias is None and self._engine.depth().outbox
         return not waiting or self._engine.archive(waiting) > 0
 
-    def _delete_jobs(self, table: str, index_prefix: str, ended_at: str) -> int:
+    def _delete_jobs(self, table: str, index_prefix: str, ended_at: str) -> Iterator[int]:
         pruner = Pruner(self._store, self._queue.name, table, index_prefix, ended_at)
         return pruner.prune(self._cutoff, seconds=0, keep=0, per_tenant=0, chunk=_HISTORY_CHUNK)
 
-    def _delete_details(self, details: _Details) -> None:
+    def _delete_details(self, details: _Details) -> Iterator[None]:
         """Delete the old rows that belong to no live job, and to no job in the history."""
         model, store = details.model, self._store
         old = model._default_manager.using(store.alias).filter(
             queue=self._queue.name, **{f"{details.written}__lt": self._cutoff}
         )
-        columns = old.values_list("pk", details.job_id, details.since, details.store)
-        rows = store.with_retries(lambda: [_Row._make(row) for row in columns.all()])
-        for page in chunked(rows, CHUNK_SIZE):
-            if pks := [row.pk for row in self._orphans(page)]:
+        for chunk in read_chunks(store, old, details.job_id, details.since, details.store):
+            if pks := [row.pk for row in self._orphans(list(map(_Row._make, chunk)))]:
                 # A new job with the same id may have overwritten a row since it was read.
                 store.with_retries(old.filter(pk__in=pks).delete)
+            yield
 
     def _orphans(self, rows: Collection[_Row]) -> list[_Row]:
         """Return the rows whose jobs are gone. The checks follow a job that ends or is requeued."""

@@ -10,6 +10,7 @@ from django.db.models import F, QuerySet
 from vtrr_django.db.deleting import CHUNK_SIZE
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.task_pauses import decode_pauses
+from vtrr_django.domain.settings.rates import stored_rate
 from vtrr_django.engines.base import Engine
 from vtrr_django.limits.unsent import job_records, redis_records
 from vtrr_django.models import JobRecord, QueueRecord, TenantRecord
@@ -53,6 +54,8 @@ def restore(queue: ControlMixin) -> int:
         for key, settings in found:
             if settings.pop("paused", False):
                 queue.pause(key)
+            if "rate" in settings:
+                settings["rate"] = stored_rate(settings["rate"])
             queue.set_partition(key, **settings)
     _give_up(engine)
     unsent = {"stage": UNCONFIRMED, "sender": LEFT}

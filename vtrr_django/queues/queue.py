@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Any
 
@@ -18,9 +18,10 @@ from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.domain.job.explanation import Explanation
 from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.domain.turns import in_turns
 from vtrr_django.domain.values import Duration, Key, check_queue_name
+from vtrr_django.engines.base import add_up_pruned
 from vtrr_django.enqueuing.enqueue import enqueue, store_each
-from vtrr_django.exceptions import count_progress
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.queues.controls import ControlMixin
 from vtrr_django.queues.explain import explain
@@ -265,15 +266,15 @@ class Queue(ControlMixin, FinishMixin):
 
     def prune(self) -> dict[str, int]:
         """Trim history to the retention settings; return ``{"completed": n, "failed": m}``."""
+        return add_up_pruned(in_turns("prune", self._prune_in_chunks()))
+
+    def _prune_in_chunks(self) -> Iterator[Mapping[str, int]]:
         from vtrr_django.queues.history_ttl import expire_history
 
-        pruned = expire_history(self)
-        with count_progress(pruned.total):
-            pruned.update(self.engine.prune())
-            self.source.running_jobs().prune()
-            self.source.steps().prune()
-            self._batches().prune()
-        return dict(pruned)
+        yield from expire_history(self)
+        yield from self.engine.prune_in_chunks()
+        for rows in (self.source.running_jobs(), self.source.steps(), self._batches()):
+            yield from ({} for _ in rows.prune())
 
     def measure(self, worker_id: Key = "", *, beat: bool = False) -> None:
         """Save this process's statistics, and sample the queue's size once a minute.

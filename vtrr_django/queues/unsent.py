@@ -1,4 +1,7 @@
-"""Find, count and cancel the jobs that only have a record, even if Redis is down."""
+"""Find, count and cancel the jobs that their store doesn't have yet, even if Redis is down.
+
+They only have a record, or wait in this thread for a transaction on another database.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from vtrr_django.db.fields import from_microseconds
+from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.receipts import Fate, RecordName
 from vtrr_django.domain.job.status import JobStatus, new_job_status
 from vtrr_django.domain.settings.rates import SECOND
@@ -15,6 +19,7 @@ from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import DataRejected, StoreUnavailable
 from vtrr_django.limits.availability import guard
 from vtrr_django.limits.unsent import job_records, redis_records
+from vtrr_django.limits.waiting import waiting_jobs
 
 if TYPE_CHECKING:
     from django.db.models import QuerySet
@@ -50,8 +55,13 @@ def unsent_rows(queue: BaseQueue, ids: Sequence[str]) -> list[Row]:
 
 def find(queue: BaseQueue, job_id: str) -> JobStatus | None:
     """Return a job if it is unsent. Call this before looking in Redis, where jobs go from here."""
-    if not queue.engine.config.reliable_enqueue:
-        return None
+    waiting = waiting_jobs(queue.name)
+    if (new := waiting.index.get(job_id)) is not None:
+        return new_job_status(new, queue.name, "waiting", waiting.since)
+    return _find_record(queue, job_id) if queue.engine.config.reliable_enqueue else None
+
+
+def _find_record(queue: BaseQueue, job_id: str) -> JobStatus | None:
     engine, found = queue.engine, []
     with suppress(StoreUnavailable), guard(engine):
         if engine.live_ids([job_id]):
@@ -74,10 +84,12 @@ def find(queue: BaseQueue, job_id: str) -> JobStatus | None:
 
 def tenants(queue: BaseQueue, ids: Sequence[str]) -> dict[str, str]:
     """Return the tenants of those jobs that are unsent, by id."""
+    waiting = filter(None, map(waiting_jobs(queue.name).index.get, ids))
+    found = {job.id: job.partition_key for job in waiting}
     if queue.engine.config.reliable_enqueue:
         with suppress(StoreUnavailable):  # As in cancel().
-            return {row.id: row.partition_key for row in unsent_rows(queue, ids)}
-    return {}
+            found |= {row.id: row.partition_key for row in unsent_rows(queue, ids)}
+    return found
 
 
 def task_names(queue: BaseQueue) -> list[str]:
@@ -134,19 +146,25 @@ def _measure(queue: BaseQueue, rows: QuerySet[JobRecord], *, is_up: bool = True)
 
 def cancel(queue: BaseQueue, ids: Sequence[str]) -> set[str]:
     """Delete those jobs that are unsent, and return their ids."""
+    cancelled = waiting_jobs(queue.name).cancel(ids)
     if not queue.engine.config.reliable_enqueue:
-        return set()
+        return cancelled
     from vtrr_django.enqueuing.unsent.removing import remove_ids  # noqa: PLC0415 - it imports models
 
     with suppress(StoreUnavailable):  # The jobs in Redis can be cancelled without the database.
-        return set(chain.from_iterable(remove_ids(queue, ids)))
-    return set()
+        cancelled |= set(chain.from_iterable(remove_ids(queue, ids)))
+    return cancelled
 
 
 def purge(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()) -> int:
-    """Delete the jobs that :func:`count` counts, and return their number."""
+    """Delete the unsent jobs of a tenant or of all, or only of some tasks. Return their number."""
+
+    def matches(job_id: str, job: NewJob) -> bool:
+        return partition_key in (None, job.partition_key) and (not tasks or job.task_name in tasks)
+
+    removed = len(waiting_jobs(queue.name).remove(matches))
     if not queue.engine.config.reliable_enqueue:
-        return 0
+        return removed
     from vtrr_django.enqueuing.unsent.removing import remove_all  # noqa: PLC0415 - it imports models
 
-    return sum(map(len, remove_all(queue, partition_key, tasks)))
+    return removed + sum(map(len, remove_all(queue, partition_key, tasks)))

@@ -19,6 +19,7 @@ from vtrr_django.schedules.skipping import skip_unfinished
 from vtrr_django.schedules.tenants import ScheduleTenant, tenants_function
 from vtrr_django.schedules.timetable import Timetable, check_zone
 from vtrr_django.tasks.job_options import Trait, options_without
+from vtrr_django.tasks.registration import Registration
 from vtrr_django.tasks.task import BaseTask
 from vtrr_django.tasks.validation import new_jobs
 
@@ -62,7 +63,12 @@ class Definition:
         self.task_name, self._payload = sample.task_name, sample.payload
         self.only_tenant = ScheduleTenant.of(name, sample.partition_key)
         source = getattr(tenants, "__code__", tenants)
-        self.identity = (item, timetable, self._zone, source, self.spread)
+        self._identity = (item, timetable, self._zone, source, self.spread)
+        self._function = Registration(None if source is tenants else tenants)
+
+    def repeats(self, earlier: Definition) -> bool:
+        """Return whether this is the same schedule, as when a module is imported twice."""
+        return self._identity == earlier._identity and self._function.replaces(earlier._function)
 
     def _check_combination(self, item: Mapping[str, Any]) -> None:
         if self.target.queue != self.queue.name:

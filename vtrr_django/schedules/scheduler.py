@@ -66,8 +66,7 @@ class Scheduler:
             schedule = Schedule(queue, name, target, Timetable.of(cron, every), **more)
         except ValidationError as error:
             raise ValidationError(f"Schedule {name!r}, {error.path}", error.problem) from None
-        # A module may be imported twice.
-        if self.schedules.get(name, schedule).identity != schedule.identity:
+        if not schedule.repeats(self.schedules.get(name, schedule)):
             raise ValidationError("name", f"Queue {queue.name!r} already has a schedule {name!r}.")
         self.schedules[name] = schedule
         return schedule

@@ -24,7 +24,14 @@ _NICKNAMES: Final = {
     "@annually": "0 0 1 1 *",
 }
 
-_FIELD_SIZES: Final = {"minute": 60, "hour": 24, "day of month": 31, "month": 12, "weekday": 7}
+_FIELDS: Final = (
+    ("minute", 60, "minutes"),
+    ("hour", 24, "hours"),
+    ("day of month", 31, "days"),
+    ("month", 12, None),
+    ("weekday", 7, "days"),
+)
+"""Each field's name, its number of values, and its unit in a timedelta."""
 
 _UNTIL_SUNDAY: Final = re.compile(
     r"\b(mon|tue|wed|thu|fri|sat|0*[1-7])-(?:sun|0+)\b", re.IGNORECASE
@@ -67,16 +74,8 @@ class Timetable:
         except (CronSimError, StopIteration) as error:
             problem = str(error) or "It is never due"
             raise ValidationError("cron", f"{describe(cron)} is invalid. {problem}.") from None
+        _check_steps(fields)
         return cls(cron=" ".join(fields))
-
-    def oversized_steps(self) -> list[tuple[str, str]]:
-        """Return (field name, term) for each cron step that exceeds its range, such as ``*/90``."""
-        return [
-            (name, term)
-            for (name, size), field in zip(_FIELD_SIZES.items(), self.cron.split(), strict=False)
-            for term in field.split(",")
-            if int(term.partition("/")[2] or 1) > size
-        ]
 
     def first(self, after: datetime, zone: str) -> datetime:
         """Return the first due time after a timestamp, in UTC."""
@@ -101,6 +100,19 @@ class Timetable:
             else:
                 until = middle
         return found
+
+
+def _check_steps(fields: list[str]) -> None:
+    """Refuse a step such as ``*/90``, which cron restarts every hour instead of carrying over."""
+    for (name, size, unit), field in zip(_FIELDS, fields, strict=True):
+        for term in field.split(","):
+            if (step := int(term.partition("/")[2] or 1)) > size:
+                interval = f", or replace cron with every=timedelta({unit}={step})" if unit else ""
+                raise ValidationError(
+                    "cron",
+                    f"{describe(term)} would only match its first value, because the step exceeds "
+                    f"the range of the {name} field. Use a step of at most {size}{interval}.",
+                )
 
 
 def _for_cronsim(cron: str) -> str:

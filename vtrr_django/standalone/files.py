@@ -8,6 +8,7 @@ import sqlite3
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from contextvars import Context
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +34,7 @@ def setup_django(**overrides: Any) -> None:
         USE_I18N=False,
         **overrides,
     )
-    django.setup()
+    Context().run(django.setup)  # The caller may be a request, whose context no job may inherit.
 
 
 def check_data_dir(value: object) -> Path:

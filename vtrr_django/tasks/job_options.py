@@ -1,6 +1,6 @@
 """The options of a job. Every way to enqueue derives its options from this declaration."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from enum import Flag, auto
 from functools import partial
@@ -85,6 +85,21 @@ def options_with(traits: Trait) -> tuple[str, ...]:
 def options_without(traits: Trait) -> tuple[str, ...]:
     """Return the names of the job options with none of these flags, such as ``Trait.DELAY``."""
     return tuple(name for name, (_, _, own) in _DECLARED.items() if not own & traits)
+
+
+def check_shared_msg_id(options: Mapping[str, Any], items: Iterable[Mapping[str, Any]]) -> None:
+    """Refuse a call's ``msg_id`` if it would make a tenant's later items duplicates of its first.
+
+    ``items`` already include the call's ``options``.
+    """
+    if (shared := options.get("msg_id")) is None:
+        return
+    tenants = [str(item.get("partition_key")) for item in items if item["msg_id"] is shared]
+    if len(set(tenants)) < len(tenants):
+        raise ValidationError(
+            "msg_id",
+            "Several jobs would share it, so only the first would run. Give each item its own.",
+        )
 
 
 JOB_OPTIONS: Final = tuple(_DECLARED)

@@ -11,7 +11,7 @@ from vtrr_django.domain.context.current_tenant import CURRENT, message_tenant
 from vtrr_django.domain.payloads.payload import payload_size
 from vtrr_django.domain.values import child_path, describe
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.tasks.job_options import JOB_OPTIONS
+from vtrr_django.tasks.job_options import JOB_OPTIONS, check_shared_msg_id
 from vtrr_django.tasks.message_types import encode, message_name
 
 OPTIONS = ("partition_key", *JOB_OPTIONS)
@@ -55,6 +55,7 @@ def message_items(
         check_total_size(size, index + 1, "messages")
         item = {"task": message_name(type(message)), "kwargs": kwargs}
         items.append(_with_tenant({**item, **options, **own}))
+    check_shared_msg_id(options, items)
     return items
 
 

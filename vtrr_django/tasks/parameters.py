@@ -7,7 +7,6 @@ import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from vtrr_django.domain.context.current_tenant import CURRENT
 from vtrr_django.domain.hints import name_hint, question, suggest
 from vtrr_django.domain.values import simplify
 from vtrr_django.exceptions import ValidationError
@@ -25,6 +24,7 @@ _QUEUE_ADVICE = {
 _SELF_NAMES = {"self", "task", "context", "ctx", ""}
 """What a task's first parameter is commonly called, without leading and trailing underscores."""
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+_FORWARDING = [inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD]
 
 
 def task_signature(function: Callable[..., Any], name: str, *, bind: bool) -> inspect.Signature:
@@ -100,12 +100,16 @@ class Parameters:
         self._name = name
         self._signature = signature
         self._valid_shapes: set[object] = set()
-        self.shadowed = [
+        self._shadowed = [
             (index, param)
             for index, param in enumerate(signature.parameters.values())
             if param.name in options
             and param.kind in (param.POSITIONAL_OR_KEYWORD, param.KEYWORD_ONLY)
         ]
+        kinds = [param.kind for param in signature.parameters.values()]
+        self._takes_any = inspect.Parameter.VAR_KEYWORD in kinds
+        self._declares_nothing = kinds == _FORWARDING
+        self.may_clash = self._takes_any or bool(self._shadowed)
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
         """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
@@ -127,8 +131,7 @@ class Parameters:
     def _explain(self, error: TypeError, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         """Name an unknown keyword first. Python would report the parameter that it misspells."""
         parameters = self._signature.parameters
-        takes_any = any(param.kind is param.VAR_KEYWORD for param in parameters.values())
-        unknown = [] if takes_any else [str(name) for name in kwargs if name not in parameters]
+        unknown = [str(name) for name in kwargs if not self._takes_any and name not in parameters]
         problem = f"got an unexpected keyword argument {unknown[0]!r}" if unknown else str(error)
         hints = [self._keyword_hint(name) for name in unknown[:_MAX_HINTS]]
         hints += [
@@ -154,35 +157,47 @@ class Parameters:
     def celery_hint(self, names: Iterable[str]) -> str:
         return celery_hint([name for name in names if name not in self._signature.parameters])
 
-    def warn_shadowed(self, items: Iterable[Mapping[str, Any]], **shared: object) -> None:
-        """Warn about options that may have been meant for a parameter of the same name.
-
-        ``items`` are the jobs, and ``shared`` the options of all of them (None if not passed). Call
-        this directly from the public method, so that the warning points at its caller.
-        """
-        if not self.shadowed:
-            return
-        names = {
-            param.name
-            for item in items
-            for param in self._without_value(item.get("args", ()), item.get("kwargs") or {})
-            # check() reports a required parameter as an error.
-            if param.default is not param.empty
-            and item.get(param.name, shared.get(param.name)) not in (None, CURRENT)
-        }
-        for name in sorted(names):
-            warnings.warn(
-                f"{self._name} will run with the default value of its parameter {name!r}. "
-                f"{_shadow_hint(name)}",
-                stacklevel=3,
+    def refuse_ambiguous(self, args: Sequence[Any], keywords: Mapping[str, Any]) -> None:
+        """Raise a ValidationError if a keyword of ``enqueue()`` is an option, but may be data."""
+        if self.may_clash and (names := self._ambiguous(args, keywords)):
+            raise ValidationError(
+                names[0],
+                f"Both enqueue() and the task {self._name}{self._signature} could take "
+                f"{', '.join(names)}. For an argument of the task, use "
+                f'task.enqueue(kwargs={{"{names[0]}": ...}}). For an option of the job, use '
+                f"task.using({names[0]}=...).enqueue(...), which passes every keyword to the task.",
             )
+
+    def refuse_bare_items(self, items: Sequence[Mapping[str, Any]]) -> None:
+        """Likewise for an item of ``queue()`` that only has options, and so may be a record."""
+        for index, item in enumerate(items if self.may_clash else ()):
+            if "args" not in item and "kwargs" not in item and (names := self._ambiguous((), item)):
+                raise ValidationError(
+                    f"tasks[{index}].{names[0]}",
+                    f"Both queue() and the task {self._name}{self._signature} could take "
+                    f"{', '.join(names)}. For an argument of the task, write the item as "
+                    f'{{"kwargs": {{"{names[0]}": ...}}}}. For an option of the job, add '
+                    f'"kwargs": {{}} to it, or use task.using({names[0]}=...).queue(...).',
+                )
+
+    def _ambiguous(self, args: Sequence[Any], keywords: Mapping[str, Any]) -> list[str]:
+        options = [name for name in keywords if name in self._options]
+        kwargs = keywords.get("kwargs")
+        possible = {param.name for param in self._without_value(args, kwargs or {})}
+        # A record that was spread into the call would usually have other fields as well.
+        has_arguments = len(options) + ("kwargs" in keywords) < len(keywords)
+        if self._takes_any and (has_arguments or (kwargs is None and not self._declares_nothing)):
+            named = {param.name for _, param in self._shadowed}
+            given = kwargs if isinstance(kwargs, Mapping) else ()
+            possible |= {*options} - named - {*given, "partition_key"}
+        return [name for name in options if name in possible]
 
     def _without_value(self, args: object, kwargs: object) -> list[inspect.Parameter]:
         if not isinstance(args, Sequence) or not isinstance(kwargs, Mapping):
             return []  # rejected when the payload is validated
         return [
             param
-            for index, param in self.shadowed
+            for index, param in self._shadowed
             if param.name not in kwargs and (param.kind is param.KEYWORD_ONLY or index >= len(args))
         ]
 

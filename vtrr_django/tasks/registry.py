@@ -21,9 +21,16 @@ from vtrr_django.tasks.job_options import JobOptions
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.parameters import warn_unless_self
-from vtrr_django.tasks.task import BaseTask, Handler, Task, same_function
+from vtrr_django.tasks.registration import Registration
+from vtrr_django.tasks.task import BaseTask, Handler, Task
 from vtrr_django.tasks.using import P, R
 from vtrr_django.tasks.validation import new_jobs
+
+_ADVICE = "Rename one of them or use another queue."
+_CREATED_ADVICE = (
+    "If a decorator has created both functions, add @functools.wraps to its wrapper. Otherwise, "
+    "give each task its own name, as in @queue.task(name=...)."
+)
 
 
 @contextmanager
@@ -42,6 +49,7 @@ class TaskRegistry(ABC):
         self.name = name
         self._runnables: dict[str, BaseTask] = {}
         self._aliases: dict[str, BaseTask] = {}
+        self._registrations: dict[str, Registration] = {}
 
     @property
     @abstractmethod
@@ -255,12 +263,13 @@ class TaskRegistry(ABC):
         return decorate if function is None else decorate(function)
 
     def _register(self, runnable: BaseTask) -> None:
-        for name in (runnable.name, *runnable.aliases):
-            known = self.resolve(name)
-            if known is not None and not same_function(known, runnable):
+        registration, names = Registration(runnable.function), (runnable.name, *runnable.aliases)
+        for name in names:
+            if self.resolve(name) and not registration.replaces(self._registrations[name]):
                 raise ValueError(
                     f"A task or handler named {name!r} is already registered on queue "
-                    f"{self.name!r}. Rename one of them or use another queue."
+                    f"{self.name!r}. {_CREATED_ADVICE if '<' in name else _ADVICE}"
                 )
+        self._registrations |= dict.fromkeys(names, registration)
         self._runnables[runnable.name] = runnable
         self._aliases |= dict.fromkeys(runnable.aliases, runnable)

@@ -141,10 +141,9 @@ def _reports_mistakes(enqueue: _Method) -> _Method:
 
     @functools.wraps(enqueue)
     def wrapper(self: Task, *args: Any, **keywords: Any) -> str:
-        if self._parameters.shadowed:
-            self._parameters.warn_shadowed([{**keywords, "args": args}])
+        self.parameters.refuse_ambiguous(args, keywords)
         if "partition_key" not in keywords:
-            keywords["partition_key"] = task_tenant(CURRENT, self._parameters.celery_hint(keywords))
+            keywords["partition_key"] = task_tenant(CURRENT, self.parameters.celery_hint(keywords))
         return enqueue(self, *args, **keywords)
 
     return cast("_Method", wrapper)
@@ -167,7 +166,7 @@ class Task(BaseTask, Generic[P, R]):
         self.call_signature = task_signature(function, self.name, bind=options.bind)
         check_unique_on(options.unique_on or (), "unique_on", self.call_signature)
         check_template(options.lock, self.call_signature)
-        self._parameters = Parameters(
+        self.parameters = Parameters(
             self.name,
             self.call_signature,
             ("partition_key", "on_commit", *ENQUEUE_KEYWORDS),
@@ -226,7 +225,7 @@ class Task(BaseTask, Generic[P, R]):
 
     def check_call(self, args: Sequence[Any], kwargs: Mapping[str, Any], path: str) -> None:
         """Raise a ValidationError for ``path`` if the arguments don't match the signature."""
-        self._parameters.check(args, kwargs, path)
+        self.parameters.check(args, kwargs, path)
 
     @_reports_mistakes
     def enqueue(
@@ -258,13 +257,14 @@ class Task(BaseTask, Generic[P, R]):
             msg_id: An idempotency key. Repeating it returns the first job's id.
             parent_id: The id of the job that created this one.
             id: A custom job id of 1 to 64 printable ASCII characters. Defaults to a UUIDv7.
-            on_commit: Whether to wait for the current transaction to commit, if the queue is
-                stored outside that database. Defaults to ``ENQUEUE_ON_COMMIT``.
+            on_commit: Whether to wait for the transactions on databases other than the queue's.
+                Defaults to ``ENQUEUE_ON_COMMIT``.
             kwargs: Keyword arguments for the task whose names clash with these options.
             task_kwargs: The task's other keyword arguments.
 
         Raises:
-            ValidationError: An argument is invalid. Nothing was stored.
+            ValidationError: An argument is invalid, or the task could also take a keyword that is
+                an option. Nothing was stored.
             DuplicateJobError: ``id`` belongs to a different job.
             QuotaExceeded: The tenant has reached its ``PARTITION_BACKLOG``.
             StoreUnavailable: The database or Redis is unavailable.
@@ -301,7 +301,7 @@ class Task(BaseTask, Generic[P, R]):
         """
         partition_key, tasks = tenant_and_tasks(partition_key, tasks)
         tasks = checked_items(tasks, self.owner.config.max_payload_bytes)
-        self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
+        self.parameters.refuse_bare_items(tasks)
         key = task_tenant(partition_key)
         return self.owner.put(self, tasks, key, path="tasks", on_commit=on_commit)
 
@@ -309,8 +309,10 @@ class Task(BaseTask, Generic[P, R]):
         self, *args: Any, partition_key: Key = CURRENT, on_commit: bool | None = None, **more: Any
     ) -> str:
         """Asynchronous version of :meth:`enqueue`."""
+        given = {} if partition_key is CURRENT else {"partition_key": partition_key}
+        given |= {} if on_commit is None else {"on_commit": on_commit}
+        self.parameters.refuse_ambiguous(args, more | given)
         item = enqueue_item(args, **more)
-        self._parameters.warn_shadowed([item], partition_key=partition_key, on_commit=on_commit)
         key = await atask_tenant(partition_key)
         return (await self.owner.aput(self, [item], key, on_commit=on_commit))[0]
 
@@ -324,7 +326,7 @@ class Task(BaseTask, Generic[P, R]):
         """Asynchronous version of :meth:`queue`."""
         partition_key, tasks = tenant_and_tasks(partition_key, tasks)
         tasks = await achecked_items(tasks, self.owner.config.max_payload_bytes)
-        self._parameters.warn_shadowed(tasks, partition_key=partition_key, on_commit=on_commit)
+        self.parameters.refuse_bare_items(tasks)
         key = await atask_tenant(partition_key)
         return await self.owner.aput(self, tasks, key, path="tasks", on_commit=on_commit)
 
@@ -417,14 +419,3 @@ def message_type_of(function: Callable[..., Any]) -> type:
             "dataclass, as in def handler(message: MyDataclass)."
         )
     return found
-
-
-def same_function(first: BaseTask, second: BaseTask) -> bool:
-    """Return whether two runnables wrap the same source, as after a module was reloaded."""
-    codes = [getattr(task.function, "__code__", None) for task in (first, second)]
-    if None in codes:
-        return False
-    return all(
-        getattr(codes[0], part) == getattr(codes[1], part)
-        for part in ("co_filename", "co_firstlineno", "co_qualname")
-    )

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Generic, Unpack
 
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.tasks.items import achecked_items, atask_tenant, checked_items
-from vtrr_django.tasks.job_options import UsingOptions
+from vtrr_django.tasks.job_options import UsingOptions, check_shared_msg_id
 from vtrr_django.tasks.parameters import option_hints
 
 if TYPE_CHECKING:  # The defaults keep a plain "Task" valid as an annotation. They need Python 3.13.
@@ -59,19 +59,24 @@ class TaskWithOptions(Generic[P]):
 
     def queue(self, tasks: Iterable[Mapping[str, Any]]) -> list[str]:
         """Enqueue many jobs as :meth:`Task.queue` does. An item's own options take precedence."""
-        return self._put(checked_items(tasks, self.task.owner.config.max_payload_bytes), "tasks")
+        items = checked_items(tasks, self.task.owner.config.max_payload_bytes)
+        self.task.parameters.refuse_bare_items(items)
+        return self._put(items, "tasks")
 
     async def aqueue(self, tasks: Iterable[Mapping[str, Any]]) -> list[str]:
         """Asynchronous version of :meth:`queue`."""
         items = await achecked_items(tasks, self.task.owner.config.max_payload_bytes)
+        self.task.parameters.refuse_bare_items(items)
         return await self._aput(items, "tasks")
 
     def _put(self, items: Iterable[Mapping[str, Any]], path: str) -> list[str]:
         task, key = self.task, task_tenant(self._key, _HINT)
         jobs = [{**self._job_options, **item} for item in items]
+        check_shared_msg_id(self._job_options, jobs)
         return list(task.owner.put(task, jobs, key, path=path, on_commit=self._on_commit))
 
     async def _aput(self, items: Iterable[Mapping[str, Any]], path: str) -> list[str]:
         task, key = self.task, await atask_tenant(self._key)
         jobs = [{**self._job_options, **item} for item in items]
+        check_shared_msg_id(self._job_options, jobs)
         return list(await task.owner.aput(task, jobs, key, path=path, on_commit=self._on_commit))

@@ -6,9 +6,7 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from django.conf import settings
-from django.utils import timezone
-
+from vtrr_django.db.times import assume_time_zone
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.chunks import check_total_size
 from vtrr_django.domain.job import NewJob, expiry_time
@@ -93,18 +91,12 @@ def _shared_options(context: Mapping[str, Any], count: int, path: str) -> dict[s
 def _checked_options(item: Mapping[str, Any], prefix: str) -> dict[str, Any]:
     """Return an item's validated options. ``prefix`` starts the paths in error messages."""
     return {
-        name: CHECKS[name](_aware(value) if isinstance(value, datetime) else value, prefix + name)
+        name: CHECKS[name](
+            assume_time_zone(value) if isinstance(value, datetime) else value, prefix + name
+        )
         for name, value in item.items()
         if name in CHECKS and (value is not None or name in _REQUIRED)
     }
-
-
-def _aware(value: datetime) -> datetime:
-    if checks.is_nat(value):  # The option's own check refuses it.
-        return value
-    # A client of the HTTP API may have no settings.
-    is_local = timezone.is_naive(value) and settings.configured and not settings.USE_TZ
-    return timezone.make_aware(value) if is_local else value
 
 
 def _check_reserved(msg_id: object, prefix: str) -> None:

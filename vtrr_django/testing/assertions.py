@@ -20,6 +20,7 @@ from vtrr_django.domain.payloads.payload import (
 from vtrr_django.domain.payloads.sizes import json_contents
 from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.limits.waiting import waiting_jobs
 from vtrr_django.queues.inspect import MAX_PER_PAGE
 from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.tasks.job_options import CHECKS, JOB_OPTIONS, USING_ONLY
@@ -33,6 +34,11 @@ from vtrr_django.testing.isolation import warn_unless_isolated
 __unittest = __tracebackhide__ = True
 
 MAX_SHOWN = 20
+
+_UNCOMMITTED = (
+    "\nOther jobs are waiting for a transaction on another database. Check for them after its "
+    "atomic() block."
+)
 
 
 def assert_enqueued(
@@ -59,12 +65,15 @@ def assert_enqueued(
     Raises:
         AssertionError: The jobs don't match. The message lists the waiting jobs.
         TypeError: The arguments don't fit the task, so no job could match.
+        ValidationError: ``times`` is 0, and a keyword could be an option or an argument.
     """
     if isinstance(task, TaskWithOptions):
         # Its enqueue() passes every keyword to the task.
         kwargs, more, task = {**(kwargs or {}), **more}, dict(task.options), task.task
         partition_key = more.pop("partition_key", partition_key)
     elif isinstance(task, Task):
+        # An argument that is taken for an option would make an assertion of no jobs pass.
+        task.parameters.refuse_ambiguous(args, {**more, "kwargs": kwargs} if times == 0 else {})
         # enqueue() passes these to the task.
         kwargs = {**(kwargs or {}), **{name: more.pop(name) for name in more.keys() & USING_ONLY}}
     elif hasattr(task, "module_path"):
@@ -106,6 +115,7 @@ def assert_enqueued(
     raise AssertionError(
         f"Expected {count} matching {_format(task.name, args, kwargs, options)}, but found "
         f"{len(found)}.\n{_listing(queue, waiting, ['partition_key', *options])}"
+        + (_UNCOMMITTED if waiting_jobs(queue.name).index else "")
     )
 
 

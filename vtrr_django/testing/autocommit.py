@@ -17,7 +17,8 @@ from unittest import mock
 from django.db import connections
 from django.db.transaction import Atomic, get_connection
 
-from vtrr_django.db.transactions import separate_callbacks, take_callbacks
+from vtrr_django.db.other_transactions import report_commit, separate_transaction
+from vtrr_django.db.transactions import take_callbacks
 
 logger = logging.getLogger("vtrr_django.testing")
 
@@ -51,9 +52,11 @@ class _Simulation:
         with (
             mock.patch.dict(_simulations, {connection: self}),
             self._patch_atomic(),
-            separate_callbacks(connection),  # The test's own callbacks stay pending.
+            separate_transaction(connection),  # The test's own callbacks and jobs stay pending.
             mock.patch.multiple(
                 connection,
+                create=True,
+                vtrr_in_transaction=lambda: not self._in_autocommit(),
                 get_autocommit=self._in_autocommit,
                 _savepoint_allowed=lambda: not self._in_autocommit(),
                 on_commit=self._on_commit,
@@ -135,6 +138,7 @@ class _Simulation:
             except BaseException:
                 self._rollback()
                 raise
+        report_commit(connection)
         for func, robust in take_callbacks(connection):
             self._on_commit(func, robust)
 

@@ -328,8 +328,6 @@ class _RecordingRunner(Runner):
     def run(self, lease: Lease) -> None:
         slot, thread, run = self._slots.get(threading.get_ident()) or self._new_slot()
         self._ledger.start(slot, thread, lease)
-        if self._main_thread is not None:
-            self._main_thread.before_job()
         try:
             run(self, lease)
         finally:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext
 from typing import Protocol
 
+from vtrr_django.domain.context import startup
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob
@@ -111,6 +112,7 @@ class Executor(threading.Thread):
     def _work(self) -> None:
         failure: BaseException | None = None
         try:
+            startup.inherit()  # Signal receivers run outside a job's context.
             while (turn := self._fetcher.next_turn(self._state)) is not None:
                 self._take_turn(turn)
                 self._state.has_outcomes = bool(self.finished)

@@ -6,7 +6,6 @@ library use ``signal.alarm()``. The worker's supervisor moves to another thread.
 
 from __future__ import annotations
 
-import decimal
 import os
 import signal
 import threading
@@ -15,23 +14,12 @@ from collections.abc import Callable
 from contextvars import copy_context
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Final
+from typing import Any
 
 from vtrr_django.execution.interrupt_call import WAKE_SIGNAL, on_wake_signal
 from vtrr_django.execution.logs import logger
 from vtrr_django.worker.process import SIGNALS, exit_hard
 from vtrr_django.worker.signals import has_project_handlers
-
-_PYTHONS_DECIMALS: Final = decimal.Context(
-    prec=28,
-    rounding=decimal.ROUND_HALF_EVEN,
-    Emin=-999999,
-    Emax=999999,
-    capitals=1,
-    clamp=0,
-    flags=[],
-    traps=[decimal.InvalidOperation, decimal.DivisionByZero, decimal.Overflow],
-)
 
 
 def why_jobs_need_another_thread() -> str:
@@ -54,7 +42,6 @@ class MainThread:
         signal.signal(WAKE_SIGNAL, on_wake_signal)
         self._handlers = [(number, getsignal(number)) for number in (*SIGNALS, WAKE_SIGNAL)]
         self._project_has_alarm = any(signal.getitimer(signal.ITIMER_REAL))
-        self._decimals = _projects_decimal_context()
         self._calls: SimpleQueue[Callable[[], None] | BaseException | None] = SimpleQueue()
         self._is_idle = threading.Event()
         self._is_idle.set()
@@ -98,10 +85,6 @@ class MainThread:
             thread._daemonic = was_daemon
             self._is_idle.set()
 
-    def before_job(self) -> None:
-        if self._decimals is not None:
-            decimal.setcontext(self._decimals.copy())
-
     def after_job(self) -> None:
         """Cancel the job's alarm, and restore our handlers. Those of other signals remain."""
         if not self._project_has_alarm:
@@ -109,10 +92,3 @@ class MainThread:
         for number, handler in self._handlers:
             if getsignal(number) is not handler:
                 signal.signal(number, handler)
-
-
-def _projects_decimal_context() -> decimal.Context | None:
-    """Return this thread's context if it was changed. Otherwise, ``DefaultContext`` applies."""
-    context = decimal.getcontext().copy()
-    context.clear_flags()
-    return None if repr(context) == repr(_PYTHONS_DECIMALS) else context

@@ -134,7 +134,11 @@ class Supervisor:
         self._deadline = math.inf
         self._reported = (0, 0, time.monotonic())
         self.aborted = False
-        self.needs_restart = False
+
+    @property
+    def needs_restart(self) -> bool:
+        """Whether a job is stuck. The run can end before that job's notice has been handled."""
+        return bool(self._overdue) and not self._stop_requested
 
     def run(self) -> None:
         interrupted = False
@@ -281,7 +285,7 @@ class Supervisor:
     def _handle(self, message: Notice | None) -> None:
         if message is Notice.STOP and not self._stop_requested:
             self._stop_requested = True
-            self.needs_restart, self._deadline = False, math.inf
+            self._deadline = math.inf
             for threads in self._threads:
                 threads.renewer.record_shutdown()
             self._stop_leasing()
@@ -295,9 +299,8 @@ class Supervisor:
         elif message is Notice.ABORT:
             self._abort()
         elif message is Notice.STUCK:
-            if not self.needs_restart and not self._stop_requested:
-                self.needs_restart = True
-                self._deadline = time.monotonic() + self._replace_grace
+            if self.needs_restart:
+                self._deadline = min(self._deadline, time.monotonic() + self._replace_grace)
             self._stop_leasing()
         elif message is Notice.DRAIN or (message is Notice.EXITED and self._failure is not None):
             self._stop_leasing()

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 import os
+import threading
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from django.conf import settings
 
 from vtrr_django.connections.hooks import DjangoHooks
+from vtrr_django.domain.context import startup
 from vtrr_django.domain.values import (
     Duration,
     Key,
@@ -179,6 +181,8 @@ class Worker:
         if self._supervisor is not None:
             raise WorkerError("This worker is already running.")
         self.hooks.before_run()
+        if threading.current_thread() is threading.main_thread():
+            startup.record_decimals()  # A script imports its tasks after any django.setup().
         worker_id = self.worker_id or new_worker_id()
         heartbeat = None
         if self.heartbeat_file is not None:

@@ -26,6 +26,11 @@ START = 1_800_000_000 * SECOND
         ("10 per 5 seconds", "10/5s", 0.5, 2),
         ("1/250ms", "1/250ms", 0.25, 4),
         ("0.5/s", "0.5/s", 2, 1),
+        ("1.5/m", "1.5/m", 40, 1),
+        ("0.500/s", "0.500/s", 2, 1),
+        ("3.125/s", "3.125/s", 0.32, 4),
+        ("1,000.000/h", "1000.000/h", 3.6, 1),
+        ("100/MIN", "100/m", 0.6, 2),
         ("1,000/h", "1000/h", 3.6, 1),
         ("10_000/day", "10000/d", 8.64, 1),
         ("100/m burst 20", "100/m burst 20", 0.6, 20),
@@ -44,6 +49,11 @@ def test_spellings(given, text, seconds, burst):
         *[(one, "such as") for one in (10, "10", "", "-1/s", "5/month", "1,5/s", "5/s\0", True)],
         *[(one, "pause the tenant") for one in ("0/s", "5/0s", "5/s burst 0")],
         *[(one, "out of range") for one in ("2000000/s", "1/40d", "1/d burst 100")],
+        ("10.000/d", "Write 10000/d or 10/d."),
+        ("1.500 per hour, burst 5", "Write 1500/h burst 5 or 1.5/h burst 5."),
+        ("5/1.500s", "Write 5/1500s or 5/1.5s."),
+        ("1000/M", "Write 1000/m for minutes or 1000/30d for months."),
+        ("1000 per 3M, burst 5", "1000/3m burst 5 for minutes or 1000/90d burst 5 for months."),
     ],
 )
 def test_invalid_rates(given, problem):

@@ -14,6 +14,7 @@ from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable
+from vtrr_django.models import JobKey
 
 pytestmark = [pytest.mark.stores("redis"), pytest.mark.service("redis")]
 
@@ -280,6 +281,7 @@ def test_jobs_whose_names_only_redis_remembers_are_enqueued(store, dies):
     drain(engine, 500)
     store.age(engine.name)
     engine.prune()
+    JobKey.objects.all().delete()  # As after a day.
     jobs = named("msg_id")
     if dies:
         interrupt(engine, "bulk_commit", 0, Dies(), after=True)

@@ -140,7 +140,7 @@ def test_names_are_remembered_until_the_history_has_them(store, kind, ten_minute
     new = job("a", id="j", given_id=True, msg_id="m")
     engine.enqueue([new], {})
     assert end(engine, take(engine)[0], kind)
-    names = 3 if kind is OutcomeKind.FAIL else 2  # find() has its own entry for a failed job.
+    names = 3  # find() has its own entry.
     assert kept(engine) == (names, 1)
     ten_minutes_pass()
     # It is still on its way.

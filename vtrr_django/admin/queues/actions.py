@@ -21,7 +21,7 @@ from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
-from vtrr_django.conf.rates import rate_spellings
+from vtrr_django.conf.rates import comma_spellings
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.settings.rates import check_rate
@@ -225,20 +225,11 @@ class ActionView(ButtonView):
     def rate(self) -> None:
         key, text = self._read_setting("rate")
         rate = check_rate(text, "rate")
-        if text and (
-            spellings := rate_spellings(
-                text,
-                thousand_separator=get_format("THOUSAND_SEPARATOR"),
-                decimal_separator=get_format("DECIMAL_SEPARATOR"),
-            )
-        ):
+        if text and get_format("DECIMAL_SEPARATOR") == "," and (spellings := comma_spellings(text)):
             raise _ambiguous("rate", text, spellings)
         self.attempt(lambda: self.queue.set_partition(key, rate=text))
         reset = gettext("Reset the rate to the default.")
         self.changed(gettext("Set the rate to {value}.").format(value=rate) if rate else reset)
-        if rate and rate.warning:
-            warning = gettext('"M" means minutes, not months. Write "30d" for a month.')
-            self.notify(warning, messages.WARNING)
 
     def _read_setting(self, name: str) -> tuple[str, str | None]:
         """Return the tenant's key and a field's text, which is None to restore the default."""

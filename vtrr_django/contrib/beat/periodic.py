@@ -102,9 +102,8 @@ def run_enqueue(self: Any, *args: Any, **kwargs: Any) -> int:
 def run_maintenance() -> None:
     """Maintain the queues that ``vtrr_worker`` runs. A failure doesn't skip the other queues."""
     failed: list[str] = []
-    for queue in all_queues():
-        if queue.config.celery_queue is not None:
-            continue
+    queues = [queue for queue in all_queues() if queue.config.celery_queue is None]
+    for queue in queues:
         try:
             reclaim.run(queue)
         except Exception as error:
@@ -117,6 +116,7 @@ def run_maintenance() -> None:
                 extra={"queue": queue.name},
             )
             failed.append(queue.name)
+    reclaim.finish(queue for queue in queues if queue.name not in failed)
     if failed:
         raise VTRRError(
             f"Queue maintenance failed for {', '.join(failed)}. See the log for details."

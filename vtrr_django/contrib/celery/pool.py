@@ -28,6 +28,7 @@ from kombu.utils.compat import detect_environment
 from vtrr_django import exceptions
 from vtrr_django.connections.running_queries import cancel_query
 from vtrr_django.contrib.celery.internals import before_cold_shutdown, current_app
+from vtrr_django.domain.context import startup
 from vtrr_django.domain.forks import anonymous_file
 from vtrr_django.execution import coroutines
 from vtrr_django.execution.context import Runnable
@@ -83,6 +84,11 @@ def _on_worker_init(sender: Any = None, **kwargs: Any) -> None:
         shared_file = anonymous_file("vtrr-pool")
 
 
+def _on_worker_set_up(**kwargs: Any) -> None:
+    """Include what the tasks' modules and ``worker_init`` have set in the startup context."""
+    startup.record()
+
+
 def _on_process_init(**kwargs: Any) -> None:
     global _worker_limits, _shutting_down, shared_file, _pool_id  # noqa: PLW0603
     if inherited := (app := current_app()).conf.get(_INHERITED):
@@ -101,6 +107,7 @@ def _on_cold_shutdown() -> None:
 
 
 signals.worker_init.connect(_on_worker_init, weak=False)
+signals.celeryd_after_setup.connect(_on_worker_set_up, weak=False)
 signals.worker_process_init.connect(_on_process_init, weak=False)
 signals.worker_shutting_down.connect(_on_shutting_down, weak=False)
 

@@ -5,13 +5,16 @@ from __future__ import annotations
 import decimal
 from contextvars import Context, copy_context
 
+from vtrr_django.domain.context import startup
+
 
 def own_context() -> Context:
-    """Return a copy of the current context, for one job."""
+    """Return a copy of the current context for one job, with what the project set at startup."""
     context = copy_context()
-    context.run(_copy_decimal_context)
+    context.run(_prepare)
     return context
 
 
-def _copy_decimal_context() -> None:
+def _prepare() -> None:
+    startup.inherit()
     decimal.setcontext(decimal.getcontext().copy())  # Programs change that object in place.

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from contextvars import Context, ContextVar, copy_context
 from typing import Any
 
+from vtrr_django.domain.context import startup
 from vtrr_django.domain.values import describe
 from vtrr_django.exceptions import ValidationError
 
@@ -57,8 +58,10 @@ class _VariablePropagator(Propagator):
         return nullcontext()
 
     def _default(self) -> Any:
+        context = Context()
+        context.run(startup.inherit)
         try:
-            return Context().run(self._variable.get)
+            return context.run(self._variable.get)
         except LookupError:
             return None  # A variable cannot be unset.
 

@@ -23,6 +23,9 @@ MAX_WAIT: Final = 20.0
 CONCURRENCY_HEADER: Final = "Vtrr-Concurrency"
 """How many jobs a worker runs at once. It runs the jobs of one claim one after another."""
 
+GENERATED_IDS_HEADER: Final = "Vtrr-Generated-Ids"
+"""Specifies that a request's ids only make it safe to repeat, so they need not last for a day."""
+
 QUOTA_STATUS: Final = 422
 """The status for ``QuotaExceeded``. Published clients would retry a 429."""
 

@@ -71,8 +71,12 @@ class MatchedId(str):
 
 def check_same_job(job: NewJob, partition_key: str, task_name: str, payload: str) -> None:
     """Raise DuplicateJobError if ``job`` differs from the existing job with its id."""
-    same_owner = (partition_key, task_name) == (job.partition_key, job.task_name)
-    if not (same_owner and same_arguments(payload, job.payload)):
+    check_same_call(job, partition_key, task_name, same_arguments(payload, job.payload))
+
+
+def check_same_call(job: NewJob, partition_key: str, task_name: str, has_arguments: bool) -> None:
+    """Like :func:`check_same_job`, given whether the existing job has the same arguments."""
+    if not (has_arguments and (partition_key, task_name) == (job.partition_key, job.task_name)):
         raise DuplicateJobError(
             f"The id {job.id!r} already belongs to a different job (task {task_name}, tenant "
             f"{partition_key!r}). Use another id, or omit it."

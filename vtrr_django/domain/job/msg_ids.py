@@ -14,6 +14,7 @@ from collections.abc import Container, Sequence
 from typing import Final
 
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.own_ids import with_own_id_marked
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options, load_options
 
@@ -28,7 +29,8 @@ _TEXT_OPTION: Final = "msg_id"
 
 
 def with_stored_keys(jobs: Sequence[NewJob]) -> list[NewJob]:
-    """Replace the ``msg_id`` values that a caller has passed with their keys."""
+    """Replace the ``msg_id`` values that a caller has passed with their keys, and mark own ids."""
+    jobs = [with_own_id_marked(job) if job.given_id else job for job in jobs]
     return [job if job.msg_id is None else _with_stored_key(job, job.msg_id) for job in jobs]
 
 

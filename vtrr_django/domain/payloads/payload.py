@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import hashlib
 import json
 import math
 import os
 import re
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, NoReturn
 
 from vtrr_django.domain.payloads.sizes import MAX_DEPTH, SAFE_INT_BITS, Contents, Meter
@@ -106,6 +108,13 @@ def same_arguments(first: str, second: str) -> bool:
         return first == second or _without_options(first) == _without_options(second)
     except (RecursionError, TypeError, ValueError):
         return False  # One is corrupt.
+
+
+def hash_arguments(payload: str) -> str:
+    """Return 32 characters that two payloads share if they have the :func:`same_arguments`."""
+    with suppress(RecursionError, TypeError, ValueError):  # It is corrupt.
+        payload = _without_options(payload)
+    return hashlib.sha256(payload.encode()).hexdigest()[:32]
 
 
 def _without_options(payload: str) -> str:

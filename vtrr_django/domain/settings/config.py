@@ -92,7 +92,7 @@ class QueueConfig:
     soft_time_limit: float | None = None
     time_slice: float | None = 30.0
     prefetch: int = Prefetch.BY_TIME
-    event_loop: Literal["job", "shared"] = "job"
+    event_loop: Literal["job", "shared"] = "shared"
     notify: bool | Literal["always"] = True
     health_max_ready: int | None = None
     health_max_wait: float | None = None

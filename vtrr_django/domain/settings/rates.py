@@ -45,6 +45,8 @@ _RATE = re.compile(
     rf"(?:[ ,;]+burst ?[=:]? ?(?P<burst>{_INTEGER}))?"
 )
 _BY_WEIGHT = re.compile(r"[ ,;]+by[ _-]weight\b")
+_POINT_OR_THOUSANDS = re.compile(r"(?<![0-9])[1-9][0-9]{0,2}\.[0-9]{2}0(?![0-9])")
+"""Matches "10.000" and "1.500", whose final zero would be pointless in a decimal fraction."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +55,6 @@ class Rate:
 
     A job spends one token, unless the rate is by weight. ``tokens_per_weight`` is then 1, or less
     if ``interval`` was rounded up, which would waste much of a rate of millions per minute.
-    ``warning`` is set if the unit was written in a way that may have meant another one.
     ``period`` is the time after the slash, in microseconds.
     """
 
@@ -61,7 +62,6 @@ class Rate:
     interval: int
     burst: int
     tokens_per_weight: Fraction | None = None
-    warning: str | None = field(default=None, compare=False, repr=False)
     period: int = field(default=0, compare=False, repr=False)
 
     def __str__(self) -> str:
@@ -117,6 +117,26 @@ def check_queue_rate(value: object, path: str) -> Rate | None:
     """Return a rate that is given as text, such as "100/m" or "10 per 5 seconds, burst 1"."""
     if value is None or isinstance(value, Rate):
         return value
+    rate = _parse(value, path)
+    if spellings := _spellings(rate, str(value)):
+        raise ValidationError(path, f"{describe(value)} is ambiguous. Write {spellings}.")
+    return rate
+
+
+def _spellings(rate: Rate, given: str) -> str:
+    """Return how to write each meaning of an ambiguous rate, or "" if it has only one."""
+    if _POINT_OR_THOUSANDS.search(rate.text):
+        large = _POINT_OR_THOUSANDS.sub(lambda number: number[0].replace(".", ""), rate.text)
+        small = _POINT_OR_THOUSANDS.sub(lambda number: f"{float(number[0]):g}", rate.text)
+        return f"{large} or {small}"
+    if re.search(r"M\b", given):
+        days = 30 * rate.period / UNITS["m"][0]
+        monthly = re.sub("/[^ ]+", f"/{days:g}d", rate.text)
+        return f"{rate.text} for minutes or {monthly} for months"
+    return ""
+
+
+def _parse(value: object, path: str) -> Rate:
     given = " ".join(value.lower().split()) if isinstance(value, str) else ""
     given, by_weight = _BY_WEIGHT.subn("", given, count=1)
     match = _RATE.fullmatch(re.sub(" ?tokens?", "", given) if by_weight else given)
@@ -153,19 +173,16 @@ def check_queue_rate(value: object, path: str) -> Rate | None:
             f"{describe(value)} is out of range. A rate must be at most 1,000,000 per second, and "
             "must allow its burst within 31 days.",
         )
-    if re.search(r"M\b", str(value)):
-        warning = (
-            f'In the rate {describe(value)}, "M" means minutes, not months. Write "m" for a '
-            'minute, or "30d" for a month.'
-        )
-        return replace(rate, warning=warning)
     return rate
 
 
 @lru_cache(maxsize=1024)
 def stored_rate(text: str | None) -> Rate | None:
-    """Parse a rate from a store. A corrupt one counts as missing, so it blocks no other tenant."""
+    """Parse a rate from a store. A corrupt one counts as missing, so it blocks no other tenant.
+
+    Releases up to 0.6.0 stored rates such as "10.000/d", whose point still marks decimals.
+    """
     try:
-        return check_rate(text or None, "rate")
+        return check_rate(_parse(text, "rate") if text else None, "rate")
     except ValidationError:
         return None

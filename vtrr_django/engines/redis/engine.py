@@ -368,12 +368,14 @@ class RedisEngine(BuiltinEngine):
     def archive(self, limit: int = _ARCHIVE_LIMIT) -> int:
         return self._outbox.archive(limit)
 
-    def prune(self, batch: int = 1000) -> dict[str, int]:
+    def _prune(self, chunk: int) -> Iterator[Mapping[str, int]]:
         for keys in chunked(list(inspect.read_hash(self.commands, "partition")), _CHUNK):
             self.commands.run("prune_partitions", *keys)
+            yield {}
         self._outbox.archive(_ARCHIVE_LIMIT)
-        self._outbox.expire_ids()
-        return self._history.prune(batch, self.batches_keeping_results)
+        while self._outbox.expire_ids():
+            yield {}
+        yield from self._history.prune(chunk, self.batches_keeping_results)
 
     def _set_paused(
         self, partition_key: str | None, paused: bool, shares: Mapping[str, float]

@@ -8,6 +8,7 @@ lock and clears the job's entries first, so an old failure can't be archived aga
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -17,6 +18,7 @@ from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.turns import must_pause
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands, Unverified
 from vtrr_django.engines.redis.records import RedisRecords
@@ -24,7 +26,7 @@ from vtrr_django.engines.shared.duplicates import SKIPS_HISTORY, ExistingJobs, f
 from vtrr_django.engines.shared.history import EndedJob, History
 from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.exceptions import DataRejected
-from vtrr_django.models.tables import COMPLETED, FAILED
+from vtrr_django.models.tables import COMPLETED, FAILED, KEY
 
 ARCHIVE_CHUNK = 500
 
@@ -38,7 +40,7 @@ _EXPIRE_CHUNK = 1000
 _LOOKUP_CHUNK = 20
 """The number of stream ranges read in one round trip, and of entries in each range."""
 
-_TABLES = (COMPLETED, FAILED)
+_TABLES = (COMPLETED, FAILED, KEY)
 
 
 class Outbox:
@@ -76,7 +78,9 @@ class Outbox:
         moved = self._move(limit) if any(entries) else 0
         if (ended or verified.record) and not records.rows.store.in_transaction:
             with suppress(Unverified):  # The next call does it.
-                records.receipts.delete_ended(verified)
+                for _ in records.receipts.delete_ended_in_chunks(verified):
+                    if limit < sys.maxsize and must_pause():  # A rebuild needs all of them deleted.
+                        break
         if moved:
             self._on_archived()
         return moved
@@ -93,8 +97,9 @@ class Outbox:
                 moved += len(entry_ids)
             # Stop after a partial chunk, or a busy queue would cost a transaction for each job.
             more = any(len(entry_ids) == ARCHIVE_CHUNK for entry_ids in copied.values())
-        if int(expired) == _EXPIRE_CHUNK:
-            self.expire_ids()
+        has_more = int(expired) == _EXPIRE_CHUNK
+        while has_more and not must_pause():
+            has_more = self.expire_ids()
         return moved
 
     def drain(self) -> Iterator[None]:
@@ -127,13 +132,10 @@ class Outbox:
                 copied[kind] = [entry_id for entry_id, _ in entries]
         return copied
 
-    def expire_ids(self) -> None:
-        """Delete the ids and msg_ids that Redis keeps for a while after their jobs have ended."""
-        while (
-            int(self._commands.run("trim_outbox", "completed", ID_RETENTION_SECONDS))
-            == _EXPIRE_CHUNK
-        ):
-            pass
+    def expire_ids(self) -> bool:
+        """Delete a chunk of the ended jobs' old ids and msg_ids. Return whether more may remain."""
+        expired = self._commands.run("trim_outbox", "completed", ID_RETENTION_SECONDS)
+        return int(expired) == _EXPIRE_CHUNK
 
     def existing(
         self, jobs: Sequence[NewJob], ended: Mapping[str, str], *, rerun: bool = False
@@ -156,7 +158,7 @@ class Outbox:
         return known
 
     def kept(self, ended: Mapping[str, str]) -> set[str]:
-        """Return the ids of those finished jobs that have not been pruned yet."""
+        """Return the ids of those finished jobs whose history or keys still exist."""
         ids = {job.id for job in self.unarchived(ended)}
         for table in _TABLES:
             rows = self._store.call(partial(self._history.find, table=table, ids=sorted(ended)))

@@ -9,14 +9,16 @@ from operator import itemgetter
 from typing import Any
 
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.domain.job import MatchedId, NewJob, check_same_job
+from vtrr_django.domain.job import MatchedId, NewJob, check_same_call, check_same_job
 from vtrr_django.domain.job.msg_ids import duplicate_keys, identity
 from vtrr_django.domain.job.unique_keys import is_unique
+from vtrr_django.domain.payloads.payload import hash_arguments
 from vtrr_django.engines.shared.lookups import Lookup, rows_of_all
-from vtrr_django.models.tables import COMPLETED, FAILED, JOB
+from vtrr_django.models.tables import COMPLETED, FAILED, JOB, KEY
 
-_ALL_TABLES = (JOB, COMPLETED, FAILED)
-"""Jobs move from ``JOB`` to the other tables, so searching in this order misses none."""
+_FINISHED_TABLES = (COMPLETED, FAILED, KEY)
+_ALL_TABLES = (JOB, *_FINISHED_TABLES)
+"""Jobs only move to later tables, so searching in this order misses none."""
 
 SKIPS_HISTORY: ContextVar[bool] = ContextVar("vtrr_skips_history", default=False)
 """Set while the database is down, so that an enqueue only asks Redis for duplicates."""
@@ -29,15 +31,20 @@ class ExistingJobs:
     """
 
     def __init__(self) -> None:
-        self._by_id: dict[str, tuple[str, str, str]] = {}
+        self._by_id: dict[str, tuple[str, str, str, bool]] = {}
         self._by_msg_id: dict[str, str] = {}
         self.keys: set[str] = set()
 
-    def add(self, rows: Sequence[Sequence[Any]], *, msg_ids_only: bool = False) -> None:
-        """Add rows of existing jobs. With ``msg_ids_only``, they don't match by id."""
+    def add(
+        self, rows: Sequence[Sequence[Any]], *, msg_ids_only: bool = False, hashed: bool = False
+    ) -> None:
+        """Add rows of existing jobs. With ``msg_ids_only``, they don't match by id.
+
+        With ``hashed``, they have a ``JobKey.digest`` in place of the payload.
+        """
         for job_id, msg_id, partition_key, task_name, payload in rows:
             if not msg_ids_only:
-                self._by_id.setdefault(job_id, (partition_key, task_name, payload))
+                self._by_id.setdefault(job_id, (partition_key, task_name, payload, hashed))
             if msg_id is not None:
                 self.keys.add(msg_id)
                 matched = MatchedId.of(job_id, task_name)
@@ -49,11 +56,14 @@ class ExistingJobs:
 
     def match(self, job: NewJob) -> str | None:
         """Return the matching job's id. Raise DuplicateJobError if a different job has the id."""
-        found = self._by_id.get(job.id)
-        if found is not None:
-            check_same_job(job, *found)
-            return job.id
-        return self._match_msg_id(job)
+        if job.id not in self._by_id:
+            return self._match_msg_id(job)
+        key, task_name, payload, hashed = self._by_id[job.id]
+        if hashed:
+            check_same_call(job, key, task_name, payload in ("", hash_arguments(job.payload)))
+        else:
+            check_same_job(job, key, task_name, payload)
+        return job.id
 
     def _match_msg_id(self, job: NewJob) -> str | None:
         if job.msg_id is None:
@@ -69,22 +79,27 @@ def find_existing(
     tables: Sequence[str] = _ALL_TABLES,
 ) -> ExistingJobs:
     """Find jobs with these jobs' ids or msg_ids. With ``rerun``, finished jobs' ids don't count."""
-    columns = "id, msg_id, partition_key, task_name, payload"
+    columns = "id, msg_id, partition_key, task_name"
     msg_ids = [key for job in jobs for key in duplicate_keys(job)]
     lookups = [
-        (Lookup(table, column, f"{number}, {columns}"), values)
+        (Lookup(table, column, f"{number}, {columns}, {_arguments_in(table)}"), values)
         for number, table in enumerate(tables)
         for column, values in _keys_in(table, jobs, msg_ids, rerun).items()
     ]
     existing = ExistingJobs()
     for number, *row in sorted(rows_of_all(cursor, queue, lookups), key=itemgetter(0)):
-        existing.add([row], msg_ids_only=rerun and tables[number] != JOB)
+        table = tables[number]
+        existing.add([row], msg_ids_only=rerun and table != JOB, hashed=table == KEY)
     return existing
 
 
+def _arguments_in(table: str) -> str:
+    return "digest" if table == KEY else "payload"
+
+
 def find_finished(cursor: Cursor, queue: str, jobs: Sequence[NewJob], rerun: bool) -> ExistingJobs:
-    """Like :func:`find_existing`, but only in the history."""
-    return find_existing(cursor, queue, jobs, rerun, (COMPLETED, FAILED))
+    """Like :func:`find_existing`, but only in the history and the keys that outlive it."""
+    return find_existing(cursor, queue, jobs, rerun, _FINISHED_TABLES)
 
 
 @contextmanager

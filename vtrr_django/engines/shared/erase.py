@@ -8,10 +8,11 @@ from vtrr_django.db.cursor import Row
 from vtrr_django.db.deleting import CHUNK_SIZE, delete_rows, scan
 from vtrr_django.db.store import Store
 from vtrr_django.engines.shared.lookups import Lookup
-from vtrr_django.models import JobResult
+from vtrr_django.models import JobKey, JobResult
 from vtrr_django.models.tables import (
     COMPLETED,
     FAILED,
+    KEY,
     RESULT,
 )
 
@@ -19,7 +20,7 @@ from vtrr_django.models.tables import (
 def erase_history(
     store: Store, queue: str, key: str, release_ids: Callable[[list[Row]], object] | None = None
 ) -> Iterator[dict[str, int]]:
-    """Delete finished jobs and results, and yield each chunk's count by kind.
+    """Delete finished jobs, results and keys, and yield each chunk's count by kind.
 
     ``release_ids`` is called with a chunk's ids and msg_ids before its rows are deleted.
     """
@@ -27,11 +28,13 @@ def erase_history(
         ("completed", COMPLETED, _by_index(store, COMPLETED, queue, key)),
         ("failed", FAILED, _by_index(store, FAILED, queue, key)),
         ("results", RESULT, scan(store, JobResult, queue, key, "id", "msg_id")),
+        (None, KEY, scan(store, JobKey, queue, key, "id", "msg_id")),  # Pruning adds these.
     ):
         for rows in chunks:
             if release_ids is not None:
                 release_ids([row[1:] for row in rows])
-            yield {name: delete_rows(store, table, "seq", [row[0] for row in rows])}
+            count = delete_rows(store, table, "seq", [row[0] for row in rows])
+            yield {name: count} if name else {}
 
 
 def _by_index(store: Store, table: str, queue: str, key: str) -> Iterator[list[Row]]:

@@ -26,9 +26,9 @@ from vtrr_django.domain.values import pluralize
 from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.engines.shared.members import Members
 from vtrr_django.engines.shared.retention import Pruner
-from vtrr_django.exceptions import DataRejected, count_progress
+from vtrr_django.exceptions import DataRejected
 from vtrr_django.models import Batch, CompletedJob, FailedJob, JobStep
-from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
+from vtrr_django.models.tables import COMPLETED, FAILED, KEY, RESULT
 
 HISTORY_COLUMNS = (
     *("id", "queue", "partition_key", "task_name", "payload", "weight", "priority"),
@@ -44,6 +44,9 @@ _FAILED = Table(
 )
 _COPIED = ("id", "task_name", "payload", "partition_key", "weight", "priority", "msg_id")
 _REQUEUED = (*_COPIED, "parent_id")
+
+_KEY_SECONDS = 86_400
+"""How long a finished job's own id and msg_id are recognized, unless ``HISTORY_TTL`` is shorter."""
 
 _RECENT = 20
 
@@ -173,8 +176,10 @@ class History:
     def __post_init__(self) -> None:
         pruner = partial(Pruner, self.store, self.name)
         self._results = pruner(RESULT, "vtrr_result", "completed_at")
-        self._completed = pruner(COMPLETED, "vtrr_completed", "completed_at")
-        self._failed = pruner(FAILED, "vtrr_failed", "failed_at")
+        self._keys = pruner(KEY, "vtrr_key", "ended_at")
+        self._key_seconds = min(_KEY_SECONDS, self.config.history_ttl or _KEY_SECONDS)
+        self._completed = pruner(COMPLETED, "vtrr_completed", "completed_at", self._key_seconds)
+        self._failed = pruner(FAILED, "vtrr_failed", "failed_at", self._key_seconds)
         self._last_count = 0, 0.0
 
     @property
@@ -286,8 +291,11 @@ class History:
 
     def prune(
         self, chunk: int, keeping: Callable[[Collection[str]], set[str]] = set
-    ) -> dict[str, int]:
-        """Apply the retention settings. See ``Engine.batches_keeping_results`` for ``keeping``."""
+    ) -> Iterator[dict[str, int]]:
+        """Apply the retention settings, and yield each chunk's count by kind.
+
+        See ``Engine.batches_keeping_results`` for ``keeping``.
+        """
 
         def needed(ids: list[str]) -> set[str]:
             members = self.store.call(partial(self.members.batches_of, ids=ids))
@@ -297,15 +305,16 @@ class History:
         self.store.lock_for_writing()
         config, now = self.config, self.store.now()
         if config.result_ttl is not None:
-            self._results.prune_unless(needed, now, config.result_ttl, chunk)
-        completed = self._completed.prune(
-            now, MIN_RETENTION_SECONDS, config.completed_retention, config.spared_completed, chunk
-        )
-        with count_progress(lambda: completed):
-            failed = self._failed.prune(
-                now, MIN_RETENTION_SECONDS, config.failed_retention, config.spared_failed, chunk
+            yield from (
+                {} for _ in self._results.prune_unless(needed, now, config.result_ttl, chunk)
             )
-        return {"completed": completed, "failed": failed}
+        yield from ({} for _ in self._keys.prune(now, self._key_seconds, 0, 0, chunk))
+        for kind, pruner, keep, spared in (
+            ("completed", self._completed, config.completed_retention, config.spared_completed),
+            ("failed", self._failed, config.failed_retention, config.spared_failed),
+        ):
+            for count in pruner.prune(now, MIN_RETENTION_SECONDS, keep, spared, chunk):
+                yield {kind: count}
 
     def lock_failed(
         self, cursor: Cursor, ids: Sequence[str] | None, limit: int, *, runnable: bool = True

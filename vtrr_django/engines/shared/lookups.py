@@ -15,6 +15,7 @@ from vtrr_django.models.tables import (
     COMPLETED,
     FAILED,
     JOB,
+    KEY,
     LOCK,
     PARTITION,
     RECORD,
@@ -35,6 +36,8 @@ _INDEXES = {
     (FAILED, "msg_id"): "vtrr_failed_msg_id",
     (FAILED, "partition_key"): "vtrr_failed_partition",
     (RESULT, "id"): "vtrr_result_id",
+    (KEY, "id"): "vtrr_key_id",
+    (KEY, "msg_id"): "vtrr_key_msg_id",
     (LOCK, "id"): "vtrr_lock_job",
     (MEMBER, "job_id"): "vtrr_member_job",
     (PARTITION, "partition_key"): "vtrr_partition_key",
@@ -136,8 +139,13 @@ def select_jobs(dialect: Dialect, columns: str, listed: str, where: str = "") ->
 
     ``where`` adds "AND" conditions. Write ``state + 0`` there, or the planner may use its index.
     """
+    return select_by_seq(dialect, JOB, columns, listed, where)
+
+
+def select_by_seq(dialect: Dialect, table: str, columns: str, listed: str, where: str = "") -> str:
+    """Like :func:`select_jobs`, for any table with that primary key."""
     seqs = f"= ANY(ARRAY[{listed}]::bigint[])" if dialect.order_selects_index else f"IN ({listed})"
-    table = JOB + dialect.using("PRIMARY")
+    table += dialect.using("PRIMARY")
     return f"SELECT {columns} FROM {table} WHERE seq {seqs}{where} ORDER BY seq"
 
 

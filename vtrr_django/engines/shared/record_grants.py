@@ -11,9 +11,10 @@ from django.db import Error
 from vtrr_django.db.failover import is_forbidden, is_read_only
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import LeaseRecord, QueueRecord, TenantRecord
-from vtrr_django.models.tables import RECORD
+from vtrr_django.models.tables import COMPLETED, FAILED, KEY, RECORD
 
 _STATE_TABLES: Final = [model._meta.db_table for model in (QueueRecord, TenantRecord, LeaseRecord)]
+_HISTORY_TABLES: Final = [COMPLETED, FAILED, KEY]
 
 _GRANT: Final = "Run: GRANT SELECT, INSERT, UPDATE, DELETE ON {} TO <the current role>"
 
@@ -39,6 +40,11 @@ def explaining_refusals(queue: str) -> Iterator[None]:
 def _cure(error: Exception, text: str) -> str:
     if is_denied(error) and any(table in text for table in _STATE_TABLES):
         return f"saves its state in the database. {_GRANT.format(', '.join(_STATE_TABLES))}"
+    if is_denied(error) and any(table in text for table in _HISTORY_TABLES):
+        return (
+            "looks up each id and msg_id in its history. "
+            f"Run: GRANT SELECT ON {', '.join(_HISTORY_TABLES)} TO <the current role>"
+        )
     if is_denied(error):
         return f"saves each job in {RECORD}. {_GRANT.format(RECORD)}"
     if isinstance(error, Error) and is_read_only(error):

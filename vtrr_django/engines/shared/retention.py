@@ -2,6 +2,7 @@
 
 With ``PARTITION_RETENTION``, most old rows must stay, and there can be millions. One call therefore
 doesn't read them all. It checks the busiest tenants, and continues a rotation through the others.
+The work is done by generators, so that maintenance can pause it after any chunk.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from vtrr_django.db.cursor import Row
+from vtrr_django.db.cursor import Cursor, Row
 from vtrr_django.db.store import Store
 from vtrr_django.domain.settings.config import PARTITION_RETENTION_SECONDS
 from vtrr_django.domain.settings.rates import SECOND
-from vtrr_django.exceptions import count_progress
+from vtrr_django.engines.shared.job_keys import move_to_keys
 
 ROTATION_ROWS: Final = 20_000
 """The number of kept rows after which a call leaves the remaining tenants for the next one."""
@@ -36,11 +37,12 @@ class _Condition(NamedTuple):
 
 @dataclass
 class Pruner:
-    """Prunes one queue's rows in a table of completed jobs, failed jobs or results.
+    """Prunes one queue's rows in a table of completed jobs, failed jobs, results or keys.
 
     Attributes:
         index_prefix: The start of the names of the table's indexes.
         ended_at: The column with the time at which a job finished.
+        key_seconds: How long after its end a deleted job's own id and msg_id are remembered.
         last_tenant: Where the previous call left the rotation.
         unchecked: The rows that the previous :meth:`prune_unless` didn't reach.
     """
@@ -50,30 +52,31 @@ class Pruner:
     table: str
     index_prefix: str
     ended_at: str
+    key_seconds: float = 0.0
     last_tenant: str | None = None
     unchecked: _Condition | None = None
 
-    def prune(self, now: int, seconds: float, keep: int | None, per_tenant: int, chunk: int) -> int:
-        """Delete the rows that are older than ``seconds``, and return how many.
+    def prune(
+        self, now: int, seconds: float, keep: int | None, per_tenant: int, chunk: int
+    ) -> Iterator[int]:
+        """Delete the rows that are older than ``seconds``, and yield each chunk's count.
 
         Spare the queue's newest ``keep`` rows, or all if that is None, and for a limited time each
         tenant's newest ``per_tenant``. ``now`` is in Unix microseconds.
         """
         if keep is None or not (surplus := self._surplus(now, seconds, keep)):
-            return 0
+            return
         expired = self._surplus(now, PARTITION_RETENTION_SECONDS, keep) if per_tenant else surplus
-        removed = 0
-        with count_progress(lambda: removed):
-            while expired and (seqs := self._newest("seq", expired, chunk)):
-                removed += self._delete(seqs)
-            for tenant in self._tenants_to_check(surplus, per_tenant) if per_tenant else ():
-                for seqs in self._excess(tenant, surplus, per_tenant, chunk):
-                    removed += self._delete(seqs)
-        return removed
+        while expired and (seqs := self._newest("seq", expired, chunk)):
+            yield self._delete(seqs, now)
+        for tenant in self._tenants_to_check(surplus, per_tenant) if per_tenant else ():
+            for seqs in self._excess(tenant, surplus, per_tenant, chunk):
+                yield self._delete(seqs, now)
+            yield 0
 
     def prune_unless(
         self, needed: Callable[[list[str]], set[str]], now: int, seconds: float, chunk: int
-    ) -> None:
+    ) -> Iterator[None]:
         """Delete the rows older than ``seconds``, except those whose job ids ``needed`` selects."""
         at, kept = self.ended_at, 0
         where = self.unchecked or self._surplus(now, seconds, 0)
@@ -82,8 +85,9 @@ class Pruner:
             rows = self._read(f"id, {at}, seq", "at", rest, *where.params, chunk)
             kept += len(ids := needed([job_id for job_id, _, _ in rows]))
             if seqs := [seq for job_id, _, seq in rows if job_id not in ids]:
-                self._delete(seqs)
+                self._delete(seqs, now)
             where = self._up_to(rows[-1][1], rows[-1][2] - 1) if len(rows) == chunk else None
+            yield
         self.unchecked = where
 
     def _up_to(self, ended: object, seq: int) -> _Condition:
@@ -160,10 +164,17 @@ class Pruner:
             if len(rows) < chunk:
                 return
 
-    def _delete(self, seqs: list[int]) -> int:
+    def _delete(self, seqs: list[int], now: int) -> int:
         dialect = self.store.dialect
         hint = dialect.using("PRIMARY") if dialect.order_selects_index else ""
-        return self.store.transact(lambda cursor: cursor.delete(self.table, "seq", seqs, hint))
+        since = self.store.adapt_time(now - round(self.key_seconds * SECOND))
+
+        def delete(cursor: Cursor) -> int:
+            moved = set(move_to_keys(cursor, self.table, seqs, since) if self.key_seconds else ())
+            rest = [seq for seq in seqs if seq not in moved]
+            return len(moved) + cursor.delete(self.table, "seq", rest, hint)
+
+        return self.store.transact(delete)
 
     def _newest(self, column: str, where: _Condition, limit: int) -> list[Any]:
         rest = f"{where.sql} ORDER BY {self.ended_at} DESC LIMIT %s"

@@ -12,7 +12,7 @@ from django.db.models import QuerySet
 
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.db.deleting import CHUNK_SIZE, delete_rows, scan
+from vtrr_django.db.deleting import CHUNK_SIZE, delete_rows, read_chunks, scan
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.transactions import after_commit
@@ -171,15 +171,15 @@ class RunningJobs:
     def _merged(self) -> QuerySet[MergedJob]:
         return MergedJob.objects.using(self.store.alias).filter(queue=self.engine.name)
 
-    def prune(self) -> None:
+    def prune(self) -> Iterator[None]:
+        """Delete the old rows of jobs that have ended, and yield after each chunk."""
         for model, (age, field) in _KEPT.items():
             rows = model._default_manager.using(self.store.alias).filter(queue=self.engine.name)
             old = rows.filter(updated_at__lt=datetime.now(UTC) - age)
-            jobs: list[other_stores.StoredId]
-            jobs = self.store.with_retries(partial(list, old.values_list(field, "store")))
-            for page in chunked(jobs, CHUNK_SIZE):
-                if ended := other_stores.gone(self.engine, page):
+            for chunk in read_chunks(self.store, old, field, "store"):
+                if ended := other_stores.gone(self.engine, [row[1:] for row in chunk]):
                     self.store.with_retries(old.filter(**{f"{field}__in": ended}).delete)
+                yield
 
     def erase(self, key: str) -> Iterator[dict[str, int]]:
         """Delete a tenant's progress, stop, merge, yield and step rows. Yield ``{}`` per chunk.

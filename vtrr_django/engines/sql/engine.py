@@ -301,12 +301,12 @@ class SQLEngine(BuiltinEngine):
                 self.on_reclaimed(reclaimed)
         return reclaimed
 
-    def prune(self, batch: int = 1000) -> dict[str, int]:
-        while self.store.transact(partial(self._partitions.prune, chunk=batch)) >= batch:
-            pass
+    def _prune(self, chunk: int) -> Iterator[Mapping[str, int]]:
+        while self.store.transact(partial(self._partitions.prune, chunk=chunk)) >= chunk:
+            yield {}
         if self.config.cost == "runtime":
             self._exchanger.slot_repair.run()
-        return self._history.prune(batch, self.batches_keeping_results)
+        yield from self._history.prune(chunk, self.batches_keeping_results)
 
     def _set_paused(
         self, partition_key: str | None, paused: bool, shares: Mapping[str, float]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from typing import Final
 
 from django.db import DEFAULT_DB_ALIAS
@@ -22,16 +24,24 @@ from vtrr_django.models.records import LEFT, UNCONFIRMED
 _CHUNK: Final = 100
 
 
-def import_unsent(queue: BaseQueue, grace: float = 0.0, partition_key: str | None = None) -> None:
-    """Import the rows that no older process is sending, or has saved in the last ``grace``."""
+def import_unsent(
+    queue: BaseQueue,
+    grace: float = 0.0,
+    partition_key: str | None = None,
+    deadline: float = math.inf,
+) -> bool:
+    """Import the rows that no older process is sending, or has saved in the last ``grace``.
+
+    Return whether the monotonic ``deadline`` has interrupted that.
+    """
     if queue.config.database != DEFAULT_DB_ALIAS:
-        return
+        return False
     records = job_records(queue.engine)
     store, rows = records.store, UnsentJob.objects.using(DEFAULT_DB_ALIAS).filter(queue=queue.name)
     if partition_key is not None:
         rows = rows.filter(partition_key=partition_key)
     if not store.with_retries(rows.exists):
-        return
+        return False
     now = store.now()
     is_old = Q(claimed_until=None, created_at__lte=now - round(grace * SECOND))
     free = rows.filter(is_old | Q(claimed_until__lte=now)).order_by("partition_key", "seq")
@@ -50,7 +60,9 @@ def import_unsent(queue: BaseQueue, grace: float = 0.0, partition_key: str | Non
         return len(found)
 
     while store.transact(move) == _CHUNK:
-        pass
+        if time.monotonic() > deadline:
+            return True
+    return False
 
 
 def _row(one: UnsentJob) -> Row:

@@ -14,6 +14,7 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import Error, connections, transaction
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
+from vtrr_django.db.other_transactions import unless_rolled_back
 from vtrr_django.db.store import is_contention, lock_timeout
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
@@ -47,7 +48,7 @@ def save_until_commit(insertion: Insertion) -> list[str]:
     insertion.jobs = with_receipts(insertion.jobs)
     call, new = _save(insertion, in_store=True)
     send = partial(call.send, CommittedRequests.of(transaction.get_connection()))
-    transaction.on_commit(PendingEnqueue(insertion.queue.name, new, send))
+    unless_rolled_back(PendingEnqueue(insertion.queue.name, new, send))
     return list(map(str, call.ids))
 
 

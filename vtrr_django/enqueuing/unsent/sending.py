@@ -86,7 +86,7 @@ class Sender:
             if one.in_transaction and not (even_in_tests and in_test_case(one.connection)):
                 return 0, math.inf
         try:
-            import_unsent(queue, grace)
+            has_more = import_unsent(queue, grace, deadline=deadline)
             if (records := redis_records(engine)) is None:
                 return _send_to_database(queue, deadline)
             turn = _Turn(self, queue, records, deadline, grace)
@@ -95,7 +95,7 @@ class Sender:
             if engine.config.reliable_enqueue:
                 raise
             return 0, math.inf  # There are probably none, and other steps report the outage.
-        return turn.sent, pause
+        return turn.sent, 0.0 if has_more else pause
 
 
 class _Turn:
@@ -126,7 +126,7 @@ class _Turn:
             if not self._keep_turn():
                 return RETRY_SECONDS
             archive = partial(self._queue.engine.archive, sys.maxsize)
-            for _ in records.rebuilder.prepare(verified, archive):
+            for _ in records.rebuilder.prepare(verified, archive, self._deadline):
                 self._keep_turn()
             verified = records.verifier.verify()
         if records.verifier.is_on:

@@ -214,11 +214,23 @@ class MultiQueueRunner:
         self._failed: dict[Queue, str] = {}
         self._first_error: Exception | None = None
 
-    def run(self, step: Callable[[Queue], object], noun: str = "", verb: str = "done") -> None:
-        """Run a step on each queue. ``noun`` and ``verb`` describe its partial progress."""
-        for queue in self._queues:
-            if queue in self._failed:
-                continue
+    @property
+    def remaining(self) -> list[Queue]:
+        """The queues that have not failed."""
+        return [queue for queue in self._queues if queue not in self._failed]
+
+    def run(
+        self,
+        step: Callable[[Queue], object],
+        noun: str = "",
+        verb: str = "done",
+        queues: Sequence[Queue] | None = None,
+    ) -> None:
+        """Run a step on ``queues``, or the remaining ones.
+
+        ``noun`` and ``verb`` describe its partial progress.
+        """
+        for queue in self.remaining if queues is None else queues:
             try:
                 step(queue)
             except (VTRRError, DatabaseFailure) as error:

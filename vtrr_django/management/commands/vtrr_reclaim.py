@@ -56,13 +56,20 @@ class Command(QueueCommand):
             "finish": (Queue.finish_batches,),
             "measure": (Queue.measure,),
             "inventory": (lambda queue: queue.source.record_inventory(),),
-            "prune": (lambda queue: self.info(prune_history(queue), options), *PRUNE_PROGRESS),
         }
-        # A failure skips a queue's remaining steps, so the optional ones run last.
-        for step in sorted(STEPS, key=lambda step: step in OPTIONAL_STEPS):
-            if step in actions and (step != "prune" or options["prune"]):
+        # A failure skips a queue's remaining steps, so the optional ones run later.
+        for step in STEPS:
+            if step in actions and step not in OPTIONAL_STEPS:
+                runner.run(*actions[step])
+        to_prune = runner.remaining if options["prune"] else []
+        for step in STEPS:
+            if step in actions and step in OPTIONAL_STEPS:
                 runner.run(*actions[step])
         runner.run(_wait_for_schedules)
+        # This comes last, because it may take minutes.
+        runner.run(
+            lambda queue: self.info(prune_history(queue), options), *PRUNE_PROGRESS, to_prune
+        )
         runner.raise_errors()
 
 

@@ -6,8 +6,6 @@ from typing import Any
 
 from django.core.management.base import CommandParser
 
-from vtrr_django.conf.rates import rate_warning
-from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.exceptions import count_progress
 from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import describe_throttle, quoted
@@ -78,9 +76,6 @@ class Command(TenantCommand):
             for name in ("share", "limit", "rate")
             if options[f"unset_{name}"] or options[name] is not None
         }
-        if (rate := check_rate(changes.get("rate"), "rate")) and (warning := rate_warning(rate)):
-            self.warn(f"Warning: {warning}", options)
-            changes["rate"] = rate.text  # Otherwise set_partition() would warn again.
 
         def apply(queue: Queue) -> None:
             for key in keys:

@@ -20,6 +20,7 @@ from django.db import connections
 from vtrr_django.checks.schemas import check_tenant_schemas
 from vtrr_django.conf import get_config
 from vtrr_django.connections import DjangoHooks, close_before_fork
+from vtrr_django.domain.context import startup
 from vtrr_django.domain.context.environment import original_environment
 from vtrr_django.exceptions import UnknownQueueError
 from vtrr_django.execution.run import MOVED_TASK_ADVICE
@@ -150,14 +151,16 @@ class Command(QueueCommand):
     def _prepare(
         self, queues: Sequence[Queue], options: dict[str, Any], *, quiet: bool = False
     ) -> None:
+        if self._can_repeat:
+            startup.inherit()  # With --reload, this is not the main thread.
         load_tasks()
+        if not options["skip_checks"]:  # The checks import the URLconf, which may register tasks.
+            (checks.run_checks if quiet else self.check)()
+        if self._can_repeat:  # call_command() may be running in a request.
+            startup.record()
         if quiet:
-            if not options["skip_checks"]:
-                checks.run_checks()  # They import the URLconf, which may register tasks.
             connections.close_all()
             return
-        if not options["skip_checks"]:
-            self.check()
         require_tables(queues)
         for message in check_tenant_schemas(databases=[one.config.database for one in queues]):
             if not message.is_silenced():  # The other tenants' jobs can still run.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -13,7 +13,7 @@ from django.db.models import Exists, OuterRef, Q, QuerySet
 from vtrr_django.conf import get_settings
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.db.deleting import CHUNK_SIZE
+from vtrr_django.db.deleting import CHUNK_SIZE, read_chunks
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.worker_session import default_session
@@ -23,6 +23,7 @@ from vtrr_django.domain.job.merging import Change
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.leasing.steps_turns import Standing, Standings, next_turn
 from vtrr_django.engines.shared import other_stores
+from vtrr_django.engines.shared.archiving import archive_all
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob, JobStep, YieldClaim
@@ -170,8 +171,8 @@ class StepRows:
     def _gone(self, rows: QuerySet[JobStep]) -> set[str]:
         return other_stores.gone(self.queue.engine, self._jobs(rows))
 
-    def prune(self) -> None:
-        """Delete the steps of jobs that are gone, or that completed a day ago."""
+    def prune(self) -> Iterator[None]:
+        """Delete the steps of jobs that are gone, or that completed a day ago. Yield in between."""
         engine, same = self.queue.engine, {"queue": OuterRef("queue"), "id": OuterRef("id")}
         is_recent = Q(updated_at__gt=datetime.now(UTC) - KEPT_WHEN_COMPLETED)
         unused = (
@@ -179,14 +180,16 @@ class StepRows:
             .exclude(Exists(FailedJob.objects.filter(**same)))
             .exclude(is_recent & Exists(CompletedJob.objects.filter(**same)))
         )
-        for page in chunked(self._jobs(unused), CHUNK_SIZE):
-            if ended := other_stores.gone(engine, page):
+        for chunk in read_chunks(self._store, unused, "id", "store"):
+            if ended := other_stores.gone(engine, {row[1:] for row in chunk}):
+                yield from archive_all(engine)
                 # A job may have failed since the query, or still be in Redis's outbox.
                 waiting = engine.transaction_alias is None and engine.depth().outbox
                 if waiting and engine.archive(waiting) == 0:
                     return
                 ended = self._gone(unused.filter(id__in=ended))
                 self._store.with_retries(self._rows().filter(id__in=ended).delete)
+            yield
 
 
 def _began(job: LeasedJob) -> datetime:

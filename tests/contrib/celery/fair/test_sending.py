@@ -4,6 +4,7 @@ import asyncio
 import json
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
 
 import pytest
 from celery import chain, chord, group, signals
@@ -69,6 +70,17 @@ def test_send_task_accepts_positional_options(site):
     result = site.app.send_task("resize", [7], {"width": 80}, None, eta, "my-id")
     [job] = site.jobs("scheduled")
     assert (result.id, job.ready_at, arguments(job)) == ("my-id", eta, ([7], {"width": 80}))
+
+
+@pytest.mark.parametrize("zone", ["America/Chicago", "Asia/Tokyo"])
+@pytest.mark.parametrize("use_tz", [False, True])
+@pytest.mark.parametrize("form", [lambda eta: eta, datetime.isoformat], ids=["datetime", "text"])
+def test_a_naive_eta_is_in_the_time_zone_without_use_tz(site, settings, zone, use_tz, form):
+    settings.USE_TZ, settings.TIME_ZONE = use_tz, zone
+    eta = datetime(2100, 1, 1, 12, tzinfo=UTC if use_tz else ZoneInfo(zone))
+    add.apply_async((1, 2), eta=form(eta.replace(tzinfo=None)))
+    [job] = site.jobs("scheduled")
+    assert job.ready_at == eta
 
 
 def test_delay_on_commit_waits_for_the_commit_and_keeps_its_tenant(site):

@@ -162,8 +162,13 @@ class Canvas(Worker):
     def test_the_tenant_passes_through_a_queue_that_is_not_fair(self, site, key):
         plain = work.si("plain").set(queue=site.plan.celery_queue("plain"))
         assert outcome(chain(work.si("first"), plain, work.si("last"))()) == "last"
-        assert [start.tenant for start in site.starts()] == [key] * 3
+        assert [(start.tenant, start.scope) for start in site.starts()] == [(key, key)] * 3
         assert site.outcomes(2) == [COMPLETED] * 2
+
+    def test_a_retry_on_a_queue_that_is_not_fair_has_the_scope(self, site, key):
+        # Celery can save the first attempt's state after the retry's, so don't wait for the result.
+        work.apply_async(["a", ["retry", 0.01]], queue=site.plan.celery_queue("plain"))
+        assert [start.scope for start in site.starts(2)] == [key] * 2
 
 
 class Scheduling(Worker):

@@ -74,14 +74,6 @@ class FairOptions:
             return None
         return self.queues().get(self.destination(exchange, routing_key))
 
-    def is_scoped(self, task: Any, exchange: str | None, routing_key: str) -> bool:
-        """Return whether to enter ``TENANT_SCOPE`` for a message from the broker."""
-        if self.queue_of(task.name, exchange, routing_key) is not None:
-            return True
-        # The runner of a @queue.task enters the scope itself.
-        is_exempt = task.name.startswith(NEVER_HELD) or hasattr(task, "vtrr_queue")
-        return self.covers_all and not is_exempt
-
     def destination(self, exchange: str | None, routing_key: str) -> str:
         """Return the Celery queue that a route leads to, or "" unless there is exactly one."""
         names = self._bound_queues(exchange, routing_key) if exchange else [routing_key]

@@ -11,19 +11,20 @@ from celery import signals
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.delivery import delivery_of
 from vtrr_django.contrib.celery.fair.feeder import Feeder
-from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, TENANT, FairOptions
+from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, NEVER_HELD, TENANT
 from vtrr_django.contrib.celery.fair.running import Run, run_task, submit
 
 
 def _on_received(request: Any, **kwargs: Any) -> None:
-    fair: FairOptions | None = getattr(request.app, ATTRIBUTE, None)
-    if fair is None:
+    if getattr(request.app, ATTRIBUTE, None) is None:
         return
     if delivery := delivery_of(request.message.properties):
         delivery.follow(request)
     elif key := request.request_dict.get(TENANT):
-        route = request.delivery_info
-        scoped = fair.is_scoped(request.task, route["exchange"], route["routing_key"])
+        # The runner of a @queue.task enters TENANT_SCOPE itself.
+        scoped = not (
+            request.task.name.startswith(NEVER_HELD) or hasattr(request.task, "vtrr_queue")
+        )
         internals.intercept_execution(request, partial(submit, run_task, Run(key, scoped)))
 
 

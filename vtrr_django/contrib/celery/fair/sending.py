@@ -25,6 +25,7 @@ from vtrr_django.contrib.celery.fair.message import HeldMessage
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.contrib.celery.fair.tenants import take_tenant
 from vtrr_django.contrib.celery.fair.threads import call_apart
+from vtrr_django.contrib.celery.times import add_time_zones
 from vtrr_django.db.store import in_test_case, in_transaction
 from vtrr_django.db.transactions import has_partition_locks
 from vtrr_django.domain import values as checks
@@ -54,6 +55,7 @@ def send_task(fair: FairOptions, name: str, *positional: Any, **options: Any) ->
     """Replace ``Celery.send_task()``, which every way to send a task calls."""
     app = fair.app
     options.update(zip(_POSITIONAL, positional, strict=False))
+    add_time_zones(options)
     keep_hidden(app, name, options)
     given = options.pop("producer", None) or options.pop("publisher", None)
     if connection := options.pop("connection", None):

@@ -40,10 +40,11 @@ from vtrr_django.contrib.celery.triggers.runner import CeleryRunner
 from vtrr_django.contrib.celery.triggers.shared import SharedRunner
 from vtrr_django.contrib.celery.triggers.wakeups import WakeupTriggers
 from vtrr_django.domain.forks import at_fork, fork_safe_lock
+from vtrr_django.domain.turns import Turns
 from vtrr_django.execution import shared_loop
 from vtrr_django.execution.leases import Lease, LeaseTracker, RunnerSetup
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.maintenance import STEPS, STOP_SECONDS, MaintenanceThread
+from vtrr_django.execution.maintenance import STEPS, STOP_SECONDS, MaintenanceThread, finish_paused
 from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.threads import RETRY_SECONDS
 from vtrr_django.execution.time_limits import Watchdog
@@ -81,6 +82,8 @@ class CeleryMaintenanceThread(MaintenanceThread):
             for step in self.steps([name]):
                 if step.due == self._first_due[name]:
                     step.try_run()
+                    if step.is_paused:  # The pool's next processes may not live long enough either.
+                        finish_paused(self.steps(names))
 
     def resend_trigger(self) -> None:
         """Send a trigger as soon as the broker is available."""
@@ -91,7 +94,7 @@ class CeleryMaintenanceThread(MaintenanceThread):
         """Finish the batches that the step "archive" had no time for."""
         finish = partial(self._queue.finish_batches, changed_only=True)
         for step in self.steps(["finish"]):
-            replace(step, action=finish).try_run()
+            replace(step, action=finish, turns=Turns()).try_run()
 
     def threads_of_store(self) -> list[CeleryMaintenanceThread]:
         threads = (consumer.maintenance for consumer in _consumers.copy().values())

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, cast
 
 from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY, delete_expired, logger
 from vtrr_django.domain.forks import at_fork
-from vtrr_django.execution.maintenance import OPTIONAL_STEPS, MaintenanceStep, create_steps
+from vtrr_django.execution.maintenance import (
+    OPTIONAL_STEPS,
+    MaintenanceStep,
+    create_steps,
+    finish_paused,
+)
 from vtrr_django.queues.queue import Queue
 from vtrr_django.schedules.beat_tasks import reclaim_task
 
@@ -55,7 +61,9 @@ def register(app: Any, queue: Queue, *, periodic: bool) -> None:
     if name not in app.tasks:
 
         def reclaim() -> int:
-            return run(queue)
+            count = run(queue)
+            finish([queue])
+            return count
 
         reclaim.__doc__ = f"Reclaim expired leases and send triggers for queue {queue.name}."
         app.task(
@@ -90,3 +98,8 @@ def run(queue: Queue) -> int:
         if name not in ("prune", "inventory") or step.is_due:
             results[name] = step.try_run() if name in OPTIONAL_STEPS else step.run()
     return cast("int", results["reclaim"])
+
+
+def finish(queues: Iterable[Queue]) -> None:
+    """Complete the steps that have paused in :func:`run`, and run the others when they are due."""
+    finish_paused([step for queue in queues for step in _steps.get(queue, {}).values()])

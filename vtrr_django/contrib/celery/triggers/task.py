@@ -11,6 +11,7 @@ from celery.exceptions import Ignore
 
 from vtrr_django.contrib.celery.broker import CALL, KIND, RETRIED
 from vtrr_django.contrib.celery.internals import reset_call_guard
+from vtrr_django.contrib.celery.times import add_time_zones
 from vtrr_django.contrib.celery.triggers.calls import UNQUEUED, convert, is_call
 from vtrr_django.contrib.celery.triggers.greenlets import postpone_call_if_refused
 from vtrr_django.contrib.celery.triggers.request import TriggerRequest
@@ -131,6 +132,7 @@ class TriggerTask(RetryMixin):
             and options.get("task_id") == self.request.id
         ):
             return None  # Celery's retry() is resending the trigger, but the queue retries the job.
+        add_time_zones(options)
         options["headers"] = {KIND: CALL, **(options.get("headers") or {})}
         if celery_queue := self.vtrr_queue.config.celery_queue:
             options["queue"] = celery_queue

@@ -36,6 +36,7 @@ from vtrr_django.exceptions import DataRejected, ValidationError
 from vtrr_django.models.records import CONFIRMED, LOST, UNCONFIRMED
 
 _TURN_SECONDS: Final = 5
+_LOST_CHUNK: Final = 1000
 
 
 class Rebuilder:
@@ -57,8 +58,14 @@ class Rebuilder:
         """Return whether no other process is sending jobs. ``sent`` counts for a rebuild's log."""
         return bool(self._commands.run("take_turn", name, 0 if last else _TURN_SECONDS, sent))
 
-    def prepare(self, verified: Verified, archive: Callable[[], object]) -> Iterator[None]:
-        """Do the stages before "jobs", and yield after each chunk."""
+    def prepare(
+        self, verified: Verified, archive: Callable[[], object], deadline: float
+    ) -> Iterator[None]:
+        """Do the stages before "jobs", and yield after each chunk.
+
+        After the monotonic ``deadline``, leave the rest of "records" for the next call. The other
+        stages scan Redis, and a cursor would not survive its restart.
+        """
         if verified.stage == "history":
             archive()
             cursor = 0
@@ -71,10 +78,12 @@ class Rebuilder:
         if verified.record is not None:
             if self._verifier.raise_epoch(verified.record) is None:
                 return
-            while page := self._rows.page(CONFIRMED, verified.addresses, 1000):
+            while page := self._rows.page(CONFIRMED, verified.addresses, _LOST_CHUNK):
                 update = partial(self._rows.update, stage=UNCONFIRMED, sender=LOST)
                 self._rows.store.transact(partial(update, seqs=[entry.seq for entry in page]))
                 yield
+                if len(page) == _LOST_CHUNK and time.monotonic() > deadline:
+                    return
             self._commands.run("next_stage", verified.rebuild, "records", "jobs")
 
     def _drop_receipts_without_records(self) -> Iterator[None]:

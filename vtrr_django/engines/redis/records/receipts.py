@@ -97,6 +97,13 @@ class Receipts:
 
     def delete_ended(self, verified: Verified, *, only_removed: bool = False) -> None:
         """Delete the records of the jobs that were removed, or that have left the outbox."""
+        for _ in self.delete_ended_in_chunks(verified, only_removed=only_removed):
+            pass
+
+    def delete_ended_in_chunks(
+        self, verified: Verified, *, only_removed: bool = False
+    ) -> Iterator[None]:
+        """Like :meth:`delete_ended`, but yield between the chunks."""
         offset, which = 0, "removed" if only_removed else "verified" if verified.record else ""
         while names := self._read_ended(offset, which):
             locked = self._verifier.commit(verified, partial(self._rows.delete, names=names))
@@ -105,6 +112,7 @@ class Receipts:
             if len(names) < CHUNK:
                 return
             offset += len(locked)
+            yield
 
     def _read_ended(self, offset: int, which: str) -> list[RecordName]:
         found = self._commands.run_once("read_ended", offset, CHUNK, which)

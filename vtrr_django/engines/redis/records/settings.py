@@ -9,7 +9,7 @@ from django.db.models import QuerySet
 
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.settings.rates import check_rate
+from vtrr_django.domain.settings.rates import stored_rate
 from vtrr_django.engines.redis import inspect
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
@@ -67,5 +67,5 @@ class SavedSettings:
 
 def _encode(key: str, settings: Mapping[str, Any]) -> tuple[object, ...]:
     share = f"{settings['share']:.17g}" if "share" in settings else "-"
-    rate = encode_rate(check_rate(settings.get("rate"), "rate"))
+    rate = encode_rate(stored_rate(settings.get("rate")))
     return key, share, settings.get("limit", "-"), int("paused" in settings), rate

@@ -14,7 +14,8 @@
 --                domain/job/postponement.py, which the next lease of any release replaces.
 -- outbox_*       streams of ended jobs. The "job" field has these values, separated by \31:
 --                id, task, meta, lease_info, runtime in seconds, end time, details, timeouts
---                Jobs with a result or a batch have their own stream, which is never trimmed.
+--                Jobs with a result, a batch, or their own id or msg_id have their own stream,
+--                which is never trimmed.
 
 local MAX_LOG_LENGTH = 200000
 local HELD = '["postponed", "", "The job is waiting for its lock."]' -- See domain/job/locks.py.
@@ -59,7 +60,7 @@ local function send_to_history(job, details, timeouts, runtime, failure, result)
       'reason', failure[2], 'error_class', failure[3], 'traceback', failure[4], 'attempts', log)
   elseif result then
     entry = call('XADD', key.outbox_results, '*', 'job', record, 'result', result, 'attempts', log)
-  elseif job.in_batch then
+  elseif job.must_archive then
     entry = call('XADD', key.outbox_results, '*', 'job', record)
   elseif rule_outbox_size and rule_spared == '-' then
     -- Completed jobs far beyond the retention would be pruned anyway.
@@ -73,20 +74,22 @@ end
 
 -- Complete or fail a job. The caller deletes its `meta`.
 local function end_job(job, runtime, failure, result)
-  job.in_batch = in_batch(job.task)
-  local kept = failure ~= nil or job.in_batch or rule_outbox_size ~= 0
-  local details, timeouts
+  job.must_archive = in_batch(job.task)
+  local kept = failure ~= nil or job.must_archive or rule_outbox_size ~= 0
+  local details, timeouts, keys
   if job.has_details then
     details, timeouts = call('HGET', key.details, job.id), call('HGET', key.timeouts, job.id)
+    keys = records().read_details(job.id)
+    if kept and has_own_key(job, keys) then job.must_archive = true end
   end
   local ended = (kept or result) and
     send_to_history(job, details, timeouts, runtime, failure, result)
   end_record(job.id, math.floor(ended and ended * 1000 + 0.5 or now / 1000))
-  if failure or result or job.in_batch then
+  if failure or result or job.must_archive then
     call('ZADD', key.finished, text(ended), 'r' .. job.id)
   end
   if job.has_details then
-    records().release_ids(job.id, records().read_details(job.id), kept and ended)
+    records().release_ids(job.id, keys, kept and ended)
     call('HDEL', key.attempts, job.id)
     call('HDEL', key.details, job.id)
     call('HDEL', key.timeouts, job.id)

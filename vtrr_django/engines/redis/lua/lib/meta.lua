@@ -35,6 +35,13 @@ local function is_unique(msg_id)
   return string.sub(msg_id, 1, 12) == 'vtrr-unique/'
 end
 
+-- Return whether a job's caller chose its id or msg_id. See domain/job/own_ids.py.
+local function has_own_key(job, details)
+  if details.msg_id ~= '' and not is_unique(details.msg_id) then return true end
+  return details.given == '1' and (not string.find(job.id, '^........%-....%-7...%-....%-............$')
+    or string.find(job.task, '"vtrr_own_id":true', 1, true) ~= nil)
+end
+
 local function priority_of(job)
   return job.position and 100 - tonumber(string.sub(job.position, 1, 2), 16) or 0
 end
