@@ -56,7 +56,8 @@ class OwnRedis:
                 "sentinel monitor": f"{self.SENTINEL_NAME} 127.0.0.1 {sentinel_of.port} 1"
             }
         else:
-            self._config |= {"save": '""', "appendonly": "no"}
+            # With "everysec", Redis delays writes while the disk is busy, and SIGKILL loses them.
+            self._config |= {"save": '""', "appendonly": "no", "appendfsync": "no"}
         if acl is not None:
             (self.folder / "users.acl").write_text(acl)
             self._config["aclfile"] = self.folder / "users.acl"

@@ -110,8 +110,7 @@ def forget_procedures(connection):
 @pytest.fixture(scope="session")
 def _private_redis():
     services.need_program(PROGRAM)
-    # With "everysec", Redis holds back writes while the disk is busy, and SIGKILL loses them.
-    with closing(OwnRedis({"appendonly": "yes", "appendfsync": "no"})) as server:
+    with closing(OwnRedis({"appendonly": "yes"})) as server:
         yield server
 
 
