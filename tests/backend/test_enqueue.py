@@ -10,6 +10,7 @@ from asgiref.sync import async_to_sync
 from django.db import transaction
 from django.utils import timezone
 
+from tests.aging import age_history
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
 from tests.backend.tasks import framework
@@ -106,6 +107,23 @@ def test_a_repeated_msg_id_returns_the_first_result(queue, connect):
     work(queue, other)
     assert (sent[1:], tasks.calls[1:]) == ([other.id], [("fifth",)])
     assert tasks.echo.get_result(other.id).task.msg_id == "invoice-7"
+
+
+def test_a_msg_id_belongs_to_its_task_after_the_job_was_pruned(make_queue):
+    queue = make_queue(COMPLETED_RETENTION=1)
+    task = on(queue, tasks.echo, msg_id="invoice-7")
+    work(queue, first := task.enqueue("first"))
+    work(queue, on(queue, tasks.echo).enqueue("later"))
+    queue.archive()
+    age_history(queue.name, queue.config.database)
+    queue.prune()
+    JobResult.objects.using(queue.config.database).delete()
+    assert queue.find(first.id) is None
+
+    assert task.enqueue("second").id == first.id
+    with pytest.raises(DuplicateJobError, match="'invoice-7' belongs to another task"):
+        on(queue, tasks.describe, msg_id="invoice-7").enqueue()
+    assert work(queue).jobs == 0
 
 
 @without_reliable_enqueue

@@ -23,12 +23,15 @@ from vtrr_django.backend.target import DjangoTarget
 from vtrr_django.backend.task import FairTask, fair_class, own_limits, with_options
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
 from vtrr_django.domain.context.current_tenant import new_job_tenant
+from vtrr_django.domain.job import MatchedId, NewJob
+from vtrr_django.domain.job.msg_ids import with_stored_keys
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import check_arguments, read_metadata
 from vtrr_django.enqueuing.enqueue import enqueue
 from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
-from vtrr_django.queues.queue import get_queue
+from vtrr_django.limits.unsent import known_ids
+from vtrr_django.queues.queue import Queue, get_queue
 
 
 class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
@@ -98,21 +101,23 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
         target, queue.has_django_tasks = DjangoTarget(queue, result), True
         if own_limits(task):
             queue.has_django_limits = True
+        prepared: list[NewJob] = []
+
+        def prepare(job: NewJob) -> NewJob:
+            prepared.append(target.prepare(job._replace(id=fresh_id), now))
+            return prepared[-1]
+
         [job_id] = enqueue(
             queue,
             [target.item | {"partition_key": key}],
             runnable=target.runnable,
-            adjust=lambda job: target.prepare(job._replace(id=fresh_id), now),
+            adjust=prepare,
             exempt=Exempt.TASK_ENQUEUED,  # Django expects it before the commit, with this result.
         )
         if job_id != fresh_id:
             update(result, id=job_id)
             first = queue.find(job_id)  # It may be waiting for a commit, or have expired.
-            if first and first.task_name != task.module_path:
-                raise DuplicateJobError(
-                    f"The msg_id {first.msg_id!r} belongs to another task on queue "
-                    f"{queue.name!r}. Include the task in the msg_id."
-                )
+            _check_same_task(queue, prepared[-1], first)
             return self._result(first) or result
         framework_of(task).signals.task_enqueued.send_robust(type(self), task_result=result)
         return result
@@ -152,6 +157,20 @@ def _declare_outdated_task(**fields: Any) -> FairTask:
     if "enqueue_on_commit" in fields:
         raise ImportError(outdated_backport())
     return FairTask(**fields)
+
+
+def _check_same_task(queue: Queue, job: NewJob, first: JobStatus | None) -> None:
+    """Refuse a job that was dropped because another task has its ``msg_id``."""
+    task_name = job.task_name if first is None else first.task_name
+    if first is None and job.msg_id is not None:  # A key outlives its job's history.
+        [match] = known_ids(queue.engine, with_stored_keys([job]))
+        if isinstance(match, MatchedId):
+            task_name = match.task_name
+    if task_name != job.task_name:
+        raise DuplicateJobError(
+            f"The msg_id {job.msg_id!r} belongs to another task on queue {queue.name!r}. Include "
+            "the task in the msg_id."
+        )
 
 
 def _check_call(task: Any, kwargs: Mapping[str, Any]) -> None:
