@@ -224,6 +224,8 @@ SPREADSHEETS = {
     b"name,email\nRobert,bob@example.com\n": "completed []",  # He already has another username.
     b"name,email\nAnn,Ann <ann@x.io>\n": "failed [] Line 2 has no valid email address.",
     b"name,email\nAnn,ann@x.io;lee@x.io\n": "failed [] Line 2 has no valid email address.",
+    b"name,email\n" + b"n" * 151 + b",a@x.io\n": "failed [] Line 2 has a value of over 150",
+    b"name,email\nA," + b"a" * 146 + b"@x.io\n": "failed [] Line 2 has a value of over 150",
     b"sep=;\r\nname;email\r\n": '"sep=" instruction',
     '\ufeff"sep=,"\nname,email\n'.encode(): '"sep=" instruction',
     "name,email\nZoë,\n".encode("cp1252"): "CSV UTF-8",
