@@ -39,6 +39,16 @@ def polling(driver: sqlite3.Connection) -> Iterator[int]:
         driver.execute(f"PRAGMA busy_timeout = {timeout:d}")
 
 
+def has_outdated_read(driver: sqlite3.Connection) -> bool:
+    """Return whether an open read began before another connection's write, and so blocks ours."""
+    try:
+        with polling(driver):
+            driver.execute(TAKE_LOCK)
+    except sqlite3.OperationalError as error:
+        return error.sqlite_errorcode == sqlite3.SQLITE_BUSY_SNAPSHOT
+    return False
+
+
 def is_unlocked(driver: sqlite3.Connection) -> bool:
     """Return whether the connection gets the write lock. A transaction then keeps it."""
     try:

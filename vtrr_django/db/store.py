@@ -34,7 +34,7 @@ from vtrr_django.db.deadlines import NoReply, own_calls
 from vtrr_django.db.dialect import Dialect, dialect_of
 from vtrr_django.db.failover import discard, error_code, expire, is_read_only
 from vtrr_django.db.fields import from_microseconds
-from vtrr_django.db.sqlite_lock import TAKE_LOCK
+from vtrr_django.db.sqlite_lock import TAKE_LOCK, has_outdated_read
 from vtrr_django.db.timeouts import QUICK, Timeouts, begin, is_idle_timeout
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
@@ -67,6 +67,10 @@ CONNECTORS: dict[str, Callable[[], None]] = {}
 
 class Conflict(Exception):
     """Rows changed between reading and writing them, so the transaction must be retried."""
+
+
+class OutdatedRead(StoreUnavailable):
+    """A SQLite connection can't write until its caller has finished reading. Another one could."""
 
 
 def field_time(microseconds: int) -> datetime:
@@ -293,6 +297,12 @@ class Store:
             if is_open and (isinstance(error, NoReply) or not self.connection.is_usable()):
                 discard(self.connection)
             raise StoreUnavailable(f"Database {self.alias!r} is unavailable: {error}") from error
+        is_outdated = _sqlite_code(error) == sqlite3.SQLITE_BUSY_SNAPSHOT
+        if is_outdated and has_outdated_read(self.connection.connection):
+            raise OutdatedRead(
+                f"Database {self.alias!r} is locked, because this thread is still reading it, as "
+                "in a loop over QuerySet.iterator(). Loop over a list, or use atomic()."
+            ) from error
 
     def _retry_in_transaction(self, attempt: Callable[[], T]) -> T:
         """Call ``attempt`` inside the caller's transaction, which only the caller can restart."""
@@ -393,7 +403,12 @@ def _migrate_advice(alias: str) -> str:
 
 def is_contention(error: Exception) -> bool:
     """Return whether trying the same transaction again may succeed."""
-    code = getattr(error.__cause__ or error, "sqlite_errorcode", None)
-    if code is not None:
+    if isinstance(error, StoreUnavailable) and isinstance(error.__cause__, Error):
+        error = error.__cause__
+    if (code := _sqlite_code(error)) is not None:
         return (code & 0xFF) in (_SQLITE_BUSY, _SQLITE_LOCKED)
     return error_code(error) in (*_POSTGRESQL_CONTENTION, *_MYSQL_CONTENTION)
+
+
+def _sqlite_code(error: Exception) -> int | None:
+    return getattr(error.__cause__ or error, "sqlite_errorcode", None)

@@ -15,7 +15,7 @@ from django.db import Error, connections, transaction
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.other_transactions import unless_rolled_back
-from vtrr_django.db.store import is_contention, lock_timeout
+from vtrr_django.db.store import OutdatedRead, is_contention, lock_timeout
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
@@ -64,8 +64,8 @@ def save_and_push(insertion: Insertion) -> list[str]:
     try:
         with lock_timeout(_LOCK_SECONDS):
             call, _ = _save(insertion, in_store=False)
-    except SynchronousOnlyOperation:
-        return _outside_event_loop(insertion)
+    except (SynchronousOnlyOperation, OutdatedRead):
+        return _in_another_thread(insertion)
     except StoreUnavailable as error:
         if is_denied(error):
             raise
@@ -86,8 +86,8 @@ def _is_long_ago(timestamp: float) -> bool:
     return time.monotonic() > timestamp + FENCE_SECONDS / 2
 
 
-def _outside_event_loop(insertion: Insertion) -> list[str]:
-    """Serve a synchronous call from async code, in whose thread Django refuses to query."""
+def _in_another_thread(insertion: Insertion) -> list[str]:
+    """Serve a caller whose thread can't write: async code, or a loop that is reading SQLite."""
 
     def run() -> list[str]:
         try:
