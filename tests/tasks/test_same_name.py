@@ -1,5 +1,6 @@
 """Two functions can't share a task's name, however they were made. A module can be reloaded."""
 
+import code
 import importlib
 import sys
 import unittest
@@ -131,6 +132,26 @@ def test_each_test_can_declare_its_own_function(queue):
     cases = [Case("test"), Case("test")]
     assert [case.run().errors for case in cases] == [[], []]
     assert queue.resolve("local")() is cases[1]
+
+
+def test_a_task_can_be_defined_again_in_a_shell(queue):
+    def run(statement):
+        shell.runcode(shell.compile(f"{statement}\n", "<console>", "exec"))
+
+    shell = code.InteractiveInterpreter({**globals(), "__name__": "__main__", "queue": queue})
+    del shell.locals["__file__"]
+    errors = []
+    shell.showtraceback = lambda: errors.append(type(sys.exception()))
+    for value in (1, 2):
+        run(f"@queue.task(name='answer')\ndef answer(self): return {value}")
+        assert (errors, queue.resolve("answer")()) == ([], value)
+
+    run("@queue.task(name='answer')\ndef other(self): ...")
+    for value in (1, 2):
+        run(f"queue.task(with_wraps({value}))")
+    for name in ("first", "second"):
+        run(f"@queue.task\n@logged\ndef {name}(self): ...")
+    assert (errors, queue.resolve("answer")()) == ([ValueError] * 3, 2)
 
 
 @pytest.fixture

@@ -6,9 +6,10 @@ from the same lines.
 
 from __future__ import annotations
 
+import inspect
 import sys
 import traceback
-from types import FunctionType, MethodType
+from types import CodeType, FunctionType, MethodType
 from typing import Any, Final
 
 _TEST_VARIABLES: Final = {
@@ -19,7 +20,7 @@ _TEST_VARIABLES: Final = {
 
 
 class Registration:
-    """A task's function, and the import or the test during which it was registered."""
+    """A task's function, and the import, shell statement or test that has registered it."""
 
     def __init__(self, function: Any) -> None:
         self.function = function
@@ -31,16 +32,29 @@ class Registration:
                 # Each import or reload of a file creates a new code object.
                 self._source, self._run = code.co_filename, code
                 break
+            if "__file__" not in names and (name := _defined_name(code, function)):
+                self._source, self._run = (id(names), name), code
+                break
             if variable := _TEST_VARIABLES.get((names.get("__name__", ""), code.co_name)):
                 self._source = getattr(function, "__code__", object())
                 self._run = frame.f_locals.get(variable)
                 break
 
     def replaces(self, earlier: Registration) -> bool:
-        """Return whether this has the same function, or a reload or a later test has made it."""
+        """Return whether this has the same function, or a later run of its source has made it."""
         if self._source == earlier._source and self._run is not earlier._run:
             return True
         return is_same(self.function, earlier.function, set())
+
+
+def _defined_name(code: CodeType, function: Any) -> str | None:
+    """Return the function's name if ``code``, such as a shell's statement, has its ``def``."""
+    if code.co_name != "<module>":
+        return None
+    own = getattr(inspect.unwrap(function), "__code__", None)
+    if own is None or not any(one is own for one in code.co_consts):
+        return None
+    return None if own.co_name == "<lambda>" else str(own.co_name)
 
 
 def is_same(first: object, second: object, compared: set[tuple[int, int]]) -> bool:
