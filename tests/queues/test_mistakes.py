@@ -50,8 +50,9 @@ def test_a_record_with_the_names_of_options_is_refused(queue, save):
         message = problem("id", enqueue, **RECORD, partition_key="a")
         assert "could take id, weight." in message
         assert 'enqueue(kwargs={"id": ...})' in message
-        assert "using(id=...).enqueue(...)" in message
-        problem("id", enqueue, id=12, partition_key="a")
+        assert "using(id=...).enqueue(...)" in problem("id", enqueue, id=12)
+    message = problem("id", save.enqueue, id=12, partition_key="a")
+    assert "using(id=..., partition_key=...).enqueue(...)" in message
     problem("on_commit", async_to_sync(save.aenqueue), on_commit=False, partition_key="a")
     assert queue.depth().ready == 0
 

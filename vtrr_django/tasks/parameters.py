@@ -160,12 +160,15 @@ class Parameters:
     def refuse_ambiguous(self, args: Sequence[Any], keywords: Mapping[str, Any]) -> None:
         """Raise a ValidationError if a keyword of ``enqueue()`` is an option, but may be data."""
         if self.may_clash and (names := self._ambiguous(args, keywords)):
+            # After using(), the tenant would become an argument of the task too.
+            moved = dict.fromkeys([names[0], *keywords.keys() & {"partition_key"}])
+            options = ", ".join(f"{name}=..." for name in moved)
             raise ValidationError(
                 names[0],
                 f"Both enqueue() and the task {self._name}{self._signature} could take "
                 f"{', '.join(names)}. For an argument of the task, use "
                 f'task.enqueue(kwargs={{"{names[0]}": ...}}). For an option of the job, use '
-                f"task.using({names[0]}=...).enqueue(...), which passes every keyword to the task.",
+                f"task.using({options}).enqueue(...), which passes every keyword to the task.",
             )
 
     def refuse_bare_items(self, items: Sequence[Mapping[str, Any]]) -> None:
