@@ -234,6 +234,8 @@ SPREADSHEETS = {
     b"name,email\nLee, Ann,ann@example.com\n": "failed [] Line 2 has more values than columns.",
     b"name,email,note\nLee, Ann,ann@example.com,\n": "failed [] Line 2 has no valid email address.",
     b'name,email\n"Lee, Ann",a@x.io, ,\n': "completed [('Lee, Ann', 'a@x.io')]",
+    b'email, name\n"a@x.io", "Lee, Ann"\n': "completed [('Lee, Ann', 'a@x.io')]",
+    b"name,email,name\nAnn,a@x.io,Acme\n": "must have the columns",
     b"user,email\nAnn,\n": "must have the columns",
     b'name,email\n"Ann,\nBob,\n': "Check the quotes",
     b"": "must have the columns",
