@@ -30,7 +30,7 @@ def in_iterator(other):
     Group.objects.bulk_create(Group(name=name) for name in "abc")
     with closing(Group.objects.iterator(chunk_size=1)) as rows:
         next(rows)
-        other.execute(f"INSERT INTO {Group._meta.db_table} (name) VALUES ('new')")  # noqa: S608
+        other.execute(f"INSERT INTO {Group._meta.db_table} (name) VALUES ('new')")
         yield
         assert [row.name for row in rows] == ["b", "c"]
 
@@ -69,7 +69,7 @@ def test_a_transaction_whose_own_read_became_outdated_is_retried(other):
             try:
                 attempts.append(Group.objects.count())
                 if len(attempts) == 1:
-                    other.execute(f"INSERT INTO {Group._meta.db_table} (name) VALUES ('new')")  # noqa: S608
+                    other.execute(f"INSERT INTO {Group._meta.db_table} (name) VALUES ('new')")
                 Group.objects.create(name="ours")
             finally:
                 cursor.execute("COMMIT")
