@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.payloads.payload import load_options, load_payload, load_result
 from vtrr_django.domain.values import pluralize
-from vtrr_django.steps.records import BATCH_PREFIX, CALL_PREFIX, Saved
+from vtrr_django.steps.records import CALL_PREFIX, INTERNAL, KEPT_SLOT, Saved
 
 logger = logging.getLogger("vtrr_django.redact")
 
@@ -125,7 +125,9 @@ def steps_for_people(task_name: str, steps: Mapping[str, Saved], indent: str = "
         if key.startswith(CALL_PREFIX) and (saved.error or saved.inner):
             name = key.removeprefix(CALL_PREFIX).partition(" ")[2]
             text = f"raised {saved.error.details['class']}" if saved.error else "not finished"
-        elif key.startswith((CALL_PREFIX, BATCH_PREFIX)):
+        elif key == KEPT_SLOT:
+            name, text = "Kept its slot", saved.details["problem"]
+        elif key.startswith(INTERNAL):
             continue
         elif saved.done is None:
             value = redact_result(task_name, load_result(saved.value)["value"])

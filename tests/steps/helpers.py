@@ -1,4 +1,5 @@
 from contextlib import contextmanager
+from uuid import uuid4
 
 from tests.worker.fakes import Running
 from vtrr_django.testing import run_jobs
@@ -15,6 +16,22 @@ def run(queue, function, *, interrupt=True, **options):
     job_id = enqueue(queue, function, **options)
     run_jobs(queue, interrupt=interrupt)
     return queue.find(job_id)
+
+
+def run_through_crashes(store, queue, function, **options):
+    """Run a job to its end, although it may raise SystemExit or snooze twice, and return it."""
+    job_id = enqueue(queue, function, **options)
+    for _ in range(3):
+        run_jobs(queue)
+        store.advance(queue.name, 3600)
+    return queue.find(job_id)
+
+
+def load(folder, source, /, **names):
+    """Return the function ``task`` from the source of a module that has the given globals."""
+    (path := folder / f"task{uuid4().hex}.py").write_text(source)
+    exec(compile(source, path, "exec"), names)  # noqa: S102
+    return names["task"]
 
 
 def fails(times=1, error=OSError):

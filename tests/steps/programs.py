@@ -54,17 +54,22 @@ def indent(text):
 
 
 class Program:
-    """A task whose effects are all in steps, or in items that have no steps.
+    """A task that calls ``work()`` in steps and plain items, ``decline()``, and ``point()`` anywhere.
 
-    It calls ``work()`` and ``decline()``. A ``basic`` one has no states, chunks or iterators.
+    A ``basic`` one has no states, chunks or iterators. Only a ``careless`` one breaks the rules.
     """
 
-    def __init__(self, rng, *, basic, is_async, retries):
-        self.rng, self.basic, self.retries = rng, basic, retries
+    def __init__(self, rng, *, basic, is_async, careless):
+        self.rng, self.basic, self.careless = rng, basic, careless
         self.numbers, self.functions = itertools.count(), []
         self.wait, self.prefix, self.a = ("await ", "async ", "a") if is_async else ("", "", "")
-        body = f"at = []\n{self.state('s')}\n{self.block(3, ['at'], False, 4)}\nreturn s"
-        self.source = "\n".join([*self.functions, f"{self.prefix}def task(job):\n{indent(body)}"])
+        body = f"at = []\n{self.state('s')}\n{self.block(3, ['at'], False, 4)}"
+        self.define("task(job)", f"{body}\nreturn [s, total, found]")
+        self.source = "\n".join(self.functions)
+
+    def define(self, header, body):
+        body = f"total, found, scratch = 0, [], None\n{body}"
+        self.functions.append(f"{self.prefix}def {header}:\n{indent(body)}")
 
     def name(self):
         return f"n{next(self.numbers)}"
@@ -84,12 +89,14 @@ class Program:
 
     def block(self, depth, names, in_loop, most=3):
         count = self.rng.randint(1, most)
-        return "\n".join(self.statement(depth, names, in_loop) for _ in range(count))
+        return "\n".join(f"point()\n{self.statement(depth, names, in_loop)}" for _ in range(count))
 
     def statement(self, depth, names, in_loop):
-        kinds = [self.step, self.change, self.plain_loop, *[self.leave] * in_loop]
+        kinds = [self.step, self.change, self.plain_loop, self.scratch, *[self.leave] * in_loop]
+        kinds += [self.local] * self.careless
         if depth:
             kinds += [self.loop, self.loop, self.branch, self.catch, self.helper, self.helper]
+            kinds += [self.guard]
         return self.rng.choice(kinds)(depth - 1, names, in_loop)
 
     def step(self, depth, names, in_loop):
@@ -98,22 +105,40 @@ class Program:
     def change(self, depth, names, in_loop):
         return f"add(s, {self.rng.randint(1, 9)})"
 
+    def scratch(self, depth, names, in_loop):
+        call = self.call("work", "s", repr(self.name()), "scratch")
+        return f"scratch = [{', '.join(names)}]\n{call}"
+
+    def local(self, depth, names, in_loop):
+        change = self.rng.choice(
+            ["total += 1", f"found.append({names[-1]})", self.call("found.append", "total")]
+        )
+        return f"if {self.condition(names)}:\n    {change}"
+
+    def guard(self, depth, names, in_loop):
+        body = indent(self.block(depth, names, in_loop))
+        return self.rng.choice(
+            [f"with nullcontext():\n{body}", f"try:\n{body}\nfinally:\n    int()"]
+        )
+
     def leave(self, depth, names, in_loop):
         ways = ["break", "break", "continue"]
-        ways += [] if self.retries else ["return", f"return {names[-1]}"]  # A retry repeats those.
+        ways += ["return", f"return {names[-1]}"] * self.careless
         return f"if {self.condition(names)}:\n    {self.rng.choice(ways)}"
 
     def header(self, item):
         items = self.rng.choice(ITEMS[:2] if self.basic else ITEMS).format(self.rng.randint(0, 3))
         chunk = "" if self.basic or self.rng.random() < 0.7 else ", chunk=2"
         items = f"job.{self.a}iterate('{item}', {items}{chunk})"
+        if self.careless and not self.a and self.rng.random() < 0.03:
+            return f"for {item}, _ in enumerate({items}):\n"
         if self.rng.random() < 0.3:
             return f"all_{item} = {items}\n{self.prefix}for {item} in all_{item}:\n"
         return f"{self.prefix}for {item} in {items}:\n"
 
     def plain_loop(self, depth, names, in_loop):
         names = [*names, item := self.name()]
-        body = f"add(s, 1)\nwork(s, '{item}', {', '.join(names)})\n{self.leave(0, names, True)}"
+        body = f"add(s, 1)\npoint()\nwork(s, 'item', '{item}', {', '.join(names)})\n{self.leave(0, names, True)}"
         return self.header(item) + indent(body)
 
     def loop(self, depth, names, in_loop):
@@ -135,10 +160,13 @@ class Program:
     def helper(self, depth, names, in_loop):
         name, at = self.name(), ", ".join(names)
         body = self.block(depth, ["at"], False)
+        result = "total, found"
         if self.rng.random() < 0.3:
-            body = f"{self.state(f's{name}')}\ns = s{name}\n{body}\nreturn s"
-        self.functions.append(f"{self.prefix}def {name}(job, s, at):\n{indent(body)}")
+            body, result = f"{self.state(f's{name}')}\ns = s{name}\n{body}", f"s, {result}"
+        self.define(f"{name}(job, s, at)", f"{body}\nreturn [{result}]")
         calls = [f"{self.wait}{name}(job, s, [{at}])"]
         if self.rng.random() < 0.5:
             calls = [self.call(name, "job", "s", f"[{number}, {at}]") for number in range(2)]
-        return "\n".join(self.call("work", "s", f"repr({call})") for call in calls)
+        return "\n".join(
+            self.call("work", "s", repr(self.name()), f"repr({call})") for call in calls
+        )

@@ -13,8 +13,7 @@ from types import SimpleNamespace
 import pytest
 from django.contrib.auth.models import User
 
-from tests.steps.helpers import collect, enqueue, fails, run
-from vtrr_django.testing import run_jobs
+from tests.steps.helpers import collect, fails, run
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 
@@ -184,80 +183,6 @@ def test_a_list_that_the_loop_extends_for_each_run_ends(queue, monkeypatch):
             rows.append(row)
 
     assert "keeps growing" in run(queue, task).reason
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize(
-    ("answer", "pages", "problem"),
-    [
-        (lambda at, call: ([at], min(at + 1, 2)), 3, ""),
-        (lambda at, call: ([call], "scroll" if call < 7 else None), 8, ""),
-        (lambda at, call: ([], at + 1 if at < 3 else None), 4, ""),
-        (lambda at, call: ({"request": call}, min(at + 1, 2)), 5, "the cursor that it was given"),
-        (lambda at, call: ({"rows": [at]}, 1), 2, ""),
-        (lambda at, call: ({"deleted": 1000}, "more" if call < 7 else None), 8, ""),
-        (lambda at, call: ([], "poll") if call < 3 else ([1], None), 4, ""),
-        (lambda at, call: ([], "poll"), 4, "the cursor that it was given"),
-        (lambda at, call: ([at], at % 2 + 1), 4, "go in a circle"),
-    ],
-)
-def test_a_cursor_that_does_not_advance_ends_the_loop(queue, answer, pages, problem, monkeypatch):
-    monkeypatch.setattr("vtrr_django.steps.readers.page_cursors.MAX_STALLS", 3)
-    seen, calls = [], itertools.count()
-
-    def task(self):
-        for page in self.iterate("pages", lambda cursor: answer(cursor or 0, next(calls))):
-            seen.append(page)
-            assert len(seen) < 20
-
-    reason = run(queue, task).reason
-    assert (problem in reason, bool(reason), len(seen)) == (True, bool(problem), pages)
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize("end", [None, OSError, SystemExit])
-@pytest.mark.parametrize("wrap", [list, lambda ids: [Blob(one) for one in ids]])
-def test_a_page_is_never_paired_with_the_steps_of_another(store, queue, end, wrap):
-    pending, sent, stop = [1, 2, 3, 4], [], fails(int(bool(end)), end)
-
-    def fetch(after):
-        ids = [one for one in pending if one > (after or 0)][:2]
-        return {"rows": wrap(ids), "request": len(sent)}, ids[-1] if ids[-1] < 4 else None
-
-    def task(self):
-        for page in self.iterate("pages", fetch):
-            ids = [getattr(row, "key", row) for row in page.pop("rows")]
-            self.step("mark", lambda ids: [pending.remove(one) for one in ids], ids)
-            stop()
-            self.step("send", sent.extend, ids)
-
-    job_id = enqueue(queue, task)
-    for _ in range(2):
-        run_jobs(queue, interrupt=True)
-        store.advance(queue.name, 3600)
-    job = queue.find(job_id)
-    if end and wrap is not list:
-        assert ("another page than the one" in job.reason, sent) == (True, [])
-    else:
-        assert (job.status, sent) == ("completed", [1, 2, 3, 4])
-
-
-@pytest.mark.parametrize("has_step", [False, True])
-def test_a_retry_gets_a_new_page_if_that_has_the_same_records(queue, has_step):
-    calls, seen, fail = itertools.count(), [], fails()
-
-    def fetch(cursor):
-        request = next(calls)
-        return SimpleNamespace(rows=[{"id": one, "url": request} for one in "ab"], at=request), None
-
-    def task(self):
-        for page in self.iterate("pages", fetch):
-            if has_step:
-                self.step("log", int)
-            for row in self.iterate("rows", page.rows):
-                seen.append((row["id"] == "b" and fail()) or row["url"])
-
-    assert (run(queue, task, interrupt=False).reason, seen) == ("", [0, 1])
 
 
 def test_a_pool_works_on_chunks(queue):

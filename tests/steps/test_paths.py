@@ -2,13 +2,10 @@
 
 import asyncio
 import enum
-import io
 import json
-import logging
 import subprocess
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from types import SimpleNamespace
-from urllib.error import HTTPError
 
 import httpx
 import pytest
@@ -17,14 +14,12 @@ from django.core.exceptions import ValidationError
 from django.db import transaction
 
 from tests.contract.stores import every_store
-from tests.steps.helpers import enqueue, fails, run
+from tests.steps.helpers import enqueue, fails, run, run_through_crashes
 from tests.steps.programs import Declined
 from vtrr_django import Snooze
 from vtrr_django.testing import run_jobs
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
-
-logger = logging.getLogger(__name__)
 
 
 def then_long_loop(queue, start):
@@ -103,10 +98,6 @@ def text_of(error):
     return error.response.text
 
 
-def url_error():
-    return HTTPError("https://example.com", 402, "No.", {}, io.BytesIO(b"Funds"))
-
-
 def caused_error():
     error = OSError("No.")
     error.__cause__ = KeyError("Funds")
@@ -114,45 +105,19 @@ def caused_error():
 
 
 @pytest.mark.parametrize(
-    ("make", "part", "value", "yields"),
-    [
-        (http_error, "error.response.status_code", 402, True),
-        (http_error, "f'{error}' + str(error)", "No.No.", True),
-        (http_error, "logger.info('Skipped: %s', error)", None, True),
-        (http_error, "error.response.text", "Funds", False),
-        (http_error, "text_of(error)", "Funds", False),
-        (http_error, "api.describe(error)", "Funds", False),
-        (http_error, "error.response.status_code and api.describe(error)", "Funds", False),
-        (http_error, "error.request.method", "GET", False),
-        (url_error, "error.code", 402, True),
-        (url_error, "error.read()", b"Funds", False),
-        (caused_error, "error.args", ("No.",), True),
-        (caused_error, "str(error.__cause__)", "'Funds'", False),
-        (caused_error, "api.cause(error)", "'Funds'", False),
-    ],
+    ("make", "read"), [(http_error, text_of), (caused_error, lambda one: one.__cause__.args[0])]
 )
-def test_a_job_that_may_need_an_unsaved_object_keeps_its_slot(
-    queue, caplog, tmp_path, make, part, value, yields
-):
-    seen, error = set(), make()
-    api = SimpleNamespace(describe=text_of, cause=lambda error: str(error.__cause__))
-    names = {"seen": seen, "fail": fails(error=error), "text_of": text_of, "api": api}
-    body = f"try: job.step('call', fail)\n except Exception as error: seen.add({part})"
-    (path := tmp_path / "tasks.py").write_text(f"def start(job):\n {body}")
-    exec(compile(path.read_text(), path, "exec"), names := names | {"logger": logger})  # noqa: S102
-    with error if make is url_error else nullcontext():
-        assert (then_long_loop(queue, names["start"]), seen) == (yields, {value})
-    assert caplog.text.count("of 'call' cannot be saved") == (not yields)
-
-
-def test_a_job_that_ignores_an_http_error_yields(queue):
-    fail = fails(error=http_error())
+def test_a_job_that_has_caught_an_unsaved_object_keeps_its_slot(queue, caplog, make, read):
+    seen, fail = [], fails(error=make())
 
     def start(job):
-        with suppress(httpx.HTTPError):
+        try:
             job.step("call", fail)
+        except (OSError, httpx.HTTPError) as error:
+            seen.append(read(error))
 
-    assert then_long_loop(queue, start)
+    assert (then_long_loop(queue, start), seen) == (False, ["Funds"])
+    assert caplog.text.count("of 'call' cannot be saved") == 1
 
 
 @pytest.mark.parametrize(
@@ -174,28 +139,45 @@ def test_a_gathered_exception_keeps_the_slot_unless_it_is_saved_whole(queue, mak
 
 
 @pytest.mark.parametrize("decides_in_a_step", [False, True])
-def test_a_run_that_bypasses_saved_steps_logs_a_warning(queue, caplog, decides_in_a_step):
-    pending = [1]
+def test_an_item_must_get_back_to_the_place_of_its_yield(queue, busy, decides_in_a_step):
+    pending, mailed = [1], []
 
     def task(self):
         for _ in self.iterate("rows", "a"):
             if self.step("check", bool, pending) if decides_in_a_step else pending:
                 self.step("mark", pending.pop)
+                self.step("mail", mailed.append, 1)
 
-    assert not run(queue, task).reason
-    assert ("did not reach" in caplog.text) != decides_in_a_step
+    reason = run(queue, task, interrupt=False).reason
+    assert ("step 'mail': The job yielded here" in reason, mailed) == (
+        (False, [1]) if decides_in_a_step else (True, [])
+    )
 
 
-def test_a_run_that_reaches_no_step_logs_that_warning(queue, caplog):
-    pending = [1]
+def test_a_job_that_has_missed_that_place_fails_once(queue, busy):
+    names, done, fail = ["old"], [], fails()
 
     def task(self):
-        for _ in pending[:]:
-            self.step("mark", pending.pop)
-            self.step("mail", int)
+        if done:
+            fail()  # The place is still expected after a retry.
+        self.step("first", done.append, "first")
+        name, names[0] = names[0], "new"
+        self.step(name, done.append, name)
 
-    assert not run(queue, task).reason
-    assert "did not reach any step or loop" in caplog.text
+    job = run(queue, task, interrupt=False)
+    assert "If the work is no longer needed, requeue it." in job.reason
+    queue.requeue(job.id)
+    assert (run_jobs(queue).succeeded, done) == (1, ["first", "new"])
+
+
+def test_a_retry_that_bypasses_saved_steps_logs_a_warning(queue, caplog):
+    def task(self):
+        if not self.request.retries:
+            self.step("mark", int)
+            raise OSError
+
+    assert not run(queue, task, interrupt=False).reason
+    assert "did not reach 'mark'" in caplog.text
 
 
 def test_an_unsaved_part_of_an_exception_is_never_made_up(store, queue):
@@ -214,38 +196,108 @@ def test_an_unsaved_part_of_an_exception_is_never_made_up(store, queue):
     assert "whose SimpleNamespace could not be saved" in queue.find(job.id).reason
 
 
+def reraise(job, error):
+    raise error
+
+
+def raise_from(job, error):
+    raise Snooze from error
+
+
+def raise_group(job, error):
+    raise ExceptionGroup("All", [error])
+
+
+def raise_another(job, error):
+    raise OSError
+
+
+def snooze(job, error):
+    raise Snooze
+
+
+def crash(job, error):
+    raise SystemExit
+
+
 @pytest.mark.extended
-@pytest.mark.parametrize(("end", "calls"), [(OSError, 2), (Snooze, 2), (SystemExit, 1)])
-def test_a_retry_calls_a_failed_step_again_but_a_crash_does_not(store, queue, end, calls):
-    seen, stop = [], fails(error=end)
+@pytest.mark.parametrize("later", ["step", "item", None])
+@pytest.mark.parametrize(
+    ("end", "is_raised_again"),
+    [
+        *((one, True) for one in (reraise, raise_from, raise_group)),
+        (lambda job, error: job.retry(exc=error, countdown=0), True),
+        *((one, False) for one in (raise_another, snooze, crash)),
+    ],
+)
+def test_a_caught_error_is_final_after_later_work_unless_it_is_raised_again(
+    store, queue, busy, later, end, is_raised_again
+):
+    paid, decline, ends = [], fails(error=Declined(code=1)), [end]
 
     def task(self):
         for _ in self.iterate("orders", "a"):
-            with suppress(ZeroDivisionError):
-                self.step("card", lambda: seen.append(1) or 1 / 0)
-            self.step("invoice", int)
-            stop()
+            try:
+                self.step("card", lambda: decline() or paid.append("card"))
+            except Declined as error:
+                if later == "step":
+                    self.step("invoice", int)
+                for _ in self.iterate("letters", "x" if later == "item" else ""):
+                    pass
+                if ends:
+                    ends.pop()(self, error)
 
-    job_id = enqueue(queue, task)
-    for _ in range(3):
-        run_jobs(queue, interrupt=True)
-        store.advance(queue.name, 3600)
-    assert (queue.find(job_id).status, len(seen)) == ("completed", calls)
+    job = run_through_crashes(store, queue, task)
+    is_final = end is crash or (later and not is_raised_again)
+    assert (job.status, paid) == ("completed", [] if is_final else ["card"]), job.reason
 
 
-@pytest.mark.parametrize(("gateways", "waits"), [("abc", 10), ("ccc", 2)])
-def test_earlier_attempts_of_a_step_are_only_replayed_if_they_differ(queue, gateways, waits):
-    used, slept, fail = set(), [], fails(2)
+def test_an_error_stays_final_if_a_run_fails_before_it_gets_there(queue, busy):
+    paid, decline, fail = [], fails(error=Declined(code=1)), fails()
+
+    def task(self):
+        if paid:
+            fail()
+        try:
+            self.step("card", lambda: decline() or paid.append("card"))
+        except Declined:
+            self.step("invoice", paid.append, "invoice")
+        self.step("ship", int)
+
+    job = run(queue, task, interrupt=False)
+    assert (job.status, job.delivery_count, paid) == ("completed", 1, ["invoice"])
+
+
+def test_a_final_error_that_cannot_be_saved_fails_the_retry(queue):
+    class Unprintable(Exception):
+        def __str__(self):
+            return str(id(self))
+
+    paid, decline, fail = [], fails(error=Unprintable), fails()
+
+    def task(self):
+        with suppress(Unprintable):
+            self.step("card", lambda: decline() or paid.append("card"))
+        self.step("invoice", int)
+        fail()
+
+    job = run(queue, task)
+    assert ("Requeue the job to try the step again" in job.reason, paid) == (True, [])
+    queue.requeue(job.id)
+    assert (run_jobs(queue).succeeded, paid) == (1, ["card"])
+
+
+def test_each_attempt_of_a_step_is_replayed(queue):
+    used, fail = set(), fails(2)
 
     def start(job):
-        for gateway in gateways:
-            try:
-                used.add((gateway, job.step("pay", lambda name: fail() or name, gateway)))
+        for attempt in range(3):
+            with suppress(OSError):
+                job.step("pay", fail)
+                used.add(attempt)
                 break
-            except OSError:
-                slept.append(1)
 
-    assert (then_long_loop(queue, start), used, len(slept)) == (True, {("c", "c")}, waits)
+    assert (then_long_loop(queue, start), used) == (True, {2})
 
 
 @pytest.mark.parametrize("rolls_back_a_step", [False, True])
@@ -280,204 +332,6 @@ def test_a_step_that_has_timed_out_is_not_called_again(queue):
     assert (run(queue, task).reason, calls) == ("", ["card", "invoice"])
 
 
-def kept_in_a_variable(job, take):
-    seats = job.iterate("seats", range(20))
-    for seat in seats:
-        if take(seat):
-            break
-    return seats
-
-
-def break_before_return(job, take):
-    if job:
-        unsure = None  # The compiler checks this in only one of its two copies of the last line.
-    for seat in job.iterate("seats", range(20)):
-        if unsure := take(seat):
-            break
-    return job, unsure
-
-
-def break_in_a_block(job, take):
-    with nullcontext():
-        for _, seat in enumerate(job.iterate("seats", range(20))):
-            try:
-                if take(seat):
-                    raise OSError
-            except OSError:
-                break
-
-
-def bare_return(job, take):
-    with nullcontext():
-        for seat in job.iterate("seats", range(20)):
-            if take(seat):
-                return
-
-
-def caught_outside(job, take):
-    try:
-        for seat in job.iterate("seats", range(20)):
-            with nullcontext():
-                if take(seat):
-                    raise OSError
-    except OSError:
-        job.step("log", int)
-
-
-def return_a_value(job, take):
-    for seat in job.iterate("seats", range(20)):
-        if take(seat):
-            return seat
-    raise LookupError
-
-
-def kept_in_a_wrapper(job, take):
-    seats = (seat for seat in job.iterate("seats", range(20)))
-    for seat in seats:
-        if take(seat):
-            break
-    return seats
-
-
-def two_consumers(job, take):
-    take(next(seats := job.iterate("seats", range(2))))
-    for seat in seats:
-        take(seat)
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize(
-    ("search", "yields"),
-    [
-        *(
-            (one, True)
-            for one in (kept_in_a_variable, break_in_a_block, bare_return, caught_outside)
-        ),
-        (break_before_return, True),
-        *((one, False) for one in (return_a_value, kept_in_a_wrapper, two_consumers)),
-    ],
-)
-def test_a_loop_that_was_left_runs_no_item_again(queue, search, yields):
-    done, kept = [], []
-
-    def take(seat):
-        done.append(seat)
-        return seat > 0 and done.count(seat) == 1
-
-    def start(job):
-        kept.append(search(job, take))
-        job.step("pay", done.append, "paid")
-
-    assert (then_long_loop(queue, start), done) == (yields, [0, 1, "paid"])
-
-
-def test_a_job_yields_again_after_the_step_or_item_that_it_could_not_retrace(queue):
-    def start(job):
-        job.step("search", return_a_value, job, bool)
-        for _ in job.iterate("trips", "ab"):
-            job.step("pay", int, return_a_value(job, bool))
-
-    assert then_long_loop(queue, start)
-
-
-def test_an_async_loop_can_return_a_value(queue):
-    async def search(job):
-        async for seat in job.aiterate("seats", range(3)):
-            if seat:
-                return seat
-        return None
-
-    async def task(self):
-        return await self.astep("pay", str, await search(self))
-
-    assert run(queue, task).result == "1"
-
-
-def test_a_retry_gets_the_value_that_a_loop_has_returned(queue):
-    fail = fails()
-
-    def task(self):
-        return self.step("pay", lambda seat: fail() or seat, return_a_value(self, bool))
-
-    assert run(queue, task).result == 1
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize(
-    ("search", "end", "result"),
-    [
-        ("reserves", SystemExit, None),
-        ("removes", SystemExit, None),
-        ("only reads", SystemExit, 1),
-        ("reserves", Snooze, 2),
-    ],
-)
-def test_a_crash_does_not_make_a_loop_return_another_item(store, queue, search, end, result):
-    free, stop = [1, 2], fails(error=end)
-
-    def find(job):
-        for seat in job.iterate("seats", [0, *free, 3][:3] if search == "removes" else range(3)):
-            if seat in free:
-                if search != "only reads":
-                    free.remove(seat)
-                return seat
-        return None
-
-    def task(self):
-        self.step("pay", int, seat := find(self))
-        stop()
-        return seat
-
-    job_id = enqueue(queue, task)
-    for _ in range(2):
-        run_jobs(queue)
-        store.advance(queue.name, 3600)
-    job = queue.find(job_id)
-    assert job.result == result if result else job.status == "failed" and free == [2]
-
-
-def test_a_search_that_fails_after_a_crash_names_the_cause(store, queue):
-    Group.objects.bulk_create(Group(name=name) for name in "ab")
-    stop = fails(error=SystemExit)
-
-    def take(job):
-        for group in job.iterate("groups", Group.objects.all()):
-            group.delete()
-            return group.name
-        return None
-
-    job_id = enqueue(queue, lambda self: (self.step("pay", str, take(self)), stop()), max_retries=0)
-    for _ in range(2):
-        run_jobs(queue)
-        store.advance(queue.name, 3600)
-    assert "An earlier run returned from another item" in queue.find(job_id).reason
-    assert Group.objects.count() == 1
-
-
-@pytest.mark.parametrize("wrap", [lambda items: items, iter])
-def test_an_exception_that_is_returned_and_dropped_is_not_a_break(queue, wrap):
-    seen, fail, retry = [], fails(), fails()
-
-    def send(job):
-        items = wrap(job.iterate("items", range(5)))
-        for number in items:
-            if number == 2:
-                fail()
-            seen.append(number)
-
-    def safely(job):
-        try:
-            send(job)
-        except OSError as error:
-            return error
-
-    def task(self):
-        safely(self)
-        self.step("next", retry)
-
-    assert (run(queue, task, interrupt=False).reason, seen) == ("", [0, 1, 2, 3, 4])
-
-
 @pytest.mark.extended
 @pytest.mark.parametrize("shape", ["loop", "step", "empty", "async"])
 def test_a_batch_around_steps_is_stored_once(queue, shape):
@@ -489,7 +343,8 @@ def test_a_batch_around_steps_is_stored_once(queue, shape):
     def start(job):
         with queue.batch(then=done) as batch:
             ids.add(batch.id)
-            for name in job.step("x", list, names) if shape == "step" else job.iterate("x", names):
+            items = job.step("x", list, names) if shape == "step" else job.iterate("x", names)
+            for name in items:
                 member.enqueue(name)
         ids.add(batch.id)
 

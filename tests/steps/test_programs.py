@@ -1,19 +1,25 @@
-"""Generated programs have the same effects as in plain Python, wherever they are interrupted."""
+"""Wherever a generated program is interrupted, it does the same as in plain Python, or is refused."""
 
+import itertools
 import os
 import random
 import zlib
+from contextlib import nullcontext
 
 import pytest
 from asgiref.sync import async_to_sync
 
-from tests.steps.helpers import run
+from tests.steps.helpers import enqueue, load
 from tests.steps.programs import Declined, PlainJob, Program, pages
-from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.execution.yielding import Slice
+from vtrr_django.testing import run_jobs
 
 pytestmark = [pytest.mark.extended, pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 
-PROGRAMS = int(os.environ.get("VTRR_TEST_PROGRAMS", "20"))
+PROGRAMS = int(os.environ.get("VTRR_TEST_PROGRAMS", "8"))
+MAX_POINTS = 25
+
+REFUSALS = ("which a later run would lose", "was left without break", "directly to one for")
 
 
 def number(*values):
@@ -26,41 +32,102 @@ def add(state, amount):
         state["seen"].append(amount)
 
 
-def load(program, effects, fails):
-    def work(state, *place):
+class Trial:
+    """One job. At the point with the number ``at``, it raises ``end``, or else is asked to yield."""
+
+    def __init__(self, at=None, end=None):
+        self.at, self.end, self.points, self.effects = at, end, 0, []
+        self.is_busy = self.is_dead = False
+
+    def point(self):
+        self.points += 1
+        if self.points - 1 == self.at or self.at == "all":
+            self.is_busy, self.is_dead = self.end is None, self.end is SystemExit
+            if self.end:
+                raise self.end
+
+    def work(self, state, *place):
         add(state, 1)
-        if fails():
-            raise OSError
-        effects.append((*place, number(state)))
+        if place[0] != "item":
+            self.point()
+        self.effects.append((*place, number(state)))
         return number(place)
 
-    def decline(*place):
-        if not program.retries:  # A retry calls the step again.
-            effects.append(place)
+    def decline(self, *place):
+        self.effects.append(("decline", *place))
         if number(place) < 70:
             raise Declined(code=number(place))
 
-    names = {"work": work, "decline": decline, "add": add, "pages": pages, "Declined": Declined}
+    def history(self):
+        """Return the effects without those that a retry or a crash may repeat.
+
+        Those are items without steps, and declined steps that no finished step has followed.
+        """
+        found, repeatable = [], []
+        for effect in self.effects:
+            if not (self.end and effect in repeatable):
+                found.append(effect)
+            repeatable = [*repeatable, effect] if effect[0] in ("item", "decline") else []
+        return found
+
+
+@pytest.fixture
+def trials(monkeypatch):
+    """Make the last of these decide when the job yields, and when its worker can no longer save."""
+    trials, save = [], Slice._save
+
+    def why_yield(self, now):
+        if trials[-1].points % 3 == 0:
+            self.save()  # A worker saves a loop's position twice a second.
+        return "Its worker is busy." if trials[-1].is_busy else ""
+
+    def give_up(self, reason, original=Slice._yield):
+        trials[-1].is_busy = False
+        original(self, reason)
+
+    monkeypatch.setattr(Slice, "_why_yield", why_yield)
+    monkeypatch.setattr(Slice, "_yield", give_up)
+    monkeypatch.setattr(Slice, "_save", lambda self: trials[-1].is_dead or save(self))
+    return trials
+
+
+@pytest.mark.parametrize("kind", ["basic", "sync", "async", "careless"])
+def test_every_yield_retry_and_crash(store, queue, tmp_path, trials, kind):
+    names = {"add": add, "pages": pages, "Declined": Declined, "nullcontext": nullcontext}
     names["chance"] = lambda *values: number(*values) < 40
-    exec(program.source, names)  # noqa: S102
-    return names["task"]
+    for name in ("point", "work", "decline"):
+        names[name] = lambda *args, name=name: getattr(trials[-1], name)(*args)
 
+    def programs():
+        options = {"basic": kind == "basic", "is_async": kind == "async"}
+        for seed in itertools.count():
+            program = Program(
+                random.Random(f"{kind} {seed}"), careless=kind == "careless", **options
+            )
+            task = load(tmp_path, program.source, **names)
+            trials.append(plain := Trial())
+            result = (async_to_sync(task) if kind == "async" else task)(PlainJob())
+            if 5 < plain.points <= MAX_POINTS:
+                yield program.source, task, plain, result
 
-@pytest.mark.parametrize("kind", ["basic", "sync", "async", "retries"])
-def test_an_interrupted_program_equals_a_plain_run(queue, kind, monkeypatch):
-    rng, rate = random.Random(), [0]
-    interrupts = property(lambda self: rng.random() < rate[0], lambda self, value: None)
-    monkeypatch.setattr(LeaseTracker, "interrupts", interrupts, raising=False)
-    is_async, retries, wrong = kind == "async", kind == "retries", []
-    for seed in range(PROGRAMS):
-        rng.seed(f"{kind} {seed}")
-        program = Program(rng, basic=kind == "basic", is_async=is_async, retries=retries)
-        expected, effects, rate[0] = [], [], rng.choice([1, 0.4, 0.1])
-        plain = load(program, expected, bool)
-        result = (async_to_sync(plain) if is_async else plain)(PlainJob())
-        task = load(program, effects, lambda: retries and rng.random() < 0.2)
-        task.__name__ = f"task{seed}"
-        job = run(queue, task, max_retries=1000)
-        if job.reason or (effects, job.result) != (expected, result):
-            wrong.append(f"Seed {seed}: {job.reason}\n{program.source}\n{effects}\n{expected}")
-    assert not wrong, f"{len(wrong)} programs differ. The shortest:\n{min(wrong, key=len)}"
+    yields = refusals = 0
+    for source, task, plain, result in itertools.islice(programs(), PROGRAMS):
+        cases = itertools.product(range(plain.points), (None, OSError, SystemExit))
+        for at, end in [("all", None), *cases]:
+            trials.append(trial := Trial(at, end))
+            job_id = enqueue(queue, task)
+            yields += run_jobs(queue).released
+            if trial.is_dead:
+                trial.is_dead = False
+                store.advance(queue.name, 3600)
+                run_jobs(queue)
+            job, case = queue.find(job_id), f"{end} at {at}\n{source}"
+            plain.end, history = end, trial.history()
+            if kind == "careless" and any(one in job.reason for one in REFUSALS):
+                assert end or "directly" in job.reason, case  # A yield never fails a job.
+                assert history == plain.history()[: len(history)], case
+                refusals += 1
+            else:
+                assert (job.reason, job.result, history) == ("", result, plain.history()), case
+    assert yields > PROGRAMS
+    assert bool(refusals) == (kind == "careless")

@@ -174,7 +174,8 @@ def test_a_step_is_never_interrupted(queue):
 
     def whole(job):
         done.append("start")
-        done.extend(job.step("inner", str, one) for one in job.iterate("numbers", range(2)))
+        for number in job.iterate("numbers", range(2)):
+            done.append(job.step("inner", str, number))
 
     job = run(queue, lambda self: self.step("whole", whole, self))
     assert (job.status, done) == ("completed", ["start", "0", "1"])
@@ -217,7 +218,10 @@ def test_a_jobs_own_threads_share_its_steps(queue):
 
 def test_a_direct_call_only_does_the_work(queue, django_assert_num_queries):
     def work(self):
-        return self.step("x", tuple, "ab"), [one for one in self.iterate("y", range(2))]  # noqa: C416
+        letters, numbers = self.step("x", tuple, "ab"), self.state("numbers", [])
+        for number in self.iterate("y", range(2)):
+            numbers.append(number)
+        return letters, numbers
 
     @queue.handler
     def handler(message: Note):

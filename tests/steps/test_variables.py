@@ -3,7 +3,6 @@
 import asyncio
 import random
 from collections import Counter, defaultdict
-from contextlib import suppress
 from datetime import date
 from decimal import Decimal
 
@@ -57,14 +56,18 @@ def test_a_loop_that_resumes_after_a_later_one_adds_to_its_value(queue):
     fail = fails()
 
     def task(self):
-        seen = self.state("seen", [])
+        seen, errors = self.state("seen", []), []
         for letters in ("abc", "xy"):
-            with suppress(OSError):
+            try:
                 for letter in self.iterate(letters, letters):
                     seen.append(letter if letter != "b" else fail() or letter)
-        return seen if self.request.retries else 1 / 0
+            except OSError as error:
+                errors.append(error)
+        if errors:
+            raise errors[0]
+        return seen
 
-    assert run(queue, task).result == list("axybc")
+    assert run(queue, task, interrupt=False).result == list("axybc")
 
 
 def test_a_value_that_lacks_a_skipped_loop_is_refused(queue):

@@ -34,9 +34,10 @@ class Long:
 
     def _run(self, job):
         self.starts.append(job.partition_key)
+        _long = self
         for number in job.iterate("items", range(10**9)):
-            self.items.append(number)
-            if self.ends.wait(0.005):
+            _long.items.append(number)
+            if _long.ends.wait(0.005):
                 break
 
     def wait(self, polls=6):

@@ -19,7 +19,6 @@ from django.db import Error as DatabaseError
 
 from vtrr_django.checks.fair_celery import check_fair_celery
 from vtrr_django.checks.leases import check_time_limits
-from vtrr_django.checks.loops import check_loops
 from vtrr_django.checks.schedules import check_schedules
 from vtrr_django.checks.utils import configured_queues
 from vtrr_django.conf import get_config
@@ -43,7 +42,6 @@ def check_tasks(
     yield from check_schedules()
     yield from _check_backport()
     yield from check_time_limits()
-    yield from check_loops()
 
 
 def _import_tasks(app: AppConfig) -> Iterator[CheckMessage]:

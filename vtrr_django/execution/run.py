@@ -49,10 +49,8 @@ from vtrr_django.execution.job_options import RestoredContext, check_expiry
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger, omit_discard_traceback
 from vtrr_django.execution.time_limits import Watchdog
-from vtrr_django.execution.yielding import open_steps
+from vtrr_django.execution.yielding import check_path, open_steps
 from vtrr_django.steps.calls import RESUMABLE
-from vtrr_django.steps.loaded import start_recording
-from vtrr_django.steps.run import UNREACHED
 
 UNKNOWN_TASK_DELAY = 5.0
 MAX_LOGGED_TASK_NAMES = 1000
@@ -125,7 +123,6 @@ class Runner:
         set_job_tenant(job.partition_key)
         LISTENERS[job.token] = monitor = tracker.monitor
         RESUMABLE[job.token] = partial(open_steps, lease, runnable)
-        start_recording(runnable.function)
         restored = RestoredContext(lease) if tracker.propagators else None
         lease.thread = threading.get_ident()
         try:
@@ -196,11 +193,9 @@ class Runner:
             outcome = lease.tracker.source.call_in_scope(lease, call, atomic=atomic)
         finally:
             if lease.steps is not None:
-                has_failed = outcome is None and not _is_interruption(sys.exception())
-                lease.steps.close(has_returned=outcome is not None, has_failed=has_failed)
-            elif outcome is not None and STEPS_OPTION in (lease.job.options or ()):
-                problem = UNREACHED.format("any step or loop")
-                logger.warning("Job %s %s", label(lease.job), problem, extra=lease.log_extra)
+                error = None if _is_interruption(sys.exception()) else sys.exception()
+                failure = error and (context.pending_retry or error)
+                lease.steps.close(has_returned=outcome is not None, failure=failure)
         return outcome
 
     def run_to_completion(self, lease: Lease, context: TaskContext) -> Outcome | None:
@@ -214,6 +209,8 @@ class Runner:
             raise context.pending_retry
         if lease.overdue:
             return None
+        if STEPS_OPTION in (lease.job.options or ()):
+            check_path(lease, context.runnable)
         job, result = lease.job, None
         if context.runnable.options.store_result:
             result = dump_result(value, max_bytes=lease.tracker.config.max_result_bytes)

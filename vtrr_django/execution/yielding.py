@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -18,8 +19,8 @@ from vtrr_django.exceptions import JobStopped, JobYielded, StoreUnavailable, Val
 from vtrr_django.execution.context import Runnable
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.steps.hooks import StepHooks
-from vtrr_django.steps.records import Saved
+from vtrr_django.steps.hooks import Checkpoint, StepHooks
+from vtrr_django.steps.records import KEPT_SLOT, Saved
 from vtrr_django.steps.run import Steps
 from vtrr_django.steps.saving import ResumableRun, Slices
 from vtrr_django.steps.scopes import JobScope, Scope
@@ -52,6 +53,13 @@ def open_steps(lease: Lease, runnable: Runnable) -> Steps:
     return lease.steps
 
 
+def check_path(lease: Lease, runnable: Runnable) -> None:
+    """Raise ValidationError if a resumed job has returned before the place where it yielded."""
+    if not (runnable.options.atomic or lease.in_transaction) and lease.tracker.monitor.slices:
+        steps = open_steps(lease, runnable)
+        steps.check_reached(steps.state)
+
+
 def _open_blocks() -> list[Callable[[Callable[[], None]], None]]:
     """Return the ``on_commit()`` of each open transaction or batch, which a yield would undo."""
     blocks: list[Any] = [partial(after_commit, alias) for alias in open_transactions()]
@@ -77,7 +85,8 @@ class Slice(StepHooks):
         self._limit = limit if self._length is not None else None
         self._turn_began = self._first_turn_began = self._started_at
         self._not_before = 0.0
-        self._reason = self._obstacle = ""
+        self._reason, self._obstacles = "", set[str]()
+        self.task_code = getattr(inspect.unwrap(runnable.function), "__code__", None)
         self._reported: Values | None = None
 
     def open(self) -> Steps:
@@ -157,7 +166,19 @@ class Slice(StepHooks):
         self.refusal = self.refusal or error
         self._reason = _REFUSED  # Unlike the error, a yield ends a loop that catches Exception.
 
-    def before_work(self, scope: Scope) -> None:
+    def lose(self, problem: str) -> None:
+        if self._tracker.setup.interrupts:
+            self.refuse(ValidationError("step", f"The job cannot resume. {problem}"))
+        self._keep_slot(problem)
+
+    def _keep_slot(self, obstacle: str) -> None:
+        """Report why the job doesn't yield, in the log and on its page in the admin."""
+        if obstacle not in self._obstacles:
+            self._obstacles.add(obstacle)
+            self._run.steps.state.put(KEPT_SLOT, Saved(details={"problem": obstacle}))
+            self.warn(f"keeps its slot, because resuming could change its result. {obstacle}")
+
+    def before_work(self, point: Checkpoint) -> None:
         if self._monitor.report(self._job, None):
             raise JobStopped
         if self._run.is_lost or self._lease.lost or self._lease.overdue:
@@ -168,8 +189,8 @@ class Slice(StepHooks):
         if now < self._not_before or not (reason := self._why_yield(now)):
             return
         try:
-            if self._can_yield(scope, reason) and (reason != _TURN or self._loses_turn(now)):
-                self._run.steps.state.touch()  # Health checks count the wait from the last save.
+            if self._can_yield(point, reason) and (reason != _TURN or self._loses_turn(now)):
+                self._run.steps.mark_yield(point)  # Health checks count the wait from this save.
                 self._call(self._save)
                 if reason == _PAUSED:  # A recent stop request would wait for the end of the pause.
                     self._call(self._monitor.poll)
@@ -177,25 +198,25 @@ class Slice(StepHooks):
         except StoreUnavailable as error:  # It keeps its slot, so that no item repeats.
             self._not_before = now + self._monitor.outage.failed(error)
 
-    def after_work(self, scope: Scope) -> None:
+    def after_work(self, point: Checkpoint) -> None:
         if self._run.is_lost:
             self._yield(_LOST)
-        if self._tracker.setup.interrupts and self._can_yield(scope, _TEST):
+        if self._tracker.setup.interrupts and self._can_yield(point, _TEST):
+            self._run.steps.mark_yield(point)
             self._yield(_TEST)
 
-    def _can_yield(self, scope: Scope, reason: str) -> bool:
+    def _can_yield(self, point: Checkpoint, reason: str) -> bool:
         steps = self._run.steps
-        if reason != _LIMIT and self._obstacle and self._obstacle == steps.obstacle(scope):
-            return False  # is_idle() would read the unfinished rows again before every item.
-        if not steps.state.has_progressed or _open_blocks() or not steps.is_idle(scope):
+        if not steps.state.has_progressed or _open_blocks() or not steps.is_idle(point.scope):
             return False
         steps.settle()
-        if reason == _LIMIT or not (obstacle := steps.obstacle(scope)):
-            return True  # At its time limit, the job would run again in any case.
-        if obstacle != self._obstacle:
-            self._obstacle = obstacle
-            self.warn(f"keeps its slot, because resuming could change its result. {obstacle}")
-        return False
+        # At its time limit, the job would run again in any case.
+        obstacle = steps.obstacle(point, is_urgent=reason == _LIMIT)
+        if not obstacle and (obstacle := steps.changed_item()) and not point.is_loop:
+            return False  # The item's remaining steps are usually few, so this isn't reported.
+        if obstacle:
+            self._keep_slot(obstacle)
+        return not obstacle
 
     def _why_yield(self, now: float) -> str:
         if self._tracker.setup.interrupts:

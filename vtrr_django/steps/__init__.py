@@ -2,4 +2,5 @@
 
 Start at ``calls.py``. It creates a ``Step`` (``step.py``), a ``Loop`` (``loops.py``) or a
 ``StateVariable`` (``variables.py``). A loop gets its items from one of the ``readers``.
+Both are ``watching`` for changes that a later run would lose.
 """

@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import (
-    Callable,
-    Mapping,
-    Sequence,
-)
+from collections.abc import Callable, Mapping, Sequence
 from types import FrameType
 from typing import Any, Final
 
@@ -18,7 +14,6 @@ from vtrr_django.domain.chunks import MAX_ITEMS
 from vtrr_django.domain.context.idle_loop import is_async_code
 from vtrr_django.domain.values import check_integer, check_task_name
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.steps.exits import caller_of
 from vtrr_django.steps.hooks import StepHooks
 from vtrr_django.steps.iterators import AsyncItems, Items, LazyLoop
 from vtrr_django.steps.loops import Loop
@@ -26,6 +21,7 @@ from vtrr_django.steps.run import Steps
 from vtrr_django.steps.scopes import JobScope
 from vtrr_django.steps.step import Step
 from vtrr_django.steps.variables import StateVariable
+from vtrr_django.steps.watching.source import callers_of
 
 RESUMABLE: Final[dict[str, Callable[[], Steps]]] = {}
 """Functions that return a running job's ``Steps``, by lease token. The first call loads them."""
@@ -52,9 +48,9 @@ class Call:
     def step(
         self, name: str, function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> object:
-        steps = _steps_of(self._token)
+        steps, callers = _steps_of(self._token), callers_of(self._frame.f_back)
         name = check_task_name(name, "name")
-        step = Step(steps, name, function, [*args, *kwargs.values()], caller_of(self._frame))
+        step = Step(steps, name, function, [*args, *kwargs.values()], callers)
         try:
             if step.begin():
                 step.finish(function(*args, **kwargs))
@@ -67,9 +63,9 @@ class Call:
         self, name: str, function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> object:
         name = check_task_name(name, "name")
-        place = caller_of(self._frame)
+        callers = callers_of(self._frame.f_back)
         steps = await sync_to_async(_steps_of)(self._token)
-        step = Step(steps, name, function, [*args, *kwargs.values()], place)
+        step = Step(steps, name, function, [*args, *kwargs.values()], callers)
         try:
             if await sync_to_async(step.begin)():
                 if iscoroutinefunction(function):

@@ -9,15 +9,10 @@ from pkgutil import resolve_name
 from typing import Any, Final, NoReturn
 
 from vtrr_django.domain.values import simplify
-from vtrr_django.exceptions import Discard, JobStopped, Snooze, VTRRError
 from vtrr_django.steps.codec import StepCodec, Unsupported
-from vtrr_django.steps.handlers import only_reads_saved
 from vtrr_django.steps.records import Saved, Snapshots, refuse
 
 MAX_LENGTH: Final = 100_000
-
-_UNTIL_RETRY: Final = ("returned", "changes", "same_attempt")
-"""The keys of a loop's ``details`` that a retry drops, so that it rereads the failed item."""
 
 ERROR_HINT: Final = "Catch it inside the step's function or the item."
 
@@ -136,12 +131,19 @@ def _subclasses(base: type) -> Iterator[type]:
 
 
 class Raised:
-    """An exception from a step or loop. ``saved`` encodes it, so that a later run can raise it."""
+    """An exception from a step or loop. ``saved`` encodes it, so that a later run can raise it.
+
+    ``is_whole`` is whether that has everything that an ``except`` block may read.
+    """
 
     def __init__(self, name: str, error: BaseException, states: Snapshots) -> None:
         self.name, self.error, self._codec = name, error, _ErrorCodec(name)
-        details = {"class": type(error).__name__}
-        self.saved = Saved(self._dump(), details=details, states=states)
+        self.saved = Saved(
+            text := self._dump(), details={"class": type(error).__name__}, states=states
+        )
+        self.is_whole = text and not (
+            self._codec.is_partial or error.__cause__ or error.__context__
+        )
 
     def _dump(self) -> str:
         """Return the exception as text, or "" if the text would not restore an equal one."""
@@ -151,14 +153,6 @@ class Raised:
         except Exception:  # noqa: BLE001 - an exception's methods can raise anything
             return ""
         return text if is_equal and len(text) <= MAX_LENGTH else ""
-
-    def can_replay(self) -> bool:
-        """Return whether a later run can raise this again, with all that ``except`` may read."""
-        error = self.error
-        if not self.saved.value:
-            return False
-        is_whole = not (self._codec.is_partial or error.__cause__ or error.__context__)
-        return is_whole or only_reads_saved(error, self._codec.load(self.saved.value))
 
 
 def load_error(name: str, saved: Saved) -> Exception:
@@ -174,19 +168,25 @@ def load_error(name: str, saved: Saved) -> Exception:
     return error
 
 
-def ends_the_run(error: Exception) -> bool:
-    """Return whether an exception is meant for the worker, so that we must not catch it."""
-    # Celery has its own classes with these names.
-    is_named = type(error).__name__ in ("Retry", "SoftTimeLimitExceeded")
-    return is_named or isinstance(error, (VTRRError, Snooze, Discard, JobStopped))
+def causes_of(error: BaseException) -> list[BaseException]:
+    """Return an exception and those that it was explicitly raised for, as with ``from``."""
+    found = [error]
+    for one in found:
+        others = [one.__cause__, vars(one).get("exc")]  # A retry has the second.
+        for other in (*others, *(one.exceptions if isinstance(one, BaseExceptionGroup) else ())):
+            if isinstance(other, BaseException) and not any(other is known for known in found):
+                found.append(other)
+    return found
 
 
-def without_errors(saved: Saved, *, is_waiting: bool) -> Saved:
-    """Return a record without the exceptions of unfinished steps and loops, so they run again."""
-    inner = {name: without_errors(one, is_waiting=is_waiting) for name, one in saved.inner.items()}
+def for_retry(saved: Saved) -> Saved:
+    """Return a record without what only a yield or a crash replays, so that it is tried again."""
+    if saved.finished or (saved.error and saved.error.finished):
+        return saved
+    inner = {name: for_retry(one) for name, one in saved.inner.items()}
     inner = {name: one for name, one in inner.items() if one.has_progress}
-    dropped = (*_UNTIL_RETRY, "records") if is_waiting else _UNTIL_RETRY
+    dropped = ("changes", "begun") if saved.details.get("until_retry") else ("changes",)
     details = {name: one for name, one in saved.details.items() if name not in dropped}
-    if saved.finished or (saved.error, inner, details) == (None, saved.inner, saved.details):
+    if (saved.error, inner, details) == (None, saved.inner, saved.details):
         return saved
     return replace(saved, inner=inner, details=details, error=None)

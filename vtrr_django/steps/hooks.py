@@ -4,10 +4,22 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
+from types import CodeType
+from typing import NamedTuple
 
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.steps.records import Saved
 from vtrr_django.steps.scopes import Scope
+from vtrr_django.steps.watching.source import Caller
+
+
+class Checkpoint(NamedTuple):
+    """A step or a loop at which the job may yield, and the task's functions that have called it."""
+
+    scope: Scope
+    name: str
+    callers: list[Caller]
+    is_loop: bool
 
 
 class StepHooks:
@@ -18,6 +30,7 @@ class StepHooks:
 
     saves = False
     refusal: ValidationError | None = None
+    task_code: CodeType | None = None
 
     def has_job_context(self) -> bool:
         """Return False in a thread that was started without the job's context variables."""
@@ -29,13 +42,16 @@ class StepHooks:
     def refuse(self, error: ValidationError) -> None:
         """Fail the job with ``error``, even if it is caught, and start no more steps or items."""
 
+    def lose(self, problem: str) -> None:
+        """Report that a later run would lose a value. This fails a job that a test interrupts."""
+
     def reach(self, scope: Scope, name: str) -> None:
         """Notify the open ``with batch()`` block, if any, of a step or a loop inside it."""
 
-    def before_work(self, scope: Scope) -> None:
+    def before_work(self, point: Checkpoint) -> None:
         """Raise an exception if the job should end before its next step or item."""
 
-    def after_work(self, scope: Scope) -> None:
+    def after_work(self, point: Checkpoint) -> None:
         """Raise an exception if a test interrupts the job after a step or a loop."""
 
     def extend_turn(self, seconds: float) -> None:

@@ -9,13 +9,14 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Awaitable, Callable
+from types import FrameType
 from typing import Any, Self
 
 from asgiref.sync import sync_to_async
 
-from vtrr_django.steps.exits import CodePosition, caller_of
-from vtrr_django.steps.loops import Loop, LoopConsumer
+from vtrr_django.steps.loops import Loop
 from vtrr_django.steps.records import refuse
+from vtrr_django.steps.watching.for_statement import NOT_DIRECT, Consumer
 
 
 class LazyLoop:
@@ -35,17 +36,12 @@ class LazyLoop:
 
 
 class _Iterator:
-    def __init__(self, lazy: LazyLoop, created_at: CodePosition | None = None) -> None:
-        self._lazy, self._is_first = lazy, created_at is None
-        operation = created_at.operation if created_at else ""
-        self._consumer = LoopConsumer(is_direct=operation in ("GET_ITER", "GET_AITER"))
-
-    def _iterator(self) -> Self:
-        return type(self)(self._lazy, caller_of(sys._getframe(1))) if self._is_first else self
+    def __init__(self, lazy: LazyLoop, frame: FrameType | None = None) -> None:
+        self._lazy, self._consumer = lazy, Consumer(frame)
 
     def __del__(self) -> None:
         if self._lazy.loop is not None:
-            self._lazy.loop.leave(self._consumer, caller_of(sys._getframe()))
+            self._lazy.loop.leave(self._consumer)
 
 
 def _resume(resume: Callable[[Any], Awaitable[Any]], value: object) -> list[Any] | Awaitable[Any]:
@@ -60,10 +56,10 @@ class Items(_Iterator):
     """The iterator that ``iterate()`` returns. Requesting an item finishes the previous one."""
 
     def __iter__(self) -> Self:
-        return self._iterator()
+        return type(self)(self._lazy, sys._getframe(1))
 
     def __next__(self) -> Any:
-        loop, self._consumer.fetched_at = self._lazy.get(), caller_of(sys._getframe())
+        loop = self._lazy.get()
         try:
             found = _resume(loop.advance(self._consumer).send, None)
             if not isinstance(found, list):
@@ -79,24 +75,16 @@ class Items(_Iterator):
 
     def __length_hint__(self) -> int:
         """Refuse ``list()`` and ``sorted()``, which would finish items before their work."""
-        refuse(
-            self._lazy.get().name,
-            "An item counts as finished when the next one is requested. Use iterate() in a for "
-            "statement, instead of collecting its items.",
-        )
+        refuse(self._lazy.get().name, NOT_DIRECT)
 
 
 class AsyncItems(_Iterator):
     """The iterator that ``aiterate()`` returns. Requesting an item finishes the previous one."""
 
     def __aiter__(self) -> Self:
-        return self._iterator()
+        return type(self)(self._lazy, sys._getframe(1))
 
-    def __anext__(self) -> Awaitable[Any]:
-        self._consumer.fetched_at = caller_of(sys._getframe())
-        return self._next()
-
-    async def _next(self) -> Any:
+    async def __anext__(self) -> Any:
         loop = self._lazy.loop or await sync_to_async(self._lazy.get)()
         work, resume = loop.advance(self._consumer), sync_to_async(_resume)
         try:

@@ -20,6 +20,8 @@ INTERNAL: Final = "\x1f"
 CALL_PREFIX: Final = f"{INTERNAL}call "
 BATCH_PREFIX: Final = f"{INTERNAL}batch "
 KEYS_PREFIX: Final = f"{INTERNAL}keys "
+YIELDED_AT: Final = f"{INTERNAL}yielded at"
+KEPT_SLOT: Final = f"{INTERNAL}kept slot"
 
 
 def internal_name(prefix: str, name: str) -> str:
@@ -70,6 +72,9 @@ class Saved:
         details: JSON values that depend on the kind of step or loop.
         states: The values of ``state()`` after the step or the last finished item.
         error: The exception that ended the call or loop, as its ``value`` and ``states``.
+            If that is ``finished``, a retry gets it too.
+        lost: Why a later run must not skip this work, by the name of a variable or under "".
+            It is None if a release that didn't watch the variables has done some of the work.
         is_legacy: Whether 0.2.0 saved it, without ``details``, ``states`` and ``error``.
         size: The bytes of the values, and of the names in ``inner``.
         entry: A finished inner record's name and JSON, which each later step saves again.
@@ -85,6 +90,7 @@ class Saved:
     details: Mapping[str, Any] = field(default_factory=dict)
     states: Snapshots = field(default_factory=dict)
     error: Saved | None = None
+    lost: Mapping[str, str] | None = None
     is_legacy: bool = False
     size: int = field(init=False, default=0)
     entry: str = field(init=False, default="", repr=False)
@@ -96,7 +102,8 @@ class Saved:
 
     @property
     def has_progress(self) -> bool:
-        return bool(self.finished or self.done or self.item or self.inner)
+        is_final = self.error and self.error.finished
+        return bool(self.finished or self.done or self.item or self.inner or self.lost or is_final)
 
 
 _FIELDS: Final = ("value", "finished", "done", "total", "end", "item", "inner")
@@ -124,7 +131,7 @@ def _to_json(value: object) -> str:
 
 
 def _fields_of(saved: Saved) -> dict[str, Any]:
-    names = _FIELDS if saved.is_legacy else (*_FIELDS, "details", "states", "error")
+    names = _FIELDS if saved.is_legacy else (*_FIELDS, "details", "states", "error", "lost")
     return {name: getattr(saved, name) for name in names}
 
 
@@ -139,6 +146,7 @@ def load_saved(text: str) -> Saved:
             details=data.get("details", {}),
             states={key: Snapshot(version, None, value) for key, (version, value) in states},
             error=load(data["error"]) if data.get("error") else None,
+            lost=data.get("lost"),
             is_legacy="details" not in data,
         )
 

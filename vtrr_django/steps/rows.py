@@ -11,7 +11,7 @@ from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from django.db import DatabaseError, connections, transaction
-from django.db.models import AutoField, F, Model, QuerySet
+from django.db.models import AutoField, F
 from django.db.models.query import (
     FlatValuesListIterable,
     NamedValuesListIterable,
@@ -30,26 +30,9 @@ _OVER: Final = re.compile(r"\bOVER\s*\(", re.IGNORECASE)
 _MAX_KEYS: Final = 500  # SQLite compares composite keys with OR, and allows 1,000 levels.
 
 
-def prefetched(instance: object) -> dict[str, list[Any]]:
-    """Return the lists that ``prefetch_related()`` has loaded for an instance, by relation."""
-    querysets = vars(instance).get("_prefetched_objects_cache", {})
-    return {name: one._result_cache for name, one in querysets.copy().items()}
-
-
-def set_prefetched(instance: Any, name: str, members: list[Any]) -> None:
-    """Replace one of the lists that :func:`prefetched` returns."""
-    instance._prefetched_objects_cache[name]._result_cache = members
-
-
-def has_instances(value: Any) -> bool:
-    """Return whether an attribute is the result of ``prefetch_related()``, and not empty."""
-    return type(value) is list and bool(value) and issubclass(type(value[0]), Model)
-
-
-def cached_rows(value: Any) -> list[Any]:
-    """Return the instances of a list or an evaluated queryset, without running a query."""
-    rows = value._result_cache if issubclass(type(value), QuerySet) else value
-    return rows if has_instances(rows) else []
+def is_evaluated(queryset: Any) -> bool:
+    """Return whether a queryset has loaded its rows."""
+    return queryset._result_cache is not None
 
 
 class Rows:
@@ -59,12 +42,9 @@ class Rows:
         direction: "pk" or "-pk" if it is read in the order of its key, or else "".
         has_serial_keys: Whether new rows get higher keys.
         key_of: Returns a row's key, or is None if the rows don't include it.
-        cached: The instances that the queryset has already loaded, by key.
     """
 
     def __init__(self, queryset: Any) -> None:
-        loaded = (queryset._result_cache or ()) if queryset._fields is None else ()
-        self.cached = {row.pk: row for row in loaded}
         self._queryset = queryset.all()
         self._query = query = self._queryset.query
         meta = queryset.model._meta

@@ -4,28 +4,37 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Final, Protocol
+from functools import partial
+from operator import is_
+from typing import NamedTuple, Protocol
 
-from vtrr_django.exceptions import Snooze, ValidationError
-from vtrr_django.steps.errors import ERROR_HINT, Raised
-from vtrr_django.steps.hooks import StepHooks
-from vtrr_django.steps.records import Saved, refuse
+from vtrr_django.exceptions import ValidationError
+from vtrr_django.steps.errors import ERROR_HINT, Raised, causes_of, load_error
+from vtrr_django.steps.hooks import Checkpoint, StepHooks
+from vtrr_django.steps.records import YIELDED_AT, Saved, refuse
 from vtrr_django.steps.scopes import ENTERED, THREAD_HINT, JobScope, Scope, entered_scope
+from vtrr_django.steps.watching.source import cleanup_of
+from vtrr_django.steps.watching.watch import Budget, Watch
 
-UNREACHED: Final = (
-    "did not reach {}, unlike an earlier run, so it may have skipped work. If a condition around "
-    "a step or a loop can change, decide it in a step."
-)
+
+class Caught(NamedTuple):
+    """An exception that the job has caught. ``set_final`` decides whether a retry gets it too."""
+
+    scope: Scope
+    matches: Callable[[BaseException], bool]
+    set_final: Callable[[bool], None]
 
 
 class BegunLoop(Protocol):
     """An ``iterate()`` loop in progress, as seen by the object that tracks a job's steps."""
 
-    def can_resume(self) -> bool: ...
+    name: str
+
+    def obstacle(self) -> str: ...
+    def catch_up(self) -> None: ...
     def close(self) -> None: ...
-    def settle(self, errors: Sequence[BaseException]) -> None: ...
 
 
 class Steps:
@@ -33,13 +42,18 @@ class Steps:
 
     ``state`` holds the job's top-level steps, and ``open_scopes`` the running steps and loop items.
     ``left_loops`` (loops left early) and ``raised`` (exceptions) wait for :meth:`settle`.
+    The exceptions are then ``caught``, until later work makes them final.
     """
 
     def __init__(self, hooks: StepHooks, state: JobScope) -> None:
         self.hooks, self.state = hooks, state
         self.open_scopes: dict[Scope, BegunLoop | None] = {}
-        self.left_loops: list[BegunLoop] = []
-        self.raised: list[tuple[Scope, Raised]] = []
+        self.left_loops: list[Callable[[Sequence[BaseException]], None]] = []
+        self.raised: list[tuple[Scope, str, Raised]] = []
+        self.caught: list[Caught] = []
+        self.loops: list[BegunLoop] = []
+        self._final: list[Caught] = []
+        self._budget = Budget()
 
     @contextmanager
     def refusing(self) -> Iterator[None]:
@@ -86,6 +100,40 @@ class Steps:
         saved = scope.claim(name, is_loop=is_loop, is_adopted=is_adopted)
         return scope, is_adopted, saved
 
+    def watch(self, point: Checkpoint) -> Watch:
+        """Remember the task's variables before a step or a loop."""
+        outer = [caller for scope in point.scope.chain for caller in scope.callers]
+        callers = [*point.callers, *outer] if self.hooks.saves else []
+        is_whole = (point.is_loop and point.scope is self.state) or self._budget.has_time()
+        return Watch(callers, point.scope.state_values(), self._budget, is_whole=is_whole)
+
+    def lose(self, scope: Scope, lost: Mapping[str, str] | None) -> None:
+        """Keep the slot until a scope ends, if its finished work has changed variables."""
+        if lost and not (scope.loss or scope.is_finished):
+            scope.loss = next(iter(lost.values()))
+            self.hooks.lose(scope.loss)
+
+    def check_lost(self, point: Checkpoint, saved: Saved) -> None:
+        """Fail if skipping saved work would lose a variable, unless it has been renamed since."""
+        lost = {**(saved.lost or {}), **((saved.error and saved.error.lost) or {})}
+        names = {name for one in (*point.callers, *point.scope.callers) for name in one.names()}
+        for name, problem in lost.items():
+            if not name or name in names or f"_{name}" not in names:
+                after = "After renaming it, requeue the job. Otherwise," if name else "Then"
+                with self.refusing():
+                    refuse(point.name, f"The job cannot resume. {problem} {after} restart the job.")
+
+    def replay(self, scope: Scope, key: str, name: str) -> Exception:
+        """Return the exception that step or loop ``name`` has saved under ``key``."""
+        try:
+            error = load_error(name, scope.saved[key].error or Saved())
+        except ValidationError as refusal:
+            scope.set_final(key, False)  # A requeue tries the step again.
+            self.hooks.refuse(refusal)
+            raise
+        self.raised.append((scope, key, Raised(name, error, {})))
+        return error
+
     def enter(self, scope: Scope, loop: BegunLoop | None, *, is_adopted: bool) -> None:
         """Start a step or loop item. ``is_adopted``: its thread lacks the job's contextvars."""
         scope.is_adopted = scope.is_concurrent = is_adopted
@@ -121,49 +169,91 @@ class Steps:
         self.hooks.check()
         if not (self.left_loops or self.raised):
             return
-        errors = [sys.exception(), *(one.error for _, one in self.raised)]
+        errors = [sys.exception(), *(one.error for _, _, one in self.raised)]
         loops, self.left_loops = self.left_loops, []
-        for loop in loops:
-            loop.settle([error for error in errors if error is not None])
+        for settle_loop in loops:
+            settle_loop([error for error in errors if error is not None])
         raised, self.raised = self.raised, []
-        for scope, one in raised:
-            if not one.can_replay():
+        for scope, key, one in raised:
+            matches = partial(is_, one.error)
+            self.caught.append(Caught(scope, matches, partial(scope.set_final, key)))
+            self.lose(scope, one.saved.lost)
+            if not one.is_whole:
                 kind = type(one.error).__name__
                 scope.obstacle = f"The {kind} of {one.name!r} cannot be saved. {ERROR_HINT}"
-        if any(not scope.is_finished for scope, _ in raised):
+        if any(not scope.is_finished for scope, _, _ in raised):
             self.hooks.after_commit(self.hooks.save)  # A crash must not change the path either.
 
+    def finalize_errors(self) -> None:
+        """Make the caught exceptions final, because a later step or item has finished."""
+        caught, self.caught = [one for one in self.caught if not one.scope.is_finished], []
+        for one in caught:
+            one.set_final(True)
+        if caught:
+            self._final = [one for one in self._final + caught if not one.scope.is_finished]
+
     def is_idle(self, scope: Scope) -> bool:
-        """Return whether the job could yield now: no step is running, and its loops can resume."""
+        """Return whether the job is between two steps or items, and none is running beside it."""
         if not (scope.saved or scope is self.state):
             return False  # The item has saved nothing, so all of its code would run again.
-        return all(
-            loop is not None and one in scope.chain and loop.can_resume()
-            for one, loop in self.open_scopes.copy().items()
-        )
+        return all(loop and one in scope.chain for one, loop in self.open_scopes.copy().items())
 
-    def obstacle(self, scope: Scope) -> str:
-        """Return why a later run might not reach this point in the same way, or ""."""
-        for one in scope.chain:
-            if one.uncommitted:
+    def obstacle(self, point: Checkpoint, *, is_urgent: bool) -> str:
+        """Return why a yield could change the job's result, or "". Some reasons can be ignored."""
+        if place := cleanup_of(point.callers, self.hooks.task_code):
+            return (
+                f"A yield would run the finally or bare except block of the try statement at "
+                f"{place}. Clean up in a last step, catch Exception, or use a with block."
+            )
+        for loop in () if any(scope.loss for scope in point.scope.chain) else self.loops.copy():
+            loop.catch_up()
+        for scope in point.scope.chain:
+            if scope.loss or (scope.obstacle and not is_urgent):
+                return scope.loss or scope.obstacle
+            if scope.uncommitted and not is_urgent:
                 return "A step or a loop was rolled back. Put the transaction inside it."
-            if one.obstacle:
-                return one.obstacle
         return ""
 
-    def check_reached(self, scope: Scope) -> None:
-        """Warn if an ended item or job has skipped a step or loop that an earlier run saved."""
-        if names := scope.unreached():
-            self.hooks.warn(UNREACHED.format(repr(names[0])))
+    def changed_item(self) -> str:
+        """Return why a later run would not get the unfinished items as they were, or ""."""
+        loops = filter(None, self.open_scopes.copy().values())
+        return next(filter(None, (loop.obstacle() for loop in loops)), "")
 
-    def close(self, *, has_returned: bool, has_failed: bool) -> None:
-        """End the run, before its outcome is saved. After a failure, failed steps run again."""
-        for loop in reversed(self.open_scopes.copy().values()):
-            if loop is not None:
-                loop.close()
-        self.left_loops, self.raised = [], []
-        if has_returned:
-            self.check_reached(self.state)
-        if has_failed:
-            self.state.forget_errors(is_waiting=isinstance(sys.exception(), Snooze))
+    def mark_yield(self, point: Checkpoint) -> None:
+        """Record the step or loop that the next run must reach, and the loops around it."""
+        name = point.name
+        for scope in point.scope.chain:
+            scope.put(YIELDED_AT, Saved(details={"name": name}))
+            name = loop.name if (loop := self.open_scopes.get(scope)) else ""
+
+    def check_reached(self, scope: Scope) -> None:
+        """Fail if an item or the job ends before the place of its yield. Log other skipped work."""
+        if name := scope.yielded_at:
+            scope.put(YIELDED_AT, Saved())
+            refuse(
+                name,
+                "The job yielded here, but its next run took another path, and may have skipped "
+                "work. Claim a row or decide a condition in a step, loop with iterate(), and "
+                "restart the job. If the work is no longer needed, requeue it.",
+            )
+        if names := scope.unreached():
+            self.hooks.warn(
+                f"did not reach {names[0]!r}, unlike an earlier run, so it may have skipped work. "
+                "If a condition around a step or a loop can change, decide it in a step."
+            )
+
+    def close(self, *, has_returned: bool, failure: BaseException | None) -> None:
+        """End the run, before its outcome is saved. The steps behind a ``failure`` run again."""
+        for loop in reversed(self.loops.copy()):
+            loop.close()
+        if failure is not None:
+            causes = causes_of(failure)
+            for one in (*self._final, *self.caught):
+                if any(map(one.matches, causes)):
+                    one.set_final(False)
+            for scope, key, raised in self.raised:
+                if any(raised.error is cause for cause in causes):
+                    scope.set_final(key, False)
+            self.state.prepare_retry()
+        self.left_loops, self.raised, self.caught, self._final = [], [], [], []
         self.hooks.close(has_returned=has_returned)

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import replace
 from typing import Any, Final
 
 from vtrr_django.domain.payloads.payload import encode_result
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.steps.errors import without_errors
-from vtrr_django.steps.records import INTERNAL, Saved, Snapshots, refuse
+from vtrr_django.steps.errors import for_retry
+from vtrr_django.steps.records import INTERNAL, YIELDED_AT, Saved, Snapshots, refuse
 from vtrr_django.steps.variables import StateVariable
+from vtrr_django.steps.watching.source import Caller
 
 ENTERED: Final[ContextVar[Scope | None]] = ContextVar("vtrr_scope", default=None)
 """The scope that this thread or asyncio task entered last."""
@@ -33,24 +35,23 @@ class Scope:
     Attributes:
         outer: The scopes around it, innermost first.
         names: The steps and loops that this run has reached.
-        stored: The stamps of the values that its step has saved, or the job's skipped steps.
-        saved_objects: The fields with an object that its step has saved, by each instance's id.
-        failures: The calls of each step that have raised an exception.
+        failures: How many calls of each step have raised an exception.
         step_name: The step whose function this is, if any.
+        callers: The task's functions that have called that step.
         older_threads: The threads that existed before that function was called.
         is_adopted: It was opened by a thread without the job's context variables.
         is_concurrent: It is adopted, or another scope was open beside it.
         is_finished: Its item or step has finished, so its own steps are no longer saved.
-        pages: Its item, if that comes from a function that a later run may call again.
         was_left: Its loop was left in the middle of the item.
         obstacle: Why a later run might take another path, so that the job must not yield.
+        loss: What a later run would lose, so that the job must not even yield at its time limit.
         uncommitted: The number of its steps and loops that await a commit, or were rolled back.
     """
 
     entered_from: Scope | None = None
-    step_name = obstacle = ""
+    step_name = obstacle = loss = ""
+    callers: Sequence[Caller] = ()
     older_threads: Collection[object] = ()
-    pages: Collection[object] = ()
     is_adopted = is_concurrent = is_finished = was_left = False
     uncommitted = 0
 
@@ -63,9 +64,7 @@ class Scope:
         self.outer: tuple[Scope, ...] = () if parent is None else parent.chain
         self.saved = dict(saved)
         self.names: set[str] = set()
-        self.stored: set[int] = set()
-        self.saved_objects: dict[int, set[str]] = {}
-        self.failures: dict[str, list[Any]] = {}
+        self.failures: Counter[str] = Counter()
         self.variables: dict[str, StateVariable] = {}
         self._on_change = on_change
 
@@ -77,6 +76,11 @@ class Scope:
     def item(self) -> Scope:
         """The innermost scope that is an item or the job."""
         return self.outer[0].item if self.step_name else self
+
+    @property
+    def yielded_at(self) -> str | None:
+        """The step or loop at which an earlier run has yielded, until this one reaches it."""
+        return self.saved[YIELDED_AT].details.get("name") if YIELDED_AT in self.saved else None
 
     def claim(self, name: str, *, is_loop: bool, is_adopted: bool) -> Saved | None:
         """Reserve a step's or loop's name, and return the record that an earlier run saved.
@@ -95,6 +99,8 @@ class Scope:
             other = "step" if is_loop else "iterate"
             refuse(name, f"This name was saved by {other}(). Use another name, or restart the job.")
         self.names.add(name)
+        if self.yielded_at == name:
+            self.put(YIELDED_AT, Saved())
         return saved
 
     def _take_legacy(self, name: str, is_adopted: bool) -> Saved | None:
@@ -118,6 +124,11 @@ class Scope:
         self.saved[name] = saved
         self.report_change()
 
+    def set_final(self, name: str, is_final: bool) -> None:
+        """Decide whether a retry gets the exception that is saved under a name."""
+        if (saved := self.saved.get(name)) and saved.error and saved.error.finished != is_final:
+            self.put(name, replace(saved, error=replace(saved.error, finished=is_final)))
+
     def report_change(self) -> None:
         """Update the record of the loop or the call that this scope belongs to."""
         reported = None
@@ -132,6 +143,9 @@ class Scope:
             for variable in list(scope.variables.values()):
                 yield variable, is_shared
             is_shared = is_shared or scope.is_concurrent
+
+    def state_values(self) -> list[Any]:
+        return [variable.value for variable, _ in self._visible_variables()]
 
     def restore_states(self, states: Snapshots) -> None:
         """Restore the ``state()`` values that an earlier run saved with a step or a loop."""
@@ -225,18 +239,13 @@ class JobScope(Scope):
             limit = f"MAX_RESULT_BYTES ({self._max_bytes:,} bytes)"
             raise ValidationError(path, f"It exceeds {limit}. Keep the data in your database.")
 
-    def forget_errors(self, *, is_waiting: bool) -> None:
-        """Drop the saved exceptions, so that a retry calls the failed steps again."""
+    def prepare_retry(self) -> None:
+        """Drop the exceptions that aren't final, so that a retry calls the failed steps again."""
         for name, saved in self.saved.copy().items():
-            if (cleared := without_errors(saved, is_waiting=is_waiting)) is not saved:
+            if (cleared := for_retry(saved)) is not saved:
                 self.put(name, cleared)
         if not (self._has_rows or any(one.has_progress for one in self.saved.copy().values())):
             self._changed.clear()
-
-    def touch(self) -> None:
-        """Make the next save write a row, even if nothing has changed."""
-        if self.saved and not self._changed:
-            self._changed[list(self.saved)[-1]] = None
 
     def take_changes(self) -> dict[str, Saved]:
         """Return the unsaved records. Call :meth:`restore_changes` if saving them fails."""

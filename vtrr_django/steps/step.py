@@ -13,12 +13,10 @@ from typing import Any
 from vtrr_django.domain.values import describe_kind
 from vtrr_django.exceptions import JobStopped, ValidationError, is_yield
 from vtrr_django.steps.changes import ModelArguments
-from vtrr_django.steps.errors import Raised, load_error
-from vtrr_django.steps.exits import CodePosition
-from vtrr_django.steps.identity import contents, digest, identity
+from vtrr_django.steps.errors import Raised
+from vtrr_django.steps.hooks import Checkpoint
+from vtrr_django.steps.identity import digest, identity
 from vtrr_django.steps.instances import dump_instances, load_instances
-from vtrr_django.steps.loaded import mark_saved, saved_fields, saved_objects
-from vtrr_django.steps.readers.page_refresh import records_among
 from vtrr_django.steps.records import (
     CALL_PREFIX,
     Saved,
@@ -29,6 +27,8 @@ from vtrr_django.steps.records import (
 )
 from vtrr_django.steps.run import Steps
 from vtrr_django.steps.scopes import THREAD_HINT, Scope
+from vtrr_django.steps.watching.source import Caller
+from vtrr_django.steps.watching.watch import problems
 
 
 class Step:
@@ -43,7 +43,7 @@ class Step:
         name: str,
         function: object,
         arguments: Sequence[object],
-        place: CodePosition,
+        callers: list[Caller],
     ) -> None:
         self._steps, self._name = steps, name
         with steps.refusing():
@@ -51,9 +51,9 @@ class Step:
                 refuse(name, f"Pass a function and its arguments, not {describe_kind(function)}.")
             self._scope, self._is_adopted, self._saved = steps.claim(name, is_loop=False)
         self._inputs = [*_inputs_of(function), *arguments]
-        self._call = [place.code, place.offset, len(self._scope.names), *self._inputs]
-        self._failures = self._scope.failures.get(name, [])
-        self._key = self._call_name(len(self._failures))
+        self._point = Checkpoint(self._scope, name, callers, is_loop=False)
+        self._failures = self._scope.failures[name]
+        self._key = self._call_name(self._failures)
         self._inner: Scope | None = None
         self._states: Snapshots = {}
         self._versions: dict[str, int] = {}
@@ -68,8 +68,8 @@ class Step:
         steps, scope = self._steps, self._scope
         record, self._owner = self._record(), self._possible_owner()
         with steps.refusing():
-            if self._saved is None or steps.left_loops:
-                steps.settle()
+            steps.settle()
+            steps.check_lost(self._point, record if record.error else self._saved or record)
             steps.hooks.reach(scope, self._name)
             if steps.hooks.saves:
                 self._arguments = ModelArguments(self._inputs)
@@ -79,15 +79,19 @@ class Step:
             if record.error is None:
                 self._pass()
                 return False
-        raise self._replay(record.error)
+        scope.restore_states(record.error.states)
+        scope.failures[self._name] += 1
+        raise steps.replay(scope, self._key, self._name)
 
     def _enter(self, record: Saved) -> None:
         steps, scope = self._steps, self._scope
         self._versions = scope.state_versions(record.details.get("versions", {}))
-        steps.hooks.before_work(scope)
+        steps.hooks.before_work(self._point)
+        self._watch = steps.watch(self._point)
         self._states = scope.begin_states(is_new_work=not record.inner)
         self._inner = inner = Scope(scope, record.inner, self._on_inner_change)
         inner.step_name, inner.older_threads = self._name, threading.enumerate()
+        inner.callers = self._point.callers
         steps.enter(inner, None, is_adopted=self._is_adopted)
         if self._is_cancelled:  # An asyncio task no longer waits for this thread.
             steps.exit(inner)
@@ -105,16 +109,12 @@ class Step:
             )
         self._scope.restore_states(self._saved.states)
         self._arguments.apply(details.get("changes", {}))
-        self._steps.state.stored.update(details.get("stored", ()))
-        mark_saved(self._inputs, details.get("saved", ()), details.get("objects", {}))
+        self._steps.finalize_errors()
 
-    def _replay(self, saved: Saved) -> Exception:
-        self._scope.restore_states(saved.states)
-        self._count_failure()
-        with self._steps.refusing():
-            error = load_error(self._name, saved)
-        self._steps.raised.append((self._scope, Raised(self._name, error, {})))
-        return error
+    def _lost(self) -> dict[str, str]:
+        return problems(
+            self._watch.changed, f"Step {self._name!r}", "Return the value from the step"
+        )
 
     def _possible_owner(self) -> str:
         """Return a tag for the running step or item that may have started this thread or task.
@@ -138,24 +138,24 @@ class Step:
     def _update(self, **changes: Any) -> None:
         self._scope.put(self._key, replace(self._record(), is_legacy=False, **changes))
 
-    def _count_failure(self) -> None:
-        self._scope.failures[self._name] = [*self._failures, self._call]
-
     def fail(self, error: BaseException) -> None:
         """End the call after any exception. The job can try it again under the same name."""
         steps, scope, self._is_cancelled = self._steps, self._scope, True
         scope.names.discard(self._name)
+        self._point.callers.clear()
         if self._saved is None and any(self._versions.values()):
             self._update(details={"versions": self._versions})
         if (inner := self._inner) is None:
             return
         steps.exit(inner)
-        self._count_failure()
+        scope.failures[self._name] += 1
         if not steps.hooks.saves or is_yield(error) or isinstance(error, JobStopped):
             return
         with steps.refusing():
             states = inner.end_states(self._states, is_finished=False, is_last=True)
-        steps.raised.append((scope, raised := Raised(self._name, error, states)))
+        steps.raised.append((scope, self._key, raised := Raised(self._name, error, states)))
+        self._watch.compare(is_last=True)
+        raised.saved.lost = self._lost()
         if isinstance(error, Exception):  # Save it even if a transaction is rolled back.
             self._update(error=raised.saved)
 
@@ -164,18 +164,17 @@ class Step:
         assert inner is not None  # noqa: S101
         with steps.refusing():
             text, details = self._dump(value)
-            if inner.stored:
-                details["stored"] = list(inner.stored)
-                details["saved"] = saved_fields(self._inputs, inner.stored)
-            if inner.saved_objects:
-                details["objects"] = saved_objects(self._inputs, inner)
             states = inner.end_states(self._states, is_finished=True, is_last=True)
-        self._saved = saved = Saved(text, finished=True, details=details, states=states)
+        self._watch.compare(is_last=True, replayed=self._arguments.replayed)
+        self._watch.check_rows(is_last=True)
+        self._saved = saved = Saved(text, True, details=details, states=states, lost=self._lost())
         self._inner, inner.is_finished = None, True
 
         def publish() -> None:
+            steps.finalize_errors()
             self._scope.put(self._name, saved)
             self._close_records()
+            steps.lose(self._scope, saved.lost)
             steps.state.has_progressed = True
             steps.hooks.save()
 
@@ -183,7 +182,7 @@ class Step:
             steps.after_commit(self._scope, publish)
         finally:
             steps.exit(inner)
-        steps.hooks.after_work(self._scope)
+        steps.hooks.after_work(self._point)
 
     def _dump(self, value: object) -> tuple[str, dict[str, Any]]:
         if inspect.iscoroutine(value):
@@ -191,7 +190,6 @@ class Step:
             refuse(self._name, "The function is async. Use await astep() instead.")
         arguments = self._arguments
         parts = {"owner": self._owner, "rows": arguments.keys, "changes": arguments.changes()}
-        parts["seen"] = records_among(self._inputs, self._scope.pages)
         details: dict[str, Any] = {name: part for name, part in parts.items() if part}
         try:
             return self._steps.state.dump_value(self._name, value), details
@@ -203,15 +201,11 @@ class Step:
         return self._steps.state.dump_value(self._name, value), details
 
     def _close_records(self) -> None:
-        """After a success, mark the records of the step's earlier calls as finished.
-
-        Drop their exceptions if this call retried them, or later runs would repeat the retry waits.
-        """
-        is_retry = all(_is_same_call(self._call, other) for other in self._failures)
-        for name in map(self._call_name, range(len(self._failures) + 1)):
+        """After a success, mark the records of the step's earlier calls as finished."""
+        for name in map(self._call_name, range(self._failures + 1)):
             if (record := self._scope.saved.get(name)) is not None:
                 error = record.error if record.error and record.error.value else None
-                self._scope.put(name, Saved(finished=True, error=None if is_retry else error))
+                self._scope.put(name, Saved(finished=True, error=error))
 
     def result(self) -> Any:
         assert self._saved is not None  # noqa: S101
@@ -232,10 +226,3 @@ def _inputs_of(function: Any) -> list[object]:
         with suppress(ValueError):  # The variable has no value yet.
             inputs.append(cell.cell_contents)
     return inputs
-
-
-def _is_same_call(first: Sequence[object], second: Sequence[object]) -> bool:
-    return len(first) == len(second) and all(
-        one is other or (type(one) is type(other) and (contents(one) or "?") == contents(other))
-        for one, other in zip(first, second, strict=True)
-    )

@@ -19,7 +19,6 @@ from vtrr_django.domain.values import Duration, Key, Timestamp
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.context import TaskContext
 from vtrr_django.execution.leases import Lease
-from vtrr_django.steps.loaded import IS_RECORDING, start_recording
 from vtrr_django.tasks.items import (
     Items,
     achecked_items,
@@ -197,11 +196,7 @@ class Task(BaseTask, Generic[P, R]):
             return cast("R", self.function(*args, **kwargs))
         job = unqueued_job(self, args, kwargs)
         context = TaskContext(self, job, "direct", called_directly=True)
-        token = start_recording(self.function)
-        try:
-            return cast("R", self.function(context, *args, **kwargs))
-        finally:
-            IS_RECORDING.reset(token)
+        return cast("R", self.function(context, *args, **kwargs))
 
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         """Call the function with the job's arguments."""

@@ -27,7 +27,6 @@ class LoopCall:
     saved: Saved
     job: JobScope
     hooks: StepHooks
-    scope: Scope
 
 
 class ItemReader(ABC):
@@ -62,9 +61,9 @@ class ItemReader(ABC):
         """Return the position, with the details that identify the current item in a later run."""
         return self._with_details(length=len(self._current))
 
-    def can_resume(self) -> bool:
-        """Return whether a later run could read the current item again. Called before a yield."""
-        return True
+    def obstacle(self) -> str:
+        """Return why a later run could not get the current item as it was, or ""."""
+        return ""
 
     def pass_over(self) -> None:
         """Skip a finished loop. Advance its iterator, which the job may use after the loop."""

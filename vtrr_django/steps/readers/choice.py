@@ -13,7 +13,7 @@ from django.db.models.manager import BaseManager
 from vtrr_django.domain.values import describe_kind
 from vtrr_django.steps.readers.base import ItemReader, LoopCall
 from vtrr_django.steps.readers.elements import Elements, sorted_set
-from vtrr_django.steps.readers.pages import PageRecords, Pages
+from vtrr_django.steps.readers.pages import Pages
 from vtrr_django.steps.readers.querysets import queryset_reader
 from vtrr_django.steps.records import refuse
 
@@ -32,5 +32,4 @@ def reader_of(call: LoopCall, items: Any) -> ItemReader:
     if not (isinstance(items, (Iterable, AsyncIterable)) or hasattr(items, "__getitem__")):
         kind = describe_kind(items)
         refuse(call.name, f"The items must be an iterable or a function of a cursor, not {kind}.")
-    is_in_page = any(scope.pages for scope in call.scope.chain)
-    return (PageRecords if is_in_page else Elements)(call, items)
+    return Elements(call, items)

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from vtrr_django.domain.values import pluralize
+from vtrr_django.steps.codec import CODEC
 from vtrr_django.steps.identity import digest, identity
 from vtrr_django.steps.readers.base import Awaiting, ItemReader
 from vtrr_django.steps.records import Saved, refuse
@@ -96,6 +97,8 @@ class Elements(ItemReader):
         saved = self.position
         if saved.inner and saved.details.get("next_checksum", self._checksum) != self._checksum:
             self._refuse(f"The next item is not the one whose steps were saved. {_KEEP_ITEMS}")
+        if saved.inner and "records" in saved.details:  # An earlier release has saved the item.
+            self._current = CODEC.load(saved.details["records"])
         return bool(self._current)
 
     def finish(self) -> None:

@@ -8,22 +8,21 @@ from abc import abstractmethod
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace
-from itertools import takewhile
+from itertools import takewhile, zip_longest
 from tempfile import SpooledTemporaryFile
 from typing import Any, Final, NamedTuple
 from uuid import uuid4
 
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.context.idle_loop import without_idle_loop
-from vtrr_django.steps.changes import Changes, ItemRows, with_changes
-from vtrr_django.steps.codec import CODEC, Unsupported
+from vtrr_django.steps.changes import Changes, with_changes
+from vtrr_django.steps.codec import CODEC
 from vtrr_django.steps.identity import identity
-from vtrr_django.steps.loaded import mark_unchanged
+from vtrr_django.steps.loaded import is_equal, is_instance, values_of, with_related
 from vtrr_django.steps.readers.base import Awaiting, ItemReader, LoopCall
 from vtrr_django.steps.readers.elements import Elements
-from vtrr_django.steps.readers.queryset_refresh import LoadedRows
-from vtrr_django.steps.records import KEYS_PREFIX, Saved, load_value
-from vtrr_django.steps.rows import Rows
+from vtrr_django.steps.records import KEYS_PREFIX, Saved, load_value, refuse
+from vtrr_django.steps.rows import Rows, is_evaluated
 from vtrr_django.steps.scopes import Scope
 
 FIRST_CHUNK, MAX_CHUNK = 100, 1000
@@ -40,6 +39,13 @@ _MAX_SPOOLED_BYTES: Final = 256 * 1024
 
 def queryset_reader(call: LoopCall, queryset: Any) -> ItemReader:
     """Return a queryset's reader. A loop that has begun keeps its way, and so its order."""
+    if is_evaluated(queryset) and not call.saved.finished:
+        refuse(
+            call.name,
+            "The queryset has already loaded its rows, which may be outdated or have unsaved "
+            "changes. Add .all() to read them again, also after a prefetched relation's .all(), "
+            "and change each row inside the loop. Then requeue the job.",
+        )
     rows, saved = Rows(queryset), call.saved
     if not rows.is_divisible():
         return _WholeRows(call, rows)
@@ -51,6 +57,27 @@ def queryset_reader(call: LoopCall, queryset: Any) -> ItemReader:
 def _load_key(text: str) -> Any:
     key = load_value(text)
     return tuple(key) if isinstance(key, list) else key  # It is a composite key.
+
+
+def _describe(rows: Sequence[Any]) -> list[dict[str, Any]]:
+    """Return the values of an item's rows, and of the related ones that were loaded with them."""
+    if rows and is_instance(rows[0]):
+        return [values_of(one) for one in with_related(rows, with_lists=True)]
+    return [{"values": repr(one)} for one in rows]
+
+
+def _row_obstacle(name: str, before: list[dict[str, Any]], after: list[dict[str, Any]]) -> str:
+    """Return why a job must not yield inside an item, if its rows have changed since it began."""
+    changed = (
+        field
+        for old, new in zip_longest(before, after, fillvalue=dict[str, Any]())
+        for field in old | new
+        if not is_equal(old.get(field), new.get(field))
+    )
+    return (field := next(changed, "")) and (
+        f"The row of loop {name!r} has changed ({field!r}), so a later run would get other values. "
+        "Loop over the primary keys, or leave that field out with defer()."
+    )
 
 
 class _ListedRow(NamedTuple):
@@ -79,8 +106,6 @@ class _KeyedRows(ItemReader):
         if saved.details.get("begun"):
             begun = CODEC.load(saved.details["begun"])
         found, number = self._reload(begun), saved.details.get("index", 0)
-        self._loaded = LoadedRows(self._items, self._call)
-        self._loaded.refresh(found.items())
         self._rows = deque(
             _ListedRow(key, found[key], number, True) for key in begun if key in found
         )
@@ -119,44 +144,22 @@ class _KeyedRows(ItemReader):
         while len(rows) < length and not self._is_last:
             if time.monotonic() < self._read_at + CHUNK_SECONDS:
                 self._size = min(MAX_CHUNK, 2 * self._size)
-            rows.extend(found := self._query(max(self._size, length - len(rows))))
-            self._loaded.refresh((row.key, row.value) for row in found)
+            rows.extend(self._query(max(self._size, length - len(rows))))
             self._read_at = time.monotonic()
         self._current = [rows.popleft() for _ in range(min(length, len(rows)))]
-        if not self._current:
-            self.pass_over()
         return bool(self._current)
-
-    def pass_over(self) -> None:
-        """The task has repeated its changes above the loop, but earlier runs have saved them."""
-        if names := self._call.saved.details.get("saved"):
-            for instance in self._items.cached.values():
-                mark_unchanged(instance, names)
 
     def read(self) -> Awaiting[list[Any]]:
         yield from ()
-        rows = {row.key: self._loaded.get(row.key, row.value) for row in self._current}
+        rows = {row.key: row.value for row in self._current}
         values = with_changes(rows, self._changes) if self._changes else list(rows.values())
-        self._values = dict(zip(rows, values, strict=True))
+        self._first = _describe(values)
         return values
 
-    def watch(self, item: Scope) -> None:
-        self._item, self._watched = item, ItemRows(item, self._values)
-
-    def can_resume(self) -> bool:
-        reloaded = self._reload(list(self._values))
-        if len(reloaded) < len(self._values):
-            return False
-        steps = [one for one in self._item.saved.copy().values() if one.done is None]
-        try:
-            replayed = [one.details.get("changes", {}) for one in steps]
-            self._changes = self._watched.undo(reloaded, replayed)
-        except Unsupported as error:
-            self._item.obstacle = (
-                f"In loop {self._call.name!r}, the row's {str(error)!r} has changed, and its first "
-                "value cannot be saved. Leave it out of the queryset, and read it in a step."
-            )
-        return True
+    def obstacle(self) -> str:
+        found = self._reload([row.key for row in self._current])
+        rows = [found[row.key] for row in self._current if row.key in found]
+        return _row_obstacle(self._call.name, self._first, _describe(rows))
 
     def _details(self, unfinished: list[_ListedRow]) -> dict[str, Any]:
         begun = [
@@ -173,8 +176,6 @@ class _KeyedRows(ItemReader):
         total = saved.total and max(saved.total, done)
         self._changes = {}
         details = self._details([])
-        if names := self._loaded.saved_changes(self._values.values()):
-            details["saved"] = sorted(names.union(details.get("saved", ())))
         self.position = Saved(cursor, done=done, total=total, end=saved.end, details=details)
 
     def unfinished(self) -> Saved:
@@ -266,10 +267,7 @@ class _RowsByKeys(_KeyedRows):
 
 
 class _WholeRows(Elements):
-    """Rows that depend on each other, as with a window function. They resume like a list.
-
-    Their position also has the cursor by which 0.2.0 reads them.
-    """
+    """Rows that depend on each other, as with a window function. They resume like a list."""
 
     def __init__(self, call: LoopCall, rows: Rows) -> None:
         super().__init__(call, ())
@@ -277,35 +275,22 @@ class _WholeRows(Elements):
 
     def start(self) -> Awaiting[None]:
         self._items = self._rows.read_all()
-        if self._rows.cached and len({row.pk for row in self._items}) == len(self._items):
-            loaded = LoadedRows(self._rows, self._call)
-            loaded.refresh((row.pk, row) for row in self._items)
-            self._items = [loaded.get(row.pk, row) for row in self._items]
-        self._end = self._cursor(self._items[-1:])
         yield from super().start()
-
-    def _cursor(self, rows: Sequence[Any]) -> str:
-        key = self._key_of(rows[-1]) if rows and self._key_of else None
-        return self._call.job.dump_value(self._call.name, key)
 
     def _check_saved(self) -> None:
         self._check_kind("iterable")
         saved = self.position
-        has_only_cursor = saved.end and "checksum" not in saved.details
-        if has_only_cursor and saved.value != self._cursor(self._items[: saved.done]):
-            self._refuse("The finished rows have changed. Restart the job.")
+        if saved.done and "checksum" not in saved.details:  # 0.2.0 has only saved a key.
+            keys = [self._key_of(row) for row in self._items[: saved.done] if self._key_of]
+            if keys[-1:] != [_load_key(saved.value)]:
+                self._refuse("The finished rows have changed. Restart the job.")
 
     def _identity(self, item: object) -> str:
         return identity(self._key_of(item) if self._key_of else item)
 
-    def has_more(self) -> Awaiting[bool]:
-        has_more = yield from super().has_more()
-        self._last = self._cursor(self._current)  # Deleting a row would clear its key.
-        return has_more
+    def watch(self, item: Scope) -> None:
+        self._first = _describe(self._current)
 
-    def finish(self) -> None:
-        super().finish()
-        self.position = replace(self.position, value=self._last, end=self._end)
-
-    def unfinished(self) -> Saved:
-        return replace(super().unfinished(), item=self._last, end=self._end)
+    def obstacle(self) -> str:
+        rows = self._rows.read_all()[self.position.done : self._done()]
+        return _row_obstacle(self._call.name, self._first, _describe(rows))

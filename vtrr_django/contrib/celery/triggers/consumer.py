@@ -14,7 +14,6 @@ from functools import partial
 from typing import Any, Final, cast
 
 from celery import signals
-from django.apps import apps
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.connections import DjangoHooks
@@ -50,7 +49,6 @@ from vtrr_django.execution.threads import RETRY_SECONDS
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.execution.worker_id import new_worker_id
 from vtrr_django.queues.queue import Queue
-from vtrr_django.steps.source import may_loop
 
 MAINTENANCE_SECONDS: Final = 5.0
 """How long a process that is exiting waits for the maintenance steps that are running."""
@@ -223,16 +221,6 @@ def get_consumer(queue: Queue) -> Consumer:
     return consumer
 
 
-def _on_worker_init(sender: Any, **kwargs: object) -> None:
-    """Search the project's source for loops once, so that forked processes inherit the result.
-
-    Each would otherwise do that before its first job, while Celery's time limits are running.
-    """
-    for queue in _consumed(sender.app) if apps.ready else ():
-        for runnable in list(queue.runnables.values()):
-            may_loop(runnable.function)
-
-
 def _on_process_init(**kwargs: object) -> None:
     widen_result_pipe()
     _start_consumed(current_app())
@@ -292,7 +280,6 @@ def _on_shutdown(**kwargs: object) -> None:
 
 at_fork(after_in_child=_consumers.clear)
 at_fork(after_in_child=_shared.clear)
-signals.worker_init.connect(_on_worker_init, weak=False)
 signals.worker_process_init.connect(_on_process_init, weak=False)
 signals.worker_ready.connect(_on_ready, weak=False)
 signals.worker_process_shutdown.connect(_on_shutdown, weak=False)
