@@ -107,9 +107,9 @@ step_compat() {
     run_compat ../shared/compat
 }
 
-# The checker reads the metrics view without credentials, and passes an ambiguous option while it
-# checks unsent jobs. Accepting those breaks also accepts whatever it would have compared next, so
-# this runs a copy that has followed the upgrade steps.
+# The checker reads the metrics view without credentials, passes an ambiguous option while it checks
+# unsent jobs, and has a loop with an else block. Accepting those breaks also accepts whatever it
+# would have compared next, so this runs a copy that has followed the upgrade steps.
 step_compat-metrics() {
     local copy=$scratch/compat
     prepare_compat
@@ -118,6 +118,8 @@ step_compat-metrics() {
     chmod -R u+w "$copy"
     sed -i 's/prometheus\.metrics)/prometheus.public_metrics)/' "$copy/compat/kit/urls.py"
     sed -i 's/commit", msg_id="once"/&, kwargs={}/' "$copy/compat/kit/features/unsent.py"
+    sed -i '/^def search/,/footer/ { s/^    for /    _ran = []\n&/; s/_call(str(number))/_ran.append(&)/
+        s/^    else:/    if not _ran:/ }' "$copy/compat/kit/features/steps.py"
     sed '/^# The step "compat-metrics"/,$d' .ci/accepted-breaks.txt >"$copy/.ci/accepted-breaks.txt"
     (cd "$copy" && run_compat compat)
 }
@@ -242,25 +244,24 @@ step_django-6.0() {
     marked_tests 'django_6_0 and not slow' -k 'not postgres and not mariadb'
 }
 
-# bytecode_tests VERSION [PATH...]: resumable jobs and their system checks read bytecode, which
+# frame_tests VERSION [PATH...]: resumable jobs read a frame's line and variables, whose details
 # each version of Python changes.
-bytecode_tests() {
+frame_tests() {
     command -v micromamba >/dev/null || (find_python "$1") >/dev/null || skip_step "no Python $1"
     use_wheel "$1" '' --group test --constraint "$(constraints_of newest)"
-    run_tests -m 'not slow' -k 'not postgres and not mariadb' tests/steps tests/checks/test_loops.py \
-        "${@:2}"
+    run_tests -m 'not slow' -k 'not postgres and not mariadb' tests/steps "${@:2}"
 }
 
 step_python-3.12() {
-    bytecode_tests 3.12
+    frame_tests 3.12
 }
 
 step_python-3.13() {
-    bytecode_tests 3.13
+    frame_tests 3.13
 }
 
 step_python-3.15() {
-    bytecode_tests 3.15 tests/execution tests/worker
+    frame_tests 3.15 tests/execution tests/worker
 }
 
 step_celery-5.4() {

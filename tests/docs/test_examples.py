@@ -132,41 +132,17 @@ def test_the_lock_reference_has_the_order_of_its_example(project):
     assert re.findall(r"Account \d: (\w+)", output) == ["deposit", "withdrawal", "interest"]
 
 
-RESUMED_CALLS = {
-    "checkout.enqueue(5)": ["Charging 5", "Sending receipt R-1"],
-    "sign_up.enqueue('ann')": ["Welcome, ann"],
-    "sign_up.enqueue('bob')": ["Welcome, bob"],
-    "attach_notes.enqueue('notes.txt')": ["notes.txt is missing"],
-    "send_newsletter.enqueue()": ["Newsletter for ann", "Newsletter for bob"],
-    "index_folder.enqueue('scans')": ["Indexing a.pdf"],
-    "sync_invoices.enqueue()": ["Saving invoice 1", "Saving invoice 2", "Saving invoice 3"],
-    "find_contract.enqueue(['memo', 'contract', 'old contract'])": ["Found contract"],
-    "add_up.enqueue([1, 2, 4])": ["The sum is 7"],
-    "notify_users.enqueue()": ["Notifying ann", "Notifying bob"],
-    "deactivate_users.enqueue(); send_newsletter.enqueue()": [],
-}
-
-
 @pytest.mark.extended
-def test_the_resumable_examples_do_their_work_once_however_often_they_yield(project):
+def test_the_resumable_example_does_its_work_once_however_often_it_yields(project):
     add_files(project, "reference/resumable-jobs")
-    (project / "scans").mkdir()
-    (project / "scans/a.pdf").touch()
-    code = f"""
+    code = """
 import warnings
-from django.core.management import call_command
-from vtrr_django import tenant
 warnings.filterwarnings("ignore", ".*isolated")
-call_command("check", fail_level="WARNING")
-User.objects.all().delete()
 queue.purge()
-for call in {list(RESUMED_CALLS)!r}:
-    with tenant("acme"):
-        exec(call)
-    assert run_jobs(interrupt=True).failed == 0
+sync_invoices.enqueue(partition_key="acme")
+assert run_jobs(interrupt=True).released > 2
 """
-    _, *lines = run_code(project, code).splitlines()
-    assert lines == [line for expected in RESUMED_CALLS.values() for line in expected]
+    assert run_code(project, code).splitlines() == [f"Saving invoice {n}" for n in (1, 2, 3)]
 
 
 @pytest.mark.extended

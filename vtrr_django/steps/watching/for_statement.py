@@ -42,7 +42,8 @@ class ForStatement(Statement):
     def __init__(self, path: Sequence[Any], problem: str = "") -> None:
         super().__init__(path)
         self.problem, self._items = problem, path[-1].body if path else []
-        self.body = "\n".join(map(ast.unparse, self._items))
+        target = [f"{ast.unparse(path[-1].target)} = item"] if path else []
+        self.body = "\n".join([*target, *map(ast.unparse, self._items)])
         self._exits: dict[type, dict[int, range]] = {ast.Break: {}, ast.Return: {}}
         for statement in self._items:
             for node, lines in _exits(statement, [path[-1]], is_own=True):
@@ -112,6 +113,8 @@ class Consumer:
 
 
 def _is_direct(items: ast.AST) -> bool:
+    if isinstance(items, ast.IfExp):
+        return _is_direct(items.body) and _is_direct(items.orelse)
     if isinstance(items, ast.Call):
         calls = [one for one in ast.walk(items) if isinstance(one, ast.Call)]
         return [items] == [one for one in calls if ast.unparse(one.func).endswith("iterate")]

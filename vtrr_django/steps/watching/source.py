@@ -110,8 +110,8 @@ class Statement:
 
     def may_change(self, name: str) -> bool:
         """Return whether a loop has a statement that assigns a variable, or adds to it."""
-        pattern = rf"(?m)^ *{name}(\.\w+|\[.*\])*( \S*= |\.(append|add|extend|update)\()"
-        return bool(re.search(pattern, self.body))
+        change = r"(\.\w+|\[.*\])*([\w,) ]* \S*= |\.(append|add|extend|update)\()"
+        return bool(re.search(rf"(?m)^ *(\(?\w+, )*\(?{name}\b{change}", self.body))
 
     def builds(self, name: str) -> bool:
         """Return whether the function writes to a variable's object, as it does to a workbook."""
