@@ -267,6 +267,23 @@ def test_steps_are_shown_like_the_arguments(queue, root, staff, settings):
         assert "bold" not in get_page(viewer, page_url).text
 
 
+def test_a_job_that_keeps_its_slot_names_the_variable_and_the_cure(queue, root):
+    texts = []
+
+    @queue.task
+    def task(self):
+        total = 0
+        for number in self.iterate("numbers", [1]):
+            total += number
+        self.step("report", str, total)
+        texts.append(get_page(root, job_url(queue, self.job.id)).text)
+
+    task.enqueue(partition_key="acme")
+    assert run_jobs(queue).succeeded == 1
+    assert "Kept its slot: Loop 'numbers' changes 'total'" in texts[0]
+    assert "Keep it in self.state()" in texts[0]
+
+
 def test_a_result_is_shown_like_the_arguments(queue, root, staff, settings):
     def redact(task_name, args, kwargs):
         return args, {key: value for key, value in kwargs.items() if key != "token"}

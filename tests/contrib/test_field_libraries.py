@@ -1,4 +1,4 @@
-"""Recorded rows with the real Wagtail and django-money."""
+"""Resumable jobs with the real Wagtail and django-money."""
 
 import json
 
@@ -37,22 +37,13 @@ class Product(models.Model):
     price = MoneyField(max_digits=9, decimal_places=2, default_currency="EUR")
     is_listed = models.BooleanField(default=False)
 """
-SERVICES = """
-def save_all(job, rows, **values):
-    for row in job.iterate("rows", rows):
-        vars(row).update(values)
-        row.save()
-"""
 TASKS = """
-from django.db import connection
-from django.test.utils import CaptureQueriesContext
 from djmoney.money import Money
 from wagtail.models import Page
 from shop.models import Article, Banner, Product
-from shop.services import save_all
 from vtrr_django import get_queue
 
-task = get_queue().task(store_result=True, max_retries=0)
+task = get_queue().task(store_result=True)
 
 def body(heading):
     event = {"day": "2030-01-02", "speakers": ["Ann"]}
@@ -69,32 +60,26 @@ def create():
     Product.objects.bulk_create(Product(price=Money(100, "EUR")) for _ in range(3))
 
 @task
-def list_titles(self):
-    with CaptureQueriesContext(connection) as queries:
-        return ["".join(page.title for page in Article.objects.all()), len(queries)]
+def edit_page(self):
+    page = Article.objects.order_by("pk").first()
+    for heading in self.iterate("headings", "xyz"):
+        str(page.body)
+        if heading == "z" and not self.request.retries:
+            self.retry(countdown=0)
+        page.body.append(("heading", heading))
+        page.save()
+    return [one.value for one in page.body.blocks_by_name("heading")]
 
 @task
-def edit_pages(self):
-    untouched, rendered, assigned, nested, appended = rows = Article.objects.order_by("pk")
-    str(rendered.body)
-    assigned.body[0].value = "assigned"
-    nested.body[1].value["speakers"].append("Bob")
-    appended.body.append(("heading", "appended"))
-    self.step("edit", lambda: Article.objects.update(body=body("new")))
-    save_all(self, rows, seo_title="saved")
-    return [texts_of(page.body) for page in rows.all()]
-
-def texts_of(body):
-    return [*(one.value for one in body.blocks_by_name("heading")), *body[1].value["speakers"]]
-
-@task
-def raise_prices(self):
-    rows = Product.objects.order_by("pk")
-    str(sum(row.price for row in rows))
-    rows[2].price += Money(1, "EUR")
-    self.step("raise", lambda: Product.objects.update(price=Money(120, "EUR")))
-    save_all(self, rows, is_listed=True)
-    return [[int(row.price.amount), row.is_listed] for row in rows.all()]
+def raise_price(self, saves):
+    product = Product.objects.order_by("pk").first()
+    for amount in self.iterate("amounts", [1, 2, 3]):
+        if amount == 3 and not self.request.retries:
+            self.retry(countdown=0)
+        product.price += Money(amount, "EUR")
+        if saves:
+            product.save()
+    return int(product.price.amount)
 """
 APPS = [
     *("django.contrib.auth", "django.contrib.contenttypes", "taggit", "djmoney"),
@@ -104,13 +89,13 @@ APPS = [
 
 @pytest.fixture(scope="module")
 def run(tmp_path_factory):
-    """A function that runs a task under ``vtrr_worker``, and returns its result."""
+    """A function that runs a task under ``vtrr_worker``, and returns its result and error."""
     services.need_installed("wagtail")
     services.need_installed("djmoney")
     folder = tmp_path_factory.mktemp("libraries")
     project = Project(
         folder,
-        {"models": MODELS, "services": SERVICES, "tasks": TASKS, "urls": "urlpatterns = []"},
+        {"models": MODELS, "tasks": TASKS, "urls": "urlpatterns = []"},
         DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}},
         INSTALLED_APPS=APPS,
         ROOT_URLCONF="shop.urls",
@@ -124,11 +109,10 @@ def run(tmp_path_factory):
         script = f"import json; from shop.tasks import *; print(json.dumps({code}))"
         return json.loads(project.manage("shell", "-v0", "-c", script).splitlines()[0])
 
-    def run(task):
-        job_id = evaluate(f"{task}.enqueue(partition_key='acme')")
-        output = project.manage("vtrr_worker", "--burst")
-        assert "Traceback" not in output, output
-        return evaluate(f"get_queue().find({job_id!r}).result")
+    def run(task, *args):
+        job_id = evaluate(f"{task}.enqueue(*{args}, partition_key='acme')")
+        project.manage("vtrr_worker", "--burst")
+        return evaluate(f"[(job := get_queue().find({job_id!r})).result, job.reason]")
 
     project.manage("makemigrations", "shop")
     project.manage("migrate")
@@ -136,19 +120,10 @@ def run(tmp_path_factory):
     return run
 
 
-def test_a_job_without_a_loop_lists_linked_pages_with_one_query(run):
-    assert run("list_titles") == ["abcde", 1]
+def test_a_loop_can_read_and_save_a_stream_field(run):
+    assert run("edit_page") == [["old", "x", "y", "z"], ""]
 
 
-def test_a_loop_only_keeps_the_stream_fields_that_the_job_has_changed(run):
-    assert run("edit_pages") == [
-        ["new", "Ann"],
-        ["new", "Ann"],
-        ["assigned", "Ann"],
-        ["old", "Ann", "Bob"],
-        ["old", "appended", "Ann"],
-    ]
-
-
-def test_reading_a_price_does_not_undo_a_step(run):
-    assert run("raise_prices") == [[120, True], [120, True], [101, True]]
+def test_a_price_must_be_saved_in_each_item(run):
+    assert "changes 'product.price'" in run("raise_price", False)[1]
+    assert run("raise_price", True) == [106, ""]

@@ -54,7 +54,7 @@ def indent(text):
 
 
 class Program:
-    """A task that calls ``work()`` in steps and plain items, ``decline()``, and ``point()`` anywhere.
+    """A task that calls ``decline()``, ``point()``, and ``work()`` in steps and plain items.
 
     A ``basic`` one has no states, chunks or iterators. Only a ``careless`` one breaks the rules.
     """
@@ -138,7 +138,8 @@ class Program:
 
     def plain_loop(self, depth, names, in_loop):
         names = [*names, item := self.name()]
-        body = f"add(s, 1)\npoint()\nwork(s, 'item', '{item}', {', '.join(names)})\n{self.leave(0, names, True)}"
+        work = f"work(s, 'item', '{item}', {', '.join(names)})"
+        body = f"add(s, 1)\npoint()\n{work}\n{self.leave(0, names, True)}"
         return self.header(item) + indent(body)
 
     def loop(self, depth, names, in_loop):

@@ -16,7 +16,7 @@ LOOP = "for seat in job.iterate('seats', range(4)):"
 
 
 def source_of(text, *, is_async=False):
-    """Return a task that calls ``search()``, pays and ships. A ``|`` in its body is a line break."""
+    """Return a task that calls ``search()``, pays and ships. A ``|`` is a line break."""
     body = textwrap.indent(text.replace("LOOP", LOOP).replace("|", "\n"), " ")
     source = (
         f"def search(job):\n{body}\n"

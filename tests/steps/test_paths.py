@@ -14,7 +14,7 @@ from django.core.exceptions import ValidationError
 from django.db import transaction
 
 from tests.contract.stores import every_store
-from tests.steps.helpers import enqueue, fails, run, run_through_crashes
+from tests.steps.helpers import fails, run, run_through_crashes
 from tests.steps.programs import Declined
 from vtrr_django import Snooze
 from vtrr_django.testing import run_jobs
@@ -165,7 +165,7 @@ def test_a_job_that_has_missed_that_place_fails_once(queue, busy):
         self.step(name, done.append, name)
 
     job = run(queue, task, interrupt=False)
-    assert "If the work is no longer needed, requeue it." in job.reason
+    assert "If the work is no longer needed, requeue or discard it." in job.reason
     queue.requeue(job.id)
     assert (run_jobs(queue).succeeded, done) == (1, ["first", "new"])
 

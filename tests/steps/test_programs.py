@@ -1,4 +1,4 @@
-"""Wherever a generated program is interrupted, it does the same as in plain Python, or is refused."""
+"""Wherever it is interrupted, a generated program acts as in plain Python, or is refused."""
 
 import itertools
 import os
@@ -33,7 +33,7 @@ def add(state, amount):
 
 
 class Trial:
-    """One job. At the point with the number ``at``, it raises ``end``, or else is asked to yield."""
+    """One job. At point number ``at``, it raises ``end``, or else is asked to yield."""
 
     def __init__(self, at=None, end=None):
         self.at, self.end, self.points, self.effects = at, end, 0, []

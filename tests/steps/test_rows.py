@@ -155,7 +155,8 @@ def prefetched():
 
 
 def evaluated(rows):
-    return rows if rows else None
+    len(rows)
+    return rows
 
 
 @pytest.mark.parametrize(

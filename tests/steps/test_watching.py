@@ -23,6 +23,8 @@ from xml.etree import ElementTree
 from django.contrib.auth.models import Group, User
 from django.db.models import F, Value
 from django.db.models.functions import Concat
+from rich.progress import Progress
+from sqlparse.lexer import Lexer
 
 @dataclasses.dataclass
 class Stats:
@@ -81,7 +83,7 @@ def user(store):
         ("x", "x = []|def work():| LOOP|  x.append(n)|work()|use(x)"),
         ("x", "x = []|def work():| LOOP|  x.append(n)|job.step('work', work)|use(x)"),
         ("x", "x = [{}, {}]|for row in job.iterate('rows', x):| row['a'] = 1|use(x)"),
-        ("x", "for m in job.iterate('outer', 'a'):| x = 0| LOOP|  x += n| use(x)| job.step('s', fail)"),
+        ("x", "for m in job.iterate('m', 'a'):| x = 0| LOOP|  x += n| job.step('s', fail)"),
         ("x", "with open(folder / 'out', 'w') as x:| LOOP|  x.write('a')"),
         ("x", "x = csv.writer(io.StringIO())|LOOP| x.writerow([n])"),
         ("x", "with tempfile.NamedTemporaryFile() as x:| LOOP|  x.write(b'a')"),
@@ -95,11 +97,11 @@ def user(store):
         ("x.email", "x = User.objects.get()|LOOP| x.email += 'a'| if n == 1:|  x.save()"),
         ("x.email", "x = User(username='b')|LOOP| x.email += 'a'|use(x)"),
         ("x.score", "x = list(User.objects.all())|LOOP| x[0].score = n|use(x)"),
-        ("x.email", "x = User.objects.all()|for u in job.iterate('u', list(x)):| u.email = 'a'|use(x)"),
+        ("x.email", "x = User.objects.all()|y = list(x)|LOOP| y[0].email = 'a'|del y|use(x)"),
         ("x", "x = []|job.step('fill', x.append, 1)|use(x)"),
         ("x", "x = []|def send():| use(x)|job.step('fill', x.append, 1)|job.step('send', send)"),
         ("x", "with open(folder / 'out', 'w') as x:| job.step('header', x.write, 'a')"),
-        ("x.email", "x = User.objects.get()|job.step('ocr', setattr, x, 'email', 'a' * 20000)|use(x)"),
+        ("x.email", "x = User()|job.step('ocr', setattr, x, 'email', 'a' * 20000)|use(x)"),
     ],
 )  # fmt: skip
 def test_a_job_that_would_lose_a_value_keeps_its_slot_and_cannot_retry(
@@ -145,11 +147,11 @@ def url():
         "x = {'a': 1}|job.step('send', x.pop, 'a')|LOOP| pass",
         "x = Writer()|LOOP| x.send(n)",
         "x = logging.LoggerAdapter(logging.getLogger('x'))|LOOP| x.warning('%s', n)|x.info('End')",
-        "import rich.progress|with rich.progress.Progress() as x:| y = x.add_task('a')| LOOP|  x.advance(y)",
+        "with Progress() as x:| y = x.add_task('a')| LOOP|  x.update(y, advance=1)",
         "import requests|x = requests.Session()|LOOP| x.get(f'{url}{n}')|x.get(url)|x.close()",
         "import httpx|with httpx.Client() as x:| LOOP|  x.get(f'{url}{n}')",
-        "import sqlparse.lexer|x = sqlparse.lexer.Lexer()|x.clear()|LOOP| x.default_initialization()",
-        "x = io.StringIO('a\\nb\\nc')|y = csv.reader(x)|for row in job.iterate('rows', y):| use(y.line_num)|x.close()",
+        "x = Lexer()|x.clear()|LOOP| x.default_initialization()",
+        "x = io.StringIO('a\\nb\\nc')|for _ in job.iterate('rows', csv.reader(x)):| use(x.tell())",
         "with open(folder / 'out', 'a') as x:| LOOP|  print(n, file=x, flush=True)",
         "x = io.BytesIO(b'abcd')|LOOP| x.seek(n)| use(x.read(1))",
         "with tempfile.TemporaryDirectory() as x:| LOOP|  Path(x, str(n)).touch()",

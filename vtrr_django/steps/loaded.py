@@ -9,6 +9,7 @@ from typing import Any, Final
 from django.db.models import Model
 from django.utils.functional import cached_property
 
+_PLAIN: Final = frozenset((str, int, bool, type(None)))
 _CACHED: Final = (cached_property, functools.cached_property)
 
 
@@ -37,17 +38,23 @@ def _has_instances(value: Any) -> bool:
 
 def values_of(row: Any) -> dict[str, Any]:
     """Return a row's fields and annotations. JSON, which can change in place, becomes text."""
+    ignored = _cached_properties(type(row))
     return {
         name: repr(value) if type(value) in (dict, list) else value
         for name, value in vars(row).copy().items()
-        if not (name.startswith("_") or _has_instances(value))
-        and _has_equality(type(value))
-        and not isinstance(getattr(type(row), name, None), _CACHED)
+        if name[0] != "_" and name not in ignored and (type(value) in _PLAIN or _is_data(value))
     }
 
 
-def _has_equality(kind: Any) -> bool:
-    return kind is type(None) or kind.__eq__ is not object.__eq__
+@functools.lru_cache(256)
+def _cached_properties(model: Any) -> set[str]:
+    members = (pair for kind in model.__mro__ for pair in vars(kind).items())
+    return {name for name, one in members if issubclass(type(one), _CACHED)}
+
+
+def _is_data(value: Any) -> bool:
+    kind: Any = type(value)
+    return kind.__eq__ is not object.__eq__ and not _has_instances(value)
 
 
 def is_equal(first: object, second: object) -> bool:

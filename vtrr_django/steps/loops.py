@@ -138,7 +138,8 @@ class Loop:
         self._watch.catch_up()
         self._watch.check_rows(is_last=True)
         self._note_changes()
-        self._update(self._saved)
+        if not self._awaits_commit:
+            self._publish()
 
     def _finish_item(self, item: Scope) -> None:
         states: Snapshots = {}

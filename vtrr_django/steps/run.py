@@ -105,7 +105,8 @@ class Steps:
         outer = [caller for scope in point.scope.chain for caller in scope.callers]
         callers = [*point.callers, *outer] if self.hooks.saves else []
         is_whole = (point.is_loop and point.scope is self.state) or self._budget.has_time()
-        return Watch(callers, point.scope.state_values(), self._budget, is_whole=is_whole)
+        with self._budget.spending():
+            return Watch(callers, point.scope.state_values(), self._budget, is_whole=is_whole)
 
     def lose(self, scope: Scope, lost: Mapping[str, str] | None) -> None:
         """Keep the slot until a scope ends, if its finished work has changed variables."""
@@ -234,7 +235,7 @@ class Steps:
                 name,
                 "The job yielded here, but its next run took another path, and may have skipped "
                 "work. Claim a row or decide a condition in a step, loop with iterate(), and "
-                "restart the job. If the work is no longer needed, requeue it.",
+                "restart the job. If the work is no longer needed, requeue or discard it.",
             )
         if names := scope.unreached():
             self.hooks.warn(

@@ -23,6 +23,10 @@ MAX_OBJECTS: Final = 20_000
 _FEW: Final = 200
 """This many objects are always watched and compared, even if the budget has no time left."""
 
+_UNREADABLE: Final = (ValueError, TypeError, RuntimeError, OSError)
+"""What reading an object may raise, as when it is closed or another thread is changing it."""
+
+_PLAIN: Final = frozenset((str, int, float, bool, type(None)))
 _UNBOUND: Final = object()
 
 
@@ -74,7 +78,7 @@ class Watch:
                 count = partial(contents.count_files, value)
                 self._objects.append((name, value, count, before := count()))
                 self._size += before[0]
-            else:
+            elif type(value) not in _PLAIN and value is not _UNBOUND:
                 self._add_objects(statement, name, value, is_needed=is_needed)
         return watched
 
@@ -94,9 +98,10 @@ class Watch:
                 continue
             if contents.is_from_library(type(value)) and not statement.builds(name):
                 continue
-            with suppress(Exception):  # An object that cannot be read isn't watched.
+            with suppress(*_UNREADABLE):
                 if read := contents.reader_of(value, max_length=None if is_whole else _FEW):
-                    pending += islice(before := read(), max(limit - len(pending), 0))
+                    parts = islice(before := read(), max(limit - len(pending), 0))
+                    pending += [one for one in parts if type(one) not in _PLAIN]
                     if is_needed or issubclass(type(value), io.IOBase):
                         self._seen.add(id(value))
                         self._objects.append((name, value, read, before))
@@ -126,7 +131,7 @@ class Watch:
         self._is_behind, in_states = False, None
         self._changed_rows |= dict.fromkeys(one for one in self._rows if one.update(replayed))
         for name, value, read, before in self._objects:
-            with suppress(ValueError, RuntimeError):  # It was closed, or a thread is changing it.
+            with suppress(*_UNREADABLE):
                 if name not in self.changed and not contents.are_same(before, read()):
                     in_states = in_states or set(_containers(self._states))
                     if id(value) not in in_states:
