@@ -142,6 +142,18 @@ def test_a_yield_inside_an_item_neither_drops_nor_changes_it(queue, change):
     assert (run(queue, task).status, seen) == ("completed", [2])
 
 
+def test_a_run_that_fails_before_its_first_item_keeps_the_position(queue):
+    seen, fail = [], fails(2)
+
+    def task(self):
+        for number in self.iterate("numbers", range(3)):
+            if number:
+                fail()
+            seen.append(number)
+
+    assert (run(queue, task).delivery_count, seen) == (2, [0, 1, 2])
+
+
 def test_each_item_has_its_own_steps_and_loops(queue):
     done, fail = [], fails()
 

@@ -38,7 +38,7 @@ def _has_instances(value: Any) -> bool:
 
 def values_of(row: Any) -> dict[str, Any]:
     """Return a row's fields and annotations. JSON, which can change in place, becomes text."""
-    ignored = _cached_properties(type(row))
+    ignored = _cached_properties(row.__class__)
     return {
         name: repr(value) if type(value) in (dict, list) else value
         for name, value in vars(row).copy().items()

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from django.db import Error as DatabaseError
 
@@ -74,7 +74,7 @@ class Watch:
                 watched[name] = value
             if is_needed and contents.hides_change(statement, name, type(value)):
                 self._objects.append((name, value, list, [value]))  # It never compares equal.
-            elif name in statement.folders and type(value) is str:
+            elif name in statement.folders and type(value) is str and self._is_whole:
                 count = partial(contents.count_files, value)
                 self._objects.append((name, value, count, before := count()))
                 self._size += before[0]
@@ -156,7 +156,7 @@ class Watch:
             for name, value in values.items()
             if caller.statement.may_change(name)
             and not (id(value) in in_states or is_instance(value))
-            and not contents.is_harmless(type(value))
+            and not contents.is_harmless(cast("Any", type(value)))
         }
 
 
