@@ -281,7 +281,7 @@ def test_a_job_that_keeps_its_slot_names_the_variable_and_the_cure(queue, root):
     task.enqueue(partition_key="acme")
     assert run_jobs(queue).succeeded == 1
     assert "Kept its slot: Loop 'numbers' changes 'total'" in texts[0]
-    assert "Keep it in self.state()" in texts[0]
+    assert "Keep its data in self.state()" in texts[0]
 
 
 def test_a_result_is_shown_like_the_arguments(queue, root, staff, settings):

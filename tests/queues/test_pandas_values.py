@@ -88,6 +88,22 @@ def test_a_job_cannot_save_nat(queue, pandas, save):
     assert "NaT" in job.reason
 
 
+@pytest.mark.parametrize("edits", [False, True])
+def test_a_loop_can_read_a_data_frame_but_not_edit_it(queue, pandas, edits):
+    def read(self):
+        frame = pandas.DataFrame({"n": [1, 2]})
+        for index in self.iterate("rows", range(2)):
+            frame.loc[index, "n"].item()
+
+    def edit(self):
+        frame = pandas.DataFrame({"n": [1, 2]})
+        for index in self.iterate("rows", range(2)):
+            frame.loc[index, "n"] = 0
+
+    job = run(queue, edit if edits else read)
+    assert "changes 'frame'" in job.reason if edits else job.status == "completed"
+
+
 def test_a_loop_can_read_rows_that_have_nat(queue, pandas):
     rows, seen = [{"due": pandas.NaT}, {"due": pandas.Timestamp("2030-01-31")}], []
 

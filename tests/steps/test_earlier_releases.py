@@ -56,6 +56,24 @@ def test_a_loop_fails_if_it_may_have_lost_a_variable(
     assert job.result == result if result else "changes 'x'" in job.reason
 
 
+def test_a_total_that_has_become_a_state_since_must_be_restarted(queue):
+    stop = fails(error=Discard)
+
+    def task(self):
+        totals = self.state("totals", {"sum": 0})
+        for number in self.iterate("items", [1, 2, 3]):
+            if number == 2:
+                stop()
+            totals["sum"] += number
+        return totals
+
+    job = resume(queue, task, lambda record: record.update(states={}))
+    assert "An earlier release has finished some items without saving it" in job.reason
+    queue.requeue(job.id, restart=True)
+    run_jobs(queue)
+    assert queue.find(job.id).result == {"sum": 6}
+
+
 def test_a_change_that_its_source_does_not_show_fails_the_job_after_that_item(queue):
     seen, stop = [], fails(error=Discard)
 

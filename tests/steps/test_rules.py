@@ -206,7 +206,7 @@ def test_a_program_that_follows_the_rules_is_right(run_program, caplog, program,
 @pytest.mark.parametrize(
     ("program", "result", "cure"),
     [
-        (local_total, 40, "changes 'total', which a later run would lose. Keep it in self.state()"),
+        (local_total, 40, "would lose. Keep its data in self.state()"),
         (list_that_a_step_fills, 40, "changes 'prices', which a later run would lose. Return"),
         (file_opened_above, "abc", "changes 'file'"),
         (item_that_returns, ["a"], "put the loop inside a step's function"),
@@ -224,7 +224,7 @@ def test_a_program_that_cannot_resume_is_right_until_it_has_to(
 @pytest.mark.parametrize(
     ("program", "cure"),
     [
-        (numbered_outside, "self.iterate(name, enumerate(rows))"),
+        (numbered_outside, "self.iterate(name, enumerate(items))"),
         (loop_with_else, "test that after the loop"),
         (evaluated_queryset, "Add .all()"),
         (poll, "raise Snooze"),

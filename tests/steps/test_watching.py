@@ -73,6 +73,7 @@ def user(store):
         ("x", "x = []|LOOP| x.append(n)| if len(x) == 2:|  use(x)|  x = []"),
         ("x", "x = set()|LOOP| if n not in x:|  x.add(n)"),
         ("x", "x = {'a': {'b': [0]}}|LOOP| x['a']['b'][0] += n|use(x)"),
+        ("x", "x = {k: [0] for k in range(60000)}|LOOP| x[59000 + n][0] += 1|use(x)"),
         ("x", "x = collections.Counter()|LOOP| x['a'] += 1|use(x)"),
         ("x", "x = Stats()|LOOP| x.count += 1|use(x)"),
         ("x", "x = Slots()|LOOP| x.count += 1|use(x)"),
@@ -141,6 +142,7 @@ def url():
         "for n in job.iterate('first', 'a'):| x = n| use(lambda: (x, n))|LOOP| x = n| use(x)",
         "for m in job.iterate('outer', 'ab'):| LOOP|  if n:|   x = n|  if n:|   use(x)",
         "x = 1000|LOOP| use(x)| x = int('1000')",
+        "x = {k: [0] for k in range(60000)}|LOOP| y = Stats()| y.count = x[n][0]",
         "_x = {}|LOOP| use(_x.setdefault(n, 1))",
         "x = job.state('x', {'a': []})|y = x['a']|LOOP| y.append(n)|use(x, y)",
         "x = [{'id': 1}, {'id': 2}, {'id': 3}]|for row in job.iterate('rows', x):| row['a'] = 1",
@@ -177,7 +179,7 @@ def add_up(self):
 def test_a_test_that_interrupts_such_a_job_fails_it(queue):
     reason = run(queue, add_up).reason
     assert "Loop 'amounts' changes 'total'" in reason
-    assert "Keep it in self.state()" in reason
+    assert "Keep its data in self.state()" in reason
 
 
 def test_an_item_that_fails_first_has_lost_nothing(queue):

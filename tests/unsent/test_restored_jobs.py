@@ -278,6 +278,22 @@ def test_a_resumable_job_keeps_its_steps(queue, server, clock):
     assert ran == ["first", "second"]
 
 
+def test_a_running_resumable_job_repeats_nothing(queue, server, clock):
+    ran = []
+
+    @queue.task(name="steps")
+    def steps(self):
+        self.step("first", int)
+        self.step("flush", lambda: ran.append("flush") or len(ran) > 1 or flush(server) and None)
+        self.step("last", ran.append, "last")
+
+    job_id = steps.enqueue(partition_key="a")
+    run_jobs(queue)
+    recover(queue, clock)
+    run_jobs(queue)
+    assert (queue.find(job_id).status, ran) == ("completed", ["flush", "last"])
+
+
 def test_a_stopped_job_does_not_start_again(tasks, lose):
     queue = tasks.queue
     [job_id] = put(queue, "A")

@@ -20,7 +20,11 @@ from vtrr_django.steps.scopes import Scope
 from vtrr_django.steps.watching.for_statement import NOT_DIRECT, Consumer, Exit
 from vtrr_django.steps.watching.watch import problems
 
-_CURE: Final = "Keep it in self.state(), or save it in each item"
+_CURE: Final = (
+    "Keep its data in self.state(), or save it in each item. To write a file, open it with 'a' "
+    "inside each item, or write all of it in one step"
+)
+_UNWATCHED: Final = "An earlier release has finished some items without saving it"
 _NO_BREAK: Final = (
     "Loop {!r} was left without break, so a later run would repeat its last item. Use break, "
     "catch exceptions inside the item, or put the loop inside a step's function."
@@ -118,7 +122,11 @@ class Loop:
         if saved.details.get("returned"):  # An earlier release has saved this.
             saved = replace(saved, lost={"": _NO_BREAK.format(self.name)})
         elif self._lost is None:
-            saved = replace(saved, lost=self._problems(self._watch.suspects()))
+            states = [
+                one for key, one in self._parent.state_values().items() if key in saved.states
+            ]
+            lost = problems(self._watch.suspects(states), f"Loop {self.name!r}", _UNWATCHED)
+            saved = replace(saved, lost=lost)
         self._steps.check_lost(self._point, saved)
         self._lost = self._lost and {}  # Any such variables have been renamed.
 

@@ -106,7 +106,9 @@ class Steps:
         callers = [*point.callers, *outer] if self.hooks.saves else []
         is_whole = (point.is_loop and point.scope is self.state) or self._budget.has_time()
         with self._budget.spending():
-            return Watch(callers, point.scope.state_values(), self._budget, is_whole=is_whole)
+            return Watch(
+                callers, point.scope.state_values().values(), self._budget, is_whole=is_whole
+            )
 
     def lose(self, scope: Scope, lost: Mapping[str, str] | None) -> None:
         """Keep the slot until a scope ends, if its finished work has changed variables."""
@@ -121,8 +123,9 @@ class Steps:
         for name, problem in lost.items():
             if not name or name in names or f"_{name}" not in names:
                 after = "After renaming it, requeue the job. Otherwise," if name else "Then"
+                restart = f"{after} start over with vtrr_requeue --restart."
                 with self.refusing():
-                    refuse(point.name, f"The job cannot resume. {problem} {after} restart the job.")
+                    refuse(point.name, f"The job cannot resume. {problem} {restart}")
 
     def replay(self, scope: Scope, key: str, name: str) -> Exception:
         """Return the exception that step or loop ``name`` has saved under ``key``."""

@@ -144,8 +144,8 @@ class Scope:
                 yield variable, is_shared
             is_shared = is_shared or scope.is_concurrent
 
-    def state_values(self) -> list[Any]:
-        return [variable.value for variable, _ in self._visible_variables()]
+    def state_values(self) -> dict[str, Any]:
+        return {variable.key: variable.value for variable, _ in self._visible_variables()}
 
     def restore_states(self, states: Snapshots) -> None:
         """Restore the ``state()`` values that an earlier run saved with a step or a loop."""

@@ -41,6 +41,18 @@ _HARMLESS: Final = frozenset(
 )
 """The packages of loggers, progress bars, connections and pools. They hold no results."""
 
+_DOCUMENTS: Final = (
+    "lxml",
+    "numpy",
+    "openpyxl",
+    "pandas",
+    "PIL",
+    "polars",
+    "pymupdf",
+    "xlsxwriter",
+)
+"""The packages whose objects keep data where it cannot be compared."""
+
 
 @lru_cache(1024)
 def is_harmless(kind: Any) -> bool:
@@ -95,9 +107,9 @@ def _attribute_reader(value: object) -> Reader:
 
 
 def hides_change(statement: Statement, name: str, kind: type) -> bool:
-    """Return whether a loop's source changes an array, or advances an iterator or a file."""
-    if hasattr(kind, "__array__"):
-        return statement.may_change(name)
+    """Return whether a loop's source changes a document, or advances an iterator or a file."""
+    if str(kind.__module__).partition(".")[0] in _DOCUMENTS:
+        return statement.may_edit(name)
     has_position = any(hasattr(kind, method) for method in ("__next__", "seek", "fetchone"))
     return has_position and statement.advances(name)
 

@@ -15,9 +15,9 @@ from vtrr_django.steps.watching.reads import FOR, FUNCTIONS, Block
 from vtrr_django.steps.watching.source import Caller, Statement, callers_of, lines_of, statement_at
 
 NOT_DIRECT: Final = (
-    "Give iterate() directly to one for statement, outside any generator or comprehension. Wrap "
-    "its items instead, as in: for number, row in self.iterate(name, enumerate(rows)). Count a "
-    "queryset's rows in a state(), and pass chunk=500 for lists."
+    "Give iterate() directly to one for statement, outside any generator or comprehension. Count a "
+    "queryset's rows in a state(), and pass chunk=500 for groups. Other items can be wrapped, as "
+    "in: for number, item in self.iterate(name, enumerate(items))."
 )
 _HAS_ELSE: Final = (
     "The loop's else block would also run if the job resumed after a break. Keep what the loop has "

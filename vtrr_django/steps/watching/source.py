@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from vtrr_django.steps.watching.reads import Block, needed_after
 
 _IMPORTED_AT: Final = time.time()
-_WRITES: Final = "add|append|draw|insert|merge|put|save|set|update|write"
+_ADDS: Final = "add|append|draw|extend|insert|merge|paste|put|set|update"
 
 
 @lru_cache(256)
@@ -110,12 +110,20 @@ class Statement:
 
     def may_change(self, name: str) -> bool:
         """Return whether a loop has a statement that assigns a variable, or adds to it."""
-        change = r"(\.\w+|\[.*\])*([\w,) ]* \S*= |\.(append|add|extend|update)\()"
-        return bool(re.search(rf"(?m)^ *(\(?\w+, )*\(?{name}\b{change}", self.body))
+        assigns = r"(\.\w+|\[.*\]|\(.*\))*[\w,) ]* \S*= "
+        adds = rf"(\.\w+|\[.*\])*\.({_ADDS})\w*\("
+        return bool(re.search(rf"(?m)^ *(\(?\w+, )*\(?{name}\b({assigns}|{adds})", self.body))
+
+    def may_edit(self, name: str) -> bool:
+        """Like :meth:`may_change` for a document, which can also be changed through its parts."""
+        is_saved = re.search(rf"\b{name}\.(save|write)\(", self._function)
+        other_ways = rf"^ *{name}\.write|(SubElement|to_excel)\({name}\b"
+        other_ways += r"|^ *\w+[.\[]\S+ \S*= " if is_saved else ""
+        return self.may_change(name) or bool(re.search(other_ways, self.body, re.MULTILINE))
 
     def builds(self, name: str) -> bool:
         """Return whether the function writes to a variable's object, as it does to a workbook."""
-        pattern = rf"\b{name}[.\[]\S*( \S*= |\b({_WRITES})\w*\()"
+        pattern = rf"\b{name}[.\[]\S*( \S*= |\b({_ADDS}|save|write)\w*\()"
         return bool(re.search(pattern, self._function))
 
     @cached_property

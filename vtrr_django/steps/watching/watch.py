@@ -17,8 +17,8 @@ from vtrr_django.steps.watching import contents
 from vtrr_django.steps.watching.source import Caller, Statement
 from vtrr_django.steps.watching.unsaved import History, unsaved
 
-MAX_OBJECTS: Final = 20_000
-"""How many of the objects in one variable are watched."""
+MAX_OBJECTS: Final = 50_000
+"""How many of the objects in one variable are watched. Beyond that, the loop's source decides."""
 
 _FEW: Final = 200
 """This many objects are always watched and compared, even if the budget has no time left."""
@@ -73,7 +73,7 @@ class Watch:
             if is_needed := name in (values if statement.needed is None else statement.needed):
                 watched[name] = value
             if is_needed and contents.hides_change(statement, name, type(value)):
-                self._objects.append((name, value, list, [value]))  # It never compares equal.
+                self._assume_change(name, value)
             elif name in statement.folders and type(value) is str and self._is_whole:
                 count = partial(contents.count_files, value)
                 self._objects.append((name, value, count, before := count()))
@@ -81,6 +81,9 @@ class Watch:
             elif type(value) not in _PLAIN and value is not _UNBOUND:
                 self._add_objects(statement, name, value, is_needed=is_needed)
         return watched
+
+    def _assume_change(self, name: str, value: object) -> None:
+        self._objects.append((name, value, list, [value]))  # It never compares equal.
 
     def _add_objects(
         self, statement: Statement, name: str, root: object, *, is_needed: bool
@@ -100,12 +103,15 @@ class Watch:
                 continue
             with suppress(*_UNREADABLE):
                 if read := contents.reader_of(value, max_length=None if is_whole else _FEW):
-                    parts = islice(before := read(), max(limit - len(pending), 0))
-                    pending += [one for one in parts if type(one) not in _PLAIN]
+                    before = read()
+                    parts = (one for one in before if type(one) not in _PLAIN)
+                    pending += islice(parts, max(limit - len(pending), 0))
                     if is_needed or issubclass(type(value), io.IOBase):
                         self._seen.add(id(value))
                         self._objects.append((name, value, read, before))
                         self._size += len(before)
+        if is_whole and len(pending) >= limit and statement.may_change(name):
+            self._assume_change(name, root)
 
     def compare(self, *, is_last: bool = False, replayed: Collection[tuple[int, str]] = ()) -> None:
         """Compare the variables after an item or a step. This runs no query."""
@@ -147,9 +153,9 @@ class Watch:
                     self.changed.setdefault(variable, f"{variable}.{field}")
                 self._changed_rows.clear()
 
-    def suspects(self) -> dict[str, str]:
+    def suspects(self, saved_states: Collection[Any]) -> dict[str, str]:
         """Return the variables that a loop's source changes, for items that weren't watched."""
-        in_states = set(_containers(self._states))
+        in_states = set(_containers(saved_states))
         return {
             name: name
             for caller, values in self._values
@@ -163,8 +169,8 @@ class Watch:
 def problems(changed: Mapping[str, str], subject: str, cure: str) -> dict[str, str]:
     """Return a message for each variable that a step or a loop has changed, by its name."""
     return {
-        name: f"{subject} changes {text!r}, which a later run would lose. {cure}. If it is only a "
-        f"cache or scratch space, rename it to '_{name}'."
+        name: f"{subject} changes {text!r}, which a later run would lose. {cure}. If a later "
+        f"run can do without its contents, as with a cache, rename it to '_{name}'."
         for name, text in changed.items()
     }
 
