@@ -281,10 +281,15 @@ def test_a_resumable_job_keeps_its_steps(queue, server, clock):
 def test_a_running_resumable_job_repeats_nothing(queue, server, clock):
     ran = []
 
+    def flush_once():
+        if not ran:
+            flush(server)
+        ran.append("flush")
+
     @queue.task(name="steps")
     def steps(self):
         self.step("first", int)
-        self.step("flush", lambda: ran.append("flush") or len(ran) > 1 or flush(server) and None)
+        self.step("flush", flush_once)
         self.step("last", ran.append, "last")
 
     job_id = steps.enqueue(partition_key="a")

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from itertools import compress
 from typing import Any, Final
 
 from django.db.models import Exists, OuterRef, Q, QuerySet
@@ -18,7 +19,7 @@ from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.worker_session import default_session
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job import LeasedJob, QueueStats
+from vtrr_django.domain.job import LeasedJob, QueueStats, Renewal
 from vtrr_django.domain.job.merging import Change
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.leasing.steps_turns import Standing, Standings, next_turn
@@ -65,6 +66,17 @@ class StepRows:
 
     def save(self, changes: Sequence[tuple[LeasedJob, Mapping[str, Saved]]]) -> set[str]:
         """Save the steps of the jobs that still have their lease, and return their tokens."""
+        held, engine = self._save(changes), self.queue.engine
+        if others := [change for change in changes if change[0].token not in held]:
+            # After Redis has lost its data, a renewal takes a running job back.
+            renewals = [Renewal(job_id=job.id, token=job.token) for job, _ in others]
+            renewed = engine.renew(renewals, lease_seconds=engine.config.lease_seconds)
+            if len(restored := self._save(list(compress(others, renewed)))) < sum(renewed):
+                raise StoreUnavailable("A job's steps cannot be saved until Redis is restored.")
+            held |= restored
+        return held
+
+    def _save(self, changes: Sequence[tuple[LeasedJob, Mapping[str, Saved]]]) -> set[str]:
         now, rows = to_microseconds(datetime.now(UTC)), {}
         for job, steps in sorted(changes, key=lambda change: change[0].id):
             columns = [job.queue, job.id, job.partition_key, to_microseconds(_began(job)), now]
