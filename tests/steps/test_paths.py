@@ -252,6 +252,22 @@ def test_a_caught_error_is_final_after_later_work_unless_it_is_raised_again(
     assert (job.status, paid) == ("completed", [] if is_final else ["card"]), job.reason
 
 
+def test_an_item_that_ends_with_break_makes_an_error_final(queue):
+    paid, decline = [], fails(error=Declined(code=1))
+    fail = fails()
+
+    def task(self):
+        try:
+            self.step("card", lambda: decline() or paid.append("card"))
+        except Declined:
+            for account in self.iterate("accounts", "ab"):
+                paid.append(account)
+                break
+        self.step("ship", fail)
+
+    assert (run(queue, task, interrupt=False).reason, paid) == ("", ["a"])
+
+
 def test_an_error_stays_final_if_a_run_fails_before_it_gets_there(queue, busy):
     paid, decline, fail = [], fails(error=Declined(code=1)), fails()
 

@@ -10,6 +10,7 @@ from django.utils import timezone
 from tests.batches.helpers import counts, summary
 from tests.locks.helpers import run, take
 from tests.races.waiting import WAIT_TIMEOUT, until
+from tests.steps.helpers import working
 from tests.unsent.helpers import (
     down,
     drain,
@@ -278,8 +279,9 @@ def test_a_resumable_job_keeps_its_steps(queue, server, clock):
     assert ran == ["first", "second"]
 
 
-def test_a_running_resumable_job_repeats_nothing(queue, server, clock):
-    ran = []
+@once
+def test_a_running_resumable_job_repeats_nothing(configure, server):
+    queue, ran = configure(RECLAIM_INTERVAL=1), []
 
     def flush_once():
         if not ran:
@@ -293,9 +295,8 @@ def test_a_running_resumable_job_repeats_nothing(queue, server, clock):
         self.step("last", ran.append, "last")
 
     job_id = steps.enqueue(partition_key="a")
-    run_jobs(queue)
-    recover(queue, clock)
-    run_jobs(queue)
+    with working(queue):
+        until(lambda: "last" in ran, "the last step")
     assert (queue.find(job_id).status, ran) == ("completed", ["flush", "last"])
 
 

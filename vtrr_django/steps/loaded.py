@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Iterable, Iterator
+from datetime import datetime
 from typing import Any, Final
 
 from django.db.models import Model
 from django.utils.functional import cached_property
 
-_PLAIN: Final = frozenset((str, int, bool, type(None)))
+_PLAIN: Final = frozenset((str, int, bool, datetime, type(None)))
+_JSON: Final = frozenset((dict, list))
 _CACHED: Final = (cached_property, functools.cached_property)
 
 
@@ -28,7 +30,8 @@ def with_related(values: Iterable[Any], *, with_lists: bool) -> Iterator[Any]:
             pending += [(one, False) for one in instance._state.fields_cache.values()]
             if follows_lists:
                 querysets = vars(instance).get("_prefetched_objects_cache", {}).values()
-                lists = [*(one._result_cache for one in querysets), *vars(instance).values()]
+                lists = [one._result_cache for one in querysets]
+                lists += [one for one in vars(instance).values() if type(one) is list]
                 pending += [(one, True) for rows in lists if _has_instances(rows) for one in rows]
 
 
@@ -40,7 +43,7 @@ def values_of(row: Any) -> dict[str, Any]:
     """Return a row's fields and annotations. JSON, which can change in place, becomes text."""
     ignored = _cached_properties(row.__class__)
     return {
-        name: repr(value) if type(value) in (dict, list) else value
+        name: repr(value) if type(value) in _JSON else value
         for name, value in vars(row).copy().items()
         if name[0] != "_" and name not in ignored and (type(value) in _PLAIN or _is_data(value))
     }

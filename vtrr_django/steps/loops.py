@@ -47,8 +47,8 @@ class Loop:
         self._states: Snapshots = {}
         self._has_ended = self._awaits_commit = self._has_progressed = False
         self._obstacle = ""
-        has_worked = self._saved.done or (self._saved.finished and self._saved.total is None)
-        self._lost = self._saved.lost if has_worked else self._saved.lost or {}
+        self._had_worked = self._saved.done or (self._saved.finished and self._saved.total is None)
+        self._lost = self._saved.lost if self._had_worked else self._saved.lost or {}
 
     def advance(self, consumer: Consumer) -> Awaiting[list[Any]]:
         """Finish the current item. Return a list with the next one, or an empty list."""
@@ -95,7 +95,7 @@ class Loop:
         self._watch = self._steps.watch(self._point)
         self._steps.loops.append(self)
         self._check_lost()
-        if saved.done:
+        if self._had_worked:
             self._steps.finalize_errors()
         if saved.finished or saved.error:
             self._has_ended = True
@@ -246,6 +246,7 @@ class Loop:
             self._item.is_finished = self._has_progressed = True
             self._watch.check_rows(is_last=not self._parent.is_finished)
             self._note_changes()
+            self._hooks.after_commit(self._steps.finalize_errors)
             details = {"length": saved.details["length"]}
             self._update(Saved(finished=True, done=saved.done, details=details, states=states))
         elif causes := list(filter(end.has_raised, errors)):
