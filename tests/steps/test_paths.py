@@ -303,17 +303,19 @@ def test_a_final_error_that_cannot_be_saved_fails_the_retry(queue):
     assert (run_jobs(queue).succeeded, paid) == (1, ["card"])
 
 
-def test_each_attempt_of_a_step_is_replayed(queue):
-    used, fail = set(), fails(2)
+@pytest.mark.parametrize(("gateways", "waits"), [("abc", 10), ("ccc", 2)])
+def test_earlier_attempts_of_a_step_are_only_replayed_if_they_differ(queue, gateways, waits):
+    used, slept, fail = set(), [], fails(2)
 
     def start(job):
-        for attempt in range(3):
-            with suppress(OSError):
-                job.step("pay", fail)
-                used.add(attempt)
+        for gateway in gateways:
+            try:
+                used.add((gateway, job.step("pay", lambda name: fail() or name, gateway)))
                 break
+            except OSError:
+                slept.append(1)
 
-    assert (then_long_loop(queue, start), used) == (True, {2})
+    assert (then_long_loop(queue, start), used, len(slept)) == (True, {("c", "c")}, waits)
 
 
 @pytest.mark.parametrize("rolls_back_a_step", [False, True])

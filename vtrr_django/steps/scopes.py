@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import replace
@@ -35,7 +34,7 @@ class Scope:
     Attributes:
         outer: The scopes around it, innermost first.
         names: The steps and loops that this run has reached.
-        failures: How many calls of each step have raised an exception.
+        failures: The calls of each step that have raised an exception.
         step_name: The step whose function this is, if any.
         callers: The task's functions that have called that step.
         older_threads: The threads that existed before that function was called.
@@ -64,7 +63,7 @@ class Scope:
         self.outer: tuple[Scope, ...] = () if parent is None else parent.chain
         self.saved = dict(saved)
         self.names: set[str] = set()
-        self.failures: Counter[str] = Counter()
+        self.failures: dict[str, list[Any]] = {}
         self.variables: dict[str, StateVariable] = {}
         self._on_change = on_change
 

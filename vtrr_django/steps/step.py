@@ -15,7 +15,7 @@ from vtrr_django.exceptions import JobStopped, ValidationError, is_yield
 from vtrr_django.steps.changes import ModelArguments
 from vtrr_django.steps.errors import Raised
 from vtrr_django.steps.hooks import Checkpoint
-from vtrr_django.steps.identity import digest, identity
+from vtrr_django.steps.identity import contents, digest, identity
 from vtrr_django.steps.instances import dump_instances, load_instances
 from vtrr_django.steps.records import (
     CALL_PREFIX,
@@ -52,8 +52,13 @@ class Step:
             self._scope, self._is_adopted, self._saved = steps.claim(name, is_loop=False)
         self._inputs = [*_inputs_of(function), *arguments]
         self._point = Checkpoint(self._scope, name, callers, is_loop=False)
-        self._failures = self._scope.failures[name]
-        self._key = self._call_name(self._failures)
+        self._call = [
+            [one.frame.f_lineno for one in callers],
+            len(self._scope.names),
+            *self._inputs,
+        ]
+        self._failures = self._scope.failures.get(name, [])
+        self._key = self._call_name(len(self._failures))
         self._inner: Scope | None = None
         self._states: Snapshots = {}
         self._versions: dict[str, int] = {}
@@ -80,7 +85,7 @@ class Step:
                 self._pass()
                 return False
         scope.restore_states(record.error.states)
-        scope.failures[self._name] += 1
+        scope.failures[self._name] = [*self._failures, self._call]
         raise steps.replay(scope, self._key, self._name)
 
     def _enter(self, record: Saved) -> None:
@@ -148,7 +153,7 @@ class Step:
         if (inner := self._inner) is None:
             return
         steps.exit(inner)
-        scope.failures[self._name] += 1
+        scope.failures[self._name] = [*self._failures, self._call]
         if not steps.hooks.saves or is_yield(error) or isinstance(error, JobStopped):
             return
         with steps.refusing():
@@ -201,11 +206,15 @@ class Step:
         return self._steps.state.dump_value(self._name, value), details
 
     def _close_records(self) -> None:
-        """After a success, mark the records of the step's earlier calls as finished."""
-        for name in map(self._call_name, range(self._failures + 1)):
+        """After a success, mark the records of the step's earlier calls as finished.
+
+        Drop their exceptions if this call retried them, or later runs would repeat the retry waits.
+        """
+        is_retry = all(_is_same_call(self._call, other) for other in self._failures)
+        for name in map(self._call_name, range(len(self._failures) + 1)):
             if (record := self._scope.saved.get(name)) is not None:
                 error = record.error if record.error and record.error.value else None
-                self._scope.put(name, Saved(finished=True, error=error))
+                self._scope.put(name, Saved(finished=True, error=None if is_retry else error))
 
     def result(self) -> Any:
         assert self._saved is not None  # noqa: S101
@@ -226,3 +235,10 @@ def _inputs_of(function: Any) -> list[object]:
         with suppress(ValueError):  # The variable has no value yet.
             inputs.append(cell.cell_contents)
     return inputs
+
+
+def _is_same_call(first: Sequence[object], second: Sequence[object]) -> bool:
+    return len(first) == len(second) and all(
+        one is other or (type(one) is type(other) and (contents(one) or "?") == contents(other))
+        for one, other in zip(first, second, strict=True)
+    )
