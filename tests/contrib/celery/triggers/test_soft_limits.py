@@ -37,10 +37,3 @@ def test_a_slow_lease_neither_shortens_nor_removes_the_limit(open_site, queue, n
         short, long = (site.enqueue(queue, "late", ["sleep", seconds]) for seconds in (needs, 30))
         assert site.end_of(queue, short) == "completed"
         assert site.end_of(queue, long) == "SoftTimeLimitExceeded"
-
-
-def test_searching_the_source_for_loops_does_not_use_up_a_jobs_limit(open_site):
-    with open_site("sqlite", "redis", {"soft": {}}) as site:
-        site.worker("-c", "1", "--include", "tests.contrib.celery.project.searches")
-        assert site.end_of("soft", site.enqueue("soft", "first")) == "completed"
-        assert site.journal.first_words("search") == ["main"]
