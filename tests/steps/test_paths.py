@@ -16,7 +16,8 @@ from django.db import transaction
 from tests.contract.stores import every_store
 from tests.steps.helpers import fails, run, run_through_crashes
 from tests.steps.programs import Declined
-from vtrr_django import Snooze
+from vtrr_django import Snooze, StoreUnavailable
+from vtrr_django.queues.leasing.step_rows import StepRows
 from vtrr_django.testing import run_jobs
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
@@ -168,6 +169,47 @@ def test_a_job_that_has_missed_that_place_fails_once(queue, busy):
     assert "If the work is no longer needed, requeue or discard it." in job.reason
     queue.requeue(job.id)
     assert (run_jobs(queue).succeeded, done) == (1, ["first", "new"])
+
+
+def test_another_yield_does_not_hide_a_place_that_was_missed(queue, busy):
+    pending = ["a"]
+
+    def task(self):
+        if pending:
+            self.step("pay", pending.pop)
+            self.step("mail", int)
+        self.step("log", int)
+        self.step("report", int)
+
+    assert "step 'mail': The job yielded here" in run(queue, task, interrupt=False).reason
+
+
+@pytest.mark.parametrize("has_inner_loop", [False, True])
+def test_a_yield_that_an_outage_prevents_does_not_fail_the_job(
+    queue, busy, monkeypatch, has_inner_loop
+):
+    seen, outages, save = [], [], StepRows.save
+
+    def save_unless_down(*args):
+        if outages:
+            raise outages.pop()
+        return save(*args)
+
+    def task(self):
+        self.step("first", int)
+        for _ in self.iterate("outer", "a" if has_inner_loop else ""):
+            work(self)
+        if not has_inner_loop:
+            work(self)
+
+    def work(job):
+        for number in job.iterate("numbers", range(2)):
+            seen.append(number)
+            if not number:
+                outages.append(StoreUnavailable("It is down."))
+
+    monkeypatch.setattr(StepRows, "save", save_unless_down)
+    assert (run(queue, task, interrupt=False).reason, seen, outages) == ("", [0, 1], [])
 
 
 def test_a_retry_that_bypasses_saved_steps_logs_a_warning(queue, caplog):

@@ -188,15 +188,18 @@ class Slice(StepHooks):
             self._call(self._slices.tick)
         if now < self._not_before or not (reason := self._why_yield(now)):
             return
+        marked: list[Scope] = []
         try:
             if self._can_yield(point, reason) and (reason != _TURN or self._loses_turn(now)):
-                self._run.steps.mark_yield(point)  # Health checks count the wait from this save.
-                self._call(self._save)
+                marked = self._run.steps.mark_yield(point)
+                self._call(self._save)  # Health checks count the wait from this save.
                 if reason == _PAUSED:  # A recent stop request would wait for the end of the pause.
                     self._call(self._monitor.poll)
                 self._yield(reason)
         except StoreUnavailable as error:  # It keeps its slot, so that no item repeats.
             self._not_before = now + self._monitor.outage.failed(error)
+            for scope in marked:
+                scope.forget_yield()
 
     def after_work(self, point: Checkpoint) -> None:
         if self._run.is_lost:

@@ -223,17 +223,21 @@ class Steps:
         loops = filter(None, self.open_scopes.copy().values())
         return next(filter(None, (loop.obstacle() for loop in loops)), "")
 
-    def mark_yield(self, point: Checkpoint) -> None:
-        """Record the step or loop that the next run must reach, and the loops around it."""
-        name = point.name
+    def mark_yield(self, point: Checkpoint) -> list[Scope]:
+        """Record the step or loop that the next run must reach, and the loops around it.
+
+        Return the scopes that got a new place. One that this run hasn't reached must remain.
+        """
+        name, marked = point.name, [one for one in point.scope.chain if not one.yielded_at]
         for scope in point.scope.chain:
-            scope.put(YIELDED_AT, Saved(details={"name": name}))
+            scope.put(YIELDED_AT, Saved(details={"name": scope.yielded_at or name}))
             name = loop.name if (loop := self.open_scopes.get(scope)) else ""
+        return marked
 
     def check_reached(self, scope: Scope) -> None:
         """Fail if an item or the job ends before the place of its yield. Log other skipped work."""
         if name := scope.yielded_at:
-            scope.put(YIELDED_AT, Saved())
+            scope.forget_yield()
             refuse(
                 name,
                 "The job yielded here, but its next run took another path, and may have skipped "

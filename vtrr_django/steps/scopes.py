@@ -81,6 +81,10 @@ class Scope:
         """The step or loop at which an earlier run has yielded, until this one reaches it."""
         return self.saved[YIELDED_AT].details.get("name") if YIELDED_AT in self.saved else None
 
+    def forget_yield(self) -> None:
+        """Let later runs end without reaching :attr:`yielded_at`."""
+        self.put(YIELDED_AT, Saved())
+
     def claim(self, name: str, *, is_loop: bool, is_adopted: bool) -> Saved | None:
         """Reserve a step's or loop's name, and return the record that an earlier run saved.
 
@@ -99,7 +103,7 @@ class Scope:
             refuse(name, f"This name was saved by {other}(). Use another name, or restart the job.")
         self.names.add(name)
         if self.yielded_at == name:
-            self.put(YIELDED_AT, Saved())
+            self.forget_yield()
         return saved
 
     def _take_legacy(self, name: str, is_adopted: bool) -> Saved | None:
