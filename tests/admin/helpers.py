@@ -16,6 +16,7 @@ from tests.contract.jobs import put
 from vtrr_django import Queue
 from vtrr_django.admin.links import quote_job_id
 from vtrr_django.models import CompletedJob, FailedJob, Job, WorkerSighting
+from vtrr_django.queues.requeue import Requeue
 
 QUEUES = "/admin/vtrr_django/queuestate/"
 FAILED = "/admin/vtrr_django/failedjob/"
@@ -65,7 +66,7 @@ LIMITS = {
     "history_looked_up": "vtrr_django.admin.history.pagination.MAX_LOOKED_UP",
     "history_queues_merged": "vtrr_django.admin.history.pagination.MAX_MERGED",
     "history_queues": "vtrr_django.admin.history_queries.MAX_QUEUES",
-    "requeue_chunk": "vtrr_django.admin.queues.actions.REQUEUE_CHUNK",
+    "requeue_chunk": "vtrr_django.queues.requeue._CHUNK",
     "requeue_seconds": "vtrr_django.admin.queues.actions.REQUEUE_SECONDS",
     "requeue_clock": "vtrr_django.admin.queues.actions.monotonic",
     "grouped": "vtrr_django.admin.queues.tasks.MAX_GROUPED",
@@ -256,13 +257,15 @@ def run(client, action, query="", rows=None):
 
 
 def intercept(monkeypatch, method, wrapper):
-    """Route a Queue method through ``wrapper(original, ids, number_of_the_call)``."""
-    original, calls = getattr(Queue, method), itertools.count(1)
+    """Route a queue's operation through ``wrapper(original, ids, number_of_the_call)``."""
+    owner, method = (Requeue, "_chunk") if method == "requeue" else (Queue, method)
+    original, calls = getattr(owner, method), itertools.count(1)
 
-    def replacement(self, job_ids=None, **options):
-        return wrapper(lambda some: original(self, some, **options), job_ids, next(calls))
+    def replacement(*arguments, **options):
+        *first, job_ids = arguments
+        return wrapper(lambda some: original(*first, some, **options), job_ids, next(calls))
 
-    monkeypatch.setattr(Queue, method, replacement)
+    monkeypatch.setattr(owner, method, replacement)
 
 
 # Data

@@ -2,10 +2,25 @@
 
 import pytest
 
-from tests.admin.helpers import get_page, job_url, logged, post_forms, queue_url, submit
-from tests.batches.helpers import Tasks
+from tests.admin.helpers import (
+    action_url,
+    choose,
+    get_page,
+    job_url,
+    logged,
+    messages,
+    parse,
+    post_forms,
+    queue_url,
+    run,
+    start,
+    submit,
+)
+from tests.batches.helpers import Tasks, cancelled_batch, failed_batch, summary
 from tests.steps.test_state import recording, run_slice
+from vtrr_django.batches.callback import without_payload
 from vtrr_django.domain.job.progress import Report
+from vtrr_django.models import Batch, FailedJob
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -90,3 +105,51 @@ def test_a_job_that_has_yielded_can_be_stopped(queue, root):
     submit(root, get_page(root, url), "stop")
     assert badges(get_page(root, url)) == ["Stopped"]
     assert "Stopped 1 job" in logged()[0]
+
+
+def test_a_batchs_page_has_its_stages_and_says_if_it_cannot_call_back(queue, root):
+    batch, ids = failed_batch(Tasks(queue), 2)
+    Batch.objects.update(callback_job=without_payload(Batch.objects.get().callback_job))
+    url = queue_url(queue, "batch", batch)
+    assert "will not run again" not in get_page(root, url).text
+
+    response = root.post(action_url(queue, "requeue"), {"id": ids[0]})
+
+    assert [message[0] for message in messages(response)] == ["success", "warning"]
+    page = get_page(root, url)
+    assert "will not run again" in page.text
+    assert [cell.text for cell in page.select(".vtrr-stages td")][1:] == ["0", "1", "0", "1"]
+
+
+@pytest.mark.parametrize("how", ["queue", "all matches", "ticked", "copy"])
+def test_bulk_requeues_skip_cancelled_work(queue, root, how):
+    tasks = Tasks(queue)
+    cancelled_batch(tasks)
+    failed_batch(tasks)
+    rows = list(FailedJob.objects.order_by("seq"))
+    if how == "queue":
+        page = get_page(root, queue_url(queue, "requeue"))
+        found = messages(submit(root, page, "requeue"))
+    else:
+        choice = ("copy" if how == "copy" else "requeue", "", rows if how == "ticked" else None)
+        page, found = parse(choose(root, *choice)), run(root, *choice)
+    assert "2 stopped or cancelled jobs will be skipped" in page.text
+    assert found == [("success", 1), ("warning", 2)]
+    assert run(root, "requeue", rows=rows[:1]) == [("success", 1)]
+    run_jobs(queue)
+    assert tasks.ran == ["ok", "first"]
+
+
+def test_a_batch_does_not_end_between_the_requests_of_a_bulk_action(queue, root, monkeypatch):
+    batch, _ = failed_batch(tasks := Tasks(queue), 4)
+    monkeypatch.setattr("vtrr_django.admin.bulk.chunks.CHUNK_SIZE", 1)
+    monkeypatch.setattr("vtrr_django.admin.bulk.chunks.REQUEST_SECONDS", 0)
+    url = start(root, "requeue").url
+    for _ in range(2):
+        run_jobs(queue)
+        root.post(url)
+    run_jobs(queue)
+    assert tasks.calls == []
+    root.post(url, {"stop": ""})
+    run_jobs(queue)
+    assert tasks.calls == [summary(batch, completed=3, failed=1, run=2)]

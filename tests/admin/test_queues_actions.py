@@ -105,7 +105,7 @@ def test_requeue_one_job_and_then_all(queue, root, staff):
 
 def test_requeue_all_stops_at_its_time_limit(queue, root, limits):
     fail_jobs(queue, 5)
-    limits(requeue_chunk=2, requeue_clock=iter([0, 1, 2, 60]).__next__)
+    limits(requeue_chunk=2, requeue_clock=iter([0, 1, 60]).__next__)
 
     assert messages(root.post(action_url(queue, "requeue"))) == [("success", 4, 1)]
     assert len(failed_ids()) == 1

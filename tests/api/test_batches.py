@@ -4,9 +4,10 @@ from unittest import mock
 
 import pytest
 
-from tests.batches.helpers import Tasks, summary
+from tests.batches.helpers import Tasks, cancelled_batch, failed_batch, summary
 from tests.steps.test_state import recording, run_slice
 from vtrr_django import StoreUnavailable
+from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -20,10 +21,12 @@ def test_batches_are_listed_read_and_cancelled(api, queue):
         (f"?before={second}", [first]),
     ]:
         assert [batch["id"] for batch in api.get(f"batches{query}").body["batches"]] == ids
-    assert summary(first, pending=2).items() < api.get(f"batches/{first}").body.items()
-    assert (
-        summary(first, cancelled=2).items() < api.post("cancel_batch", {"id": first}).body.items()
-    )
+    for answer, expected in [
+        (api.get(f"batches/{first}"), summary(first, pending=2)),
+        (api.post("cancel_batch", {"id": first}), summary(first, cancelled=2)),
+    ]:
+        del expected["outcome"]
+        assert expected.items() < answer.body.items()
     assert api.get("batches/x").status == api.post("cancel_batch", {"id": "x"}).status == 404
 
 
@@ -51,3 +54,15 @@ def test_a_job_that_has_yielded_stops_at_once(api, queue):
     run_slice(queue)
     assert api.post("stop", {"id": job_id}).body == {"result": "requested"}
     assert api.get(f"jobs/{job_id}").body["stopped"]
+
+
+def test_a_batch_does_not_end_between_the_requests_of_a_requeue(api, queue, monkeypatch):
+    monkeypatch.setattr("vtrr_django.api.queue_actions.MAX_REQUEUED", 2)
+    cancelled_batch(tasks := Tasks(queue))
+    batch, ids = failed_batch(tasks, 4)
+    for page in (ids[:2], ids[2:3]):
+        assert tasks.calls == []
+        answer = api.post("requeue", {"limit": len(page)})
+        assert (answer.body["ids"], answer.body["skipped"]) == (page, 2)
+        run_jobs(queue)
+    assert tasks.calls == [summary(batch, completed=3, failed=1, run=2)]

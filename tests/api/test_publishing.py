@@ -151,7 +151,7 @@ def test_integer_keys_and_ids_are_used_as_their_text(api, queue):
         [job] = queue.lease()
         assert (job.partition_key, job.msg_id, job.parent_id) == ("0", "3", "4")
         queue.fail(job, "broken")
-        assert api.post("requeue", {"ids": [given]}).told == (200, {"ids": ["1"]})
+        assert api.post("requeue", {"ids": [given]}).body["ids"] == ["1"]
 
 
 @pytest.mark.stores("sqlite")

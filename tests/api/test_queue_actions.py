@@ -5,6 +5,7 @@ import pytest
 from tests.admin.helpers import fail_jobs
 from tests.management.faults import fail_after
 from vtrr_django import Queue
+from vtrr_django.queues.requeue import Requeue
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -63,7 +64,7 @@ def test_an_older_worker_can_still_throttle_its_queue(api, queue, version, statu
     ],
 )
 def test_progress_before_a_store_failure_is_reported(api, monkeypatch, verb, body, done):
-    fail_after(monkeypatch, Queue, verb, done)
+    fail_after(monkeypatch, *((Requeue, "oldest") if "limit" in body else (Queue, verb)), done)
     answer = api.post(verb, body)
     assert (answer.status, answer.headers["Retry-After"]) == (503, "1")
     assert answer.body.get("done") == (done or None)
@@ -74,9 +75,12 @@ def test_failed_jobs_are_requeued(api, queue):
     found = api.post("requeue", {"ids": [ids[2], "nothere", ids[0], ids[2]]})
     assert found.status == 200
     assert sorted(found.body["ids"]) == [ids[0], ids[2]]
-    assert api.post("requeue", {"ids": [ids[0]]}).told == (200, {"ids": []})
-    assert api.post("requeue", {"limit": 1}).told == (200, {"ids": [ids[1]]})
-    assert api.post("requeue", {"limit": 1000}).told == (200, {"ids": [ids[3]]})
+    assert api.post("requeue", {"ids": [ids[0]]}).body["ids"] == []
+    assert api.post("requeue", {"limit": 1}).body["ids"] == [ids[1]]
+    assert api.post("requeue", {"limit": 1000}).told == (
+        200,
+        {"ids": [ids[3]], "skipped": 0, "without_callback": []},
+    )
     again = api.claim(10)
     assert sorted(job["id"] for job in again) == sorted(ids)
     assert {job["delivery_count"] for job in again} == {0}

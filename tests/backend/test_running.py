@@ -227,7 +227,10 @@ def test_djangos_tasks_are_members_and_callbacks_and_can_be_stopped(queue):
     assert results[0].return_value["tenant"] == "acme"
     assert (results[1].status, results[1].errors[-1].exception_class) == ("FAILED", JobStopped)
     assert queue.find(results[1].id).progress.done == 2
-    assert get_result(batch.id).return_value == [[summary(batch.id, completed=1, failed=1)], {}]
+    assert get_result(batch.id).return_value == [
+        [summary(batch.id, completed=1, failed=1, outcome="cancelled")],
+        {},
+    ]
 
 
 def test_stopping_a_task_that_has_yielded_sends_task_finished(queue, connect):

@@ -142,7 +142,7 @@ def test_a_crash_after_enqueuing_the_callback_does_not_repeat_it(make_queue, ran
 
 
 @one_sql_store
-def test_a_member_adds_members_unless_the_batch_has_been_cancelled_or_finished(tasks):
+def test_a_member_adds_members_unless_the_batch_has_been_cancelled(tasks):
     queue = tasks.queue
 
     @queue.task
@@ -160,21 +160,7 @@ def test_a_member_adds_members_unless_the_batch_has_been_cancelled_or_finished(t
             unpack.enqueue(then)
         run_jobs(queue)
         assert tasks.calls.pop() == summary(batch.id, completed=1, **expected)
-    assert queue.requeue()
-    run_jobs(queue)
-    assert [what for what in tasks.ran if "added" in what] == ["added before fail"] * 2
-    assert (tasks.calls, [batch.total for batch in queue.batches()]) == ([], [2, 2])
-
-
-def test_a_requeued_member_changes_the_counts_but_does_not_call_back_again(tasks):
-    queue, (batch, ids) = tasks.queue, tasks.batch("ok")
-    assert queue.fail(queue.lease(1)[0], "no")
-    run_jobs(queue)
-    assert queue.requeue(ids)
-    assert queue.batch_failures(batch) == []
-    run_jobs(queue)
-    assert counts(queue, batch) == summary(batch, completed=1)
-    assert tasks.calls == [summary(batch, failed=1)]
+    assert [what for what in tasks.ran if "added" in what] == ["added before fail"]
 
 
 @every_store

@@ -10,6 +10,7 @@ from collections import Counter
 from contextlib import ExitStack, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial, wraps
+from unittest import mock
 
 import pytest
 from django.db import transaction
@@ -29,7 +30,9 @@ from tests.combined.attempts import Attempt, obey
 from tests.combined.clock import Clock
 from tests.combined.locks import LOCKS, LockRules
 from vtrr_django import Discard, JobStopped, JobYielded, QuotaExceeded, Snooze, current_job
+from vtrr_django.batches.finishing import Batches
 from vtrr_django.domain.job import batch_status
+from vtrr_django.domain.job.batch_status import callback_id
 from vtrr_django.domain.job.unique_keys import is_draft
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import Retry, StoreUnavailable
@@ -65,6 +68,7 @@ ENDS = {
     "yield": JobYielded,
 }
 FIRST_CALLS = ("renewal", "maintenance", "enqueue", "outcome", "cancel")
+RACES = ("before", "while closing", "before the callback", "after the callback")
 
 
 @dataclass(eq=False)
@@ -118,6 +122,7 @@ class Machine(RuleBasedStateMachine):
         self.cancelled_before, self.steps, self.ids = {}, Counter(), set()
         self.empty_at, self.serial = -INTERVAL * BURST, 0
         self.repeatable_callbacks, self.restored_drafts = Counter(), set()
+        self.endings, self.summaries, self.once_cancelled = {}, [], set()
 
     @initialize(queue_rate=st.booleans(), first=st.lists(calls, min_size=2, max_size=4))
     def set_up(self, queue_rate, first):
@@ -134,13 +139,17 @@ class Machine(RuleBasedStateMachine):
         self.clock = self.stack.enter_context(Clock().installed())
         self.locks = LockRules(queue, self.clock)
         self.task = queue.task(lambda self, n, kind=False, serial=None: obey(), name="work")
-        self.then = queue.task(lambda _, batch: self.callbacks.update([batch["id"]]), name="then")
+        self.then = queue.task(lambda _, batch: self._call_back(batch), name="then")
         tick = queue.task(lambda self: None, name="tick")
         queue.schedule("global", tick, every=10**6)
         queue.schedule("each", tick, every=10**6, tenants=lambda: ["gone", "a"], lock="one")
         self.tracker = LeaseTracker(queue.source, "worker", NoHooks())
         self.redis = losses.RedisData(queue) if self.can_lose_data else None
         self.enqueue(first, atomic=False)
+
+    def _call_back(self, batch):
+        self.callbacks.update([callback_id(batch["id"], batch["run"])])
+        self.summaries.append(batch)
 
     # Requests
 
@@ -411,7 +420,7 @@ class Machine(RuleBasedStateMachine):
             self.queue.archive()
         if "send" in before:
             self._send()
-        called = [one for one in self.batches if self.callbacks[one]]
+        called = [one for one in self.callbacks if self.callbacks[one]]
         self.repeatable_callbacks.update(one for one in called if not self.redis.is_archived(one))
         self.redis.lose(kind, chosen)
         self.has_lost_data = True
@@ -452,20 +461,54 @@ class Machine(RuleBasedStateMachine):
         work, expires = work_of(old.partition_key, old.kwargs), '"expires"' in old.payload
         self._accept(job_id, work, expires and 0.1, old.kwargs["kind"], owners, resumes=resumes)
 
-    @rule(restart=st.booleans())
+    @rule(restart=st.booleans(), by_id=st.booleans())
     @only_if(_failed)
-    def requeue(self, restart):
-        ids = self.queue.requeue(self._failed(), restart=restart)
-        for job_id, old in zip(ids, list(map(self.queue.find, ids)), strict=True):
+    def requeue(self, restart, by_id):
+        failed = {job_id: self.queue.find(job_id) for job_id in self._failed()}
+        ids = self.queue.requeue(list(failed) if by_id else None, restart=restart)
+        batches = {one.id: one for one in self.queue.batches(limit=1000)}
+        self.finished -= {one.id for one in batches.values() if not one.finished_at}
+        self.cancelled -= {one.id for one in batches.values() if not one.cancel_requested_at}
+        for job_id in filter(failed.get, ids):
+            old = self.queue.find(job_id)
             if restart:
                 del self.steps[job_id]
-            # A member of an unfinished batch is pending again, so cancelling that deletes it.
-            # A copy's payload names its original's batch, but it has never joined that.
+            # A member is pending again, so cancelling its batch deletes it. A copy's payload names
+            # its original's batch, but it has never joined that.
             joined = {owner for one in self._requests_of(old.id) for owner in one.owners}
+            if not by_id:
+                assert not failed[job_id].stopped, "Rule 4: A stopped job was requeued in bulk."
             unfinished = joined - self.finished - self.cancelled
             names = batch_status.owners(load_options(old.payload))
             owners = {name if name in unfinished else None for name in names}
             self._accept_again(old, old.id, owners, resumes=bool(self.steps[job_id]))
+
+    @rule(call=calls, moment=st.sampled_from(RACES), by_id=st.booleans(), loses=st.booleans())
+    def repair(self, call, moment, by_id, loses):
+        """Fail a batch's members, and requeue them at some moment of its ending."""
+        self.batch([call | {"unique": False, "delay": None}] * 2, atomic=False)
+        for how in ("fail", "complete", "fail"):
+            self._run(how)
+            self.locks.check()
+        requeue = partial(self.requeue, restart=False, by_id=by_id)
+        prepare, pending = Batches._callback, [requeue] if moment == "while closing" else []
+
+        def prepare_beside_a_requeue(*args):
+            prepared = prepare(*args)
+            while pending:
+                pending.pop()()
+            return prepared
+
+        if moment != "before":
+            with mock.patch.object(Batches, "_callback", prepare_beside_a_requeue):
+                self.queue.archive()
+                self.queue.finish_batches()
+            self.batches_finish_after_their_work()
+        if moment == "after the callback":
+            self._run("complete")
+        requeue()
+        if loses and self.can_lose_data:
+            self.lose_data("flush", [0], (), "maintenance", call)
 
     @rule()
     @only_if(_failed)
@@ -504,6 +547,7 @@ class Machine(RuleBasedStateMachine):
             batch = self.queue.cancel_batch(one_of(self.batches, pick))
         if batch.cancel_requested_at:
             self.cancelled.add(batch.id)
+            self.once_cancelled.add(batch.id)
             self._withdraw(lambda one: one.owners <= self.cancelled)
 
     @rule(key=tenants, action=st.sampled_from(("pause", "resume", "resume", "purge", "erase")))
@@ -516,7 +560,7 @@ class Machine(RuleBasedStateMachine):
         elif action != "purge":
             self.paused.discard(key)
         if action == "purge" and key == "a":
-            self.callbacks.update(i for i in self.batches if self._is_purged(i))
+            self.callbacks.update(filter(self._is_purged, self._callback_ids()))
         if action == "erase":  # That includes the steps of jobs that are still leased.
             for job in self.queue.jobs("leased", partition_key=key).jobs:
                 del self.steps[job.id]
@@ -524,10 +568,16 @@ class Machine(RuleBasedStateMachine):
             self.finished.update(self.batches)
             self.batches.clear()
 
-    def _is_purged(self, batch_id):
-        return batch_id in self.finished and not (
-            self.callbacks[batch_id] or self._status(batch_id)
-        )
+    def _is_purged(self, job_id):
+        return not (self.callbacks[job_id] or self._status(job_id))
+
+    def _callback_ids(self):
+        """Return a job id for each time that a batch has ended."""
+        return [
+            callback_id(batch.id, run)
+            for batch in map(self.queue.find_batch, self.batches)
+            for run in range(1, batch.run + bool(batch.finished_at))
+        ]
 
     # Checks
 
@@ -575,7 +625,8 @@ class Machine(RuleBasedStateMachine):
             if batch.finished_at is None or batch.id in self.finished:
                 continue
             self.finished.add(batch.id)
-            if batch.id in self.cancelled:
+            self.endings[batch.id, batch.run] = batch
+            if batch.id in self.once_cancelled:
                 continue
             own = [one for one in self.requests if batch.id in one.owners]
             states = {self._resolve(one.job_id): self._status(one.job_id) for one in own}
@@ -616,9 +667,19 @@ class Machine(RuleBasedStateMachine):
     def _check_end(self):
         self.locks.check()
         self._check_none_lost(self.requests)
-        for batch_id in self.batches:
-            calls, most = self.callbacks[batch_id], 1 + self.repeatable_callbacks[batch_id]
-            assert 1 <= calls <= most, f"Rule 4: A batch has called back {calls} times."
+        assert self.finished >= set(self.batches), "Rule 4: A batch never ends."
+        for job_id in self._callback_ids():
+            calls, most = self.callbacks[job_id], 1 + self.repeatable_callbacks[job_id]
+            assert 1 <= calls <= most, f"Rule 4: An ending has called back {calls} times."
+        runs = Counter()
+        for summary in self.summaries:
+            assert summary["run"] >= runs[summary["id"]], "Rule 4: Callbacks ran out of order."
+            runs[summary["id"]] = summary["run"]
+            if batch := self.endings.get((summary["id"], summary["run"])):
+                true = {name: getattr(batch, name) for name in batch_status.COUNTS}
+                assert true.items() <= summary.items(), "Rule 4: A callback has wrong counts."
+                is_ready = batch.completed == batch.total and not batch.cancel_requested_at
+                assert (summary["outcome"] == "completed") == is_ready, "Rule 4: outcome"
 
 
 @pytest.mark.extended

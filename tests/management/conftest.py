@@ -40,4 +40,4 @@ def only_mails(shop):
 @pytest.fixture
 def small_chunks(monkeypatch):
     """Make vtrr_requeue handle two jobs at a time."""
-    monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.CHUNK", 2)
+    monkeypatch.setattr("vtrr_django.queues.requeue._CHUNK", 2)

@@ -335,7 +335,7 @@ def test_requeue_names_the_ids_that_are_no_dead_letters(only_mails):
 
 def test_requeue_all_brings_each_back_once(only_mails, monkeypatch, small_chunks):
     bury(only_mails, 5)
-    mails, requeue = only_mails.mails, only_mails.mails.requeue
+    mails, requeue = only_mails.mails, only_mails.mails.engine.requeue
 
     def requeue_and_fail_again(*args: Any, **options: Any) -> list[str]:
         done = requeue(*args, **options)
@@ -343,7 +343,7 @@ def test_requeue_all_brings_each_back_once(only_mails, monkeypatch, small_chunks
             mails.fail(job, "again")
         return done
 
-    monkeypatch.setattr(mails, "requeue", requeue_and_fail_again)
+    monkeypatch.setattr(mails.engine, "requeue", requeue_and_fail_again)
     assert numbers(call("vtrr_requeue", "--all")) == [5]
 
 

@@ -83,6 +83,7 @@ CASES = {
     "batches": lambda view, work: view.batches() + view.batches(before="z", unfinished=True),
     "find_batch": lambda view, work: view.find_batch(work.batch),
     "afind_batch": lambda view, work: async_to_sync(view.afind_batch)(work.batch),
+    "batch_stages": lambda view, work: view.batch_stages(work.batch),
     "batch_failures": lambda view, work: view.batch_failures(work.batch),
     "batch_results": lambda view, work: list(view.batch_results(work.batch)),
     "estimate_batch": lambda view, work: view.estimate_batch(work.batch),

@@ -20,6 +20,7 @@ from vtrr_django.engines.redis import outbox
 from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.models import (
     Batch,
+    BatchAddition,
     FailedAttempt,
     FailedJob,
     JobProgress,
@@ -243,6 +244,36 @@ def test_a_batch_that_an_older_release_finished_loses_its_callbacks_arguments(st
     age()
     queue.prune()
     assert traces(store, queue, OLD) == {}
+
+
+@one_sql_store
+@pytest.mark.parametrize("ttl_of", ["batch", "callback"])
+def test_a_batch_that_could_reopen_leaves_no_trace(store, make_queues, ttl_of):
+    with_ttl = {"HISTORY_TTL": TTL, "RETRY": None}
+    expiring, other = make_queues(with_ttl, {"RETRY": None})
+    queue = expiring if ttl_of == "batch" else other
+    done = expiring.task(name="done")(lambda self, batch, address: None)
+    read = queue.task(name="read")(lambda self, address: None)
+
+    @queue.task
+    def unpack(self):
+        with queue.extend_batch():
+            read.enqueue(OLD if ttl_of == "batch" else "")
+        raise ValueError
+
+    with queue.batch(then=done, kwargs={"address": OLD}):
+        unpack.enqueue()
+    run_jobs(queue), run_jobs(expiring)
+    expiring.prune()
+    assert (OLD in rows(queue, Batch).get().callback_job, rows(queue, BatchAddition).count()) == (
+        True,
+        1,
+    )
+    age_history(expiring.name, store.history_alias, 2 * TTL)
+    rows(queue, Batch).update(finished_at=1)
+    expiring.prune()
+    assert traces(store, expiring, OLD) == {}
+    assert rows(expiring, BatchAddition).count() == 0
 
 
 @pytest.mark.stores("sqlite")

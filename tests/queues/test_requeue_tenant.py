@@ -9,7 +9,6 @@ from tests.management.manage import call
 from tests.management.output import numbers
 from vtrr_django import StoreUnavailable
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.engines.base import Engine
 
 sqlite_only = pytest.mark.stores("sqlite")
 
@@ -51,16 +50,6 @@ def test_skipped_jobs_do_not_count_toward_the_limit(store, make_queue):
 
 
 @sqlite_only
-def test_an_engine_without_its_own_tenant_lookup(make_queue, monkeypatch):
-    queue = make_queue()
-    monkeypatch.setattr(type(queue.engine), "failed_job_ids", Engine.failed_job_ids)
-    assert "failed_job_ids" not in Engine.__abstractmethods__
-    kill(queue.engine, *["other"] * 1000)
-    ids = failed(queue, "acme", "acme")
-    assert queue.requeue(partition_key="acme") == ids
-
-
-@sqlite_only
 def test_jobs_that_fail_again_and_an_outage(make_queue, monkeypatch):
     queue = make_queue()
     failed(queue, "acme", "acme", "acme")
@@ -84,7 +73,7 @@ def test_jobs_that_fail_again_and_an_outage(make_queue, monkeypatch):
 
 @sqlite_only
 def test_command(make_queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.management.commands.vtrr_requeue.MAX_PER_REQUEUE", 2)
+    monkeypatch.setattr("vtrr_django.queues.requeue._CHUNK", 2)
     queue = make_queue()
     other, *_ = failed(queue, "other", "", *["acme"] * 4)
     with pytest.raises(CommandError, match="--tenant"):

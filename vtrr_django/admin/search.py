@@ -27,6 +27,7 @@ from vtrr_django.admin.history_queries import (
 )
 from vtrr_django.admin.markup import local
 from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.domain.job.msg_ids import identity, key_range
 from vtrr_django.execution.error_text import MAX_REASON
 from vtrr_django.models import FailedJob
@@ -66,6 +67,7 @@ class Selection:
         search_errors: Whether ``term`` is matched against error classes instead of keys.
         search_messages: True if it is also matched against their messages.
         seqs: The primary keys of individually selected rows.
+        cancelled: If this is set, stopped and cancelled jobs are left out. It is their number.
     """
 
     queue: str | None = None
@@ -81,6 +83,7 @@ class Selection:
     search_errors: bool = False
     search_messages: bool | None = None
     seqs: tuple[int, ...] | None = None
+    cancelled: int | None = None
 
     @classmethod
     def from_params(cls, model: HistoryModel, params: Mapping[str, str]) -> Selection:
@@ -149,7 +152,7 @@ class Selection:
 
     def indexed(self) -> Selection:
         """Return a selection with only the filters that use an index."""
-        known = replace(self, task=None, error_class=None, message=None)
+        known = replace(self, task=None, error_class=None, message=None, cancelled=None)
         if not self.uses_lookup:
             return replace(known, term="", tasks=())
         known = replace(known, since=None, until=None)
@@ -165,6 +168,8 @@ class Selection:
                 rows = rows.filter(**{column: value})
         if self.message is not None:
             rows = rows.filter(message_contains(self.message))
+        if self.cancelled is not None:
+            rows = rows.exclude(is_cancelled())
         rows = self._in_period(rows, finished_field(model))
         if self.seqs is not None:
             return rows.filter(seq__in=self.seqs)

@@ -6,8 +6,10 @@ import re
 from typing import Any, Final
 
 from vtrr_django.api.endpoint import ApiCall
+from vtrr_django.api.request_schemas import MAX_REQUEUED
 from vtrr_django.domain.http.protocol import GENERATED_IDS_HEADER
 from vtrr_django.domain.job.own_ids import with_generated_id
+from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.domain.payloads.payload import restore_arguments
 from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import child_path, describe
@@ -16,6 +18,7 @@ from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.all_tenants import ALL_TENANTS
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.requeue import Requeue, failed_jobs
 from vtrr_django.tasks.discovery import load_tasks
 
 PUBLISH_HEADERS: Final[dict[str, dict[str, Any]]] = {
@@ -82,8 +85,20 @@ def _check_celery_task(queue: Queue, task: object, path: str) -> None:
 def requeue(call: ApiCall) -> dict[str, Any]:
     """Requeue the given failed jobs, or the oldest ones."""
     if "ids" in call.data:
-        return {"ids": call.queue.requeue(call.data["ids"])}
-    return {"ids": call.queue.requeue(limit=call.data["limit"])}
+        result = call.queue.requeue(call.data["ids"])
+    else:
+        result = _requeue_page(call.queue, call.data["limit"])
+    without_callback = sorted(result.without_callback)
+    return {"ids": result, "skipped": result.skipped, "without_callback": without_callback}
+
+
+def _requeue_page(queue: Queue, limit: int) -> Requeued:
+    """A client repeats a request that has reached the largest limit, so its batches wait for it."""
+    operation = Requeue.paged(queue)
+    result = operation.oldest(queue, failed_jobs(queue), limit)
+    if len(result) < MAX_REQUEUED:
+        operation.end([queue])
+    return result
 
 
 def pause(call: ApiCall) -> dict[str, Any]:

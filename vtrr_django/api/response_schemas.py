@@ -116,8 +116,15 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
     "Ids": _object(
         ids=doc(
             {"type": "array", "items": JOB_ID},
-            "The ids of the enqueued jobs in request order, or the ids of the requeued jobs.",
+            "The ids of the enqueued jobs in request order.",
         )
+    ),
+    "Requeued": _object(
+        ids=doc({"type": "array", "items": JOB_ID}, "The ids of the requeued jobs."),
+        skipped=doc(_COUNT, "Stopped or cancelled jobs that were left out."),
+        without_callback=doc(
+            {"type": "array", "items": _TEXT}, "These jobs' batches that can no longer call back."
+        ),
     ),
     "Done": _object(done=doc({"const": True}, "The request succeeded.")),
     "DoneEach": _object(done=_DONE_EACH),
@@ -180,7 +187,7 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         )
     ),
     "Batch": _object(
-        id=doc(_TEXT, "The batch's id, which is also the id of its callback's job."),
+        id=doc(_TEXT, "The batch's id, which is also the id of its first callback's job."),
         queue=QUEUE_NAME,
         partition_key=PARTITION_KEY,
         name=doc(nullable(_TEXT), "Its name, if it has one."),
@@ -192,7 +199,8 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
         pending=doc(_COUNT, "Members that are waiting or running."),
         created_at=doc(_TIME, "When the batch was stored."),
         cancel_requested_at=doc(nullable(_TIME), "When it was cancelled, if it was."),
-        finished_at=doc(nullable(_TIME), "When it finished, if it has."),
+        finished_at=doc(nullable(_TIME), "When it finished, unless it has reopened since."),
+        run=doc(_COUNT, "1 at first. It increases whenever a requeued member reopens the batch."),
     ),
     "Batches": _object(batches=_list_of("Batch", "Batches, newest first.")),
     "Claimed": _claim_result(),

@@ -259,10 +259,11 @@ ENDPOINTS: Final = (
         permission="vtrr_django.requeue_jobs",
         summary="Requeue failed jobs.",
         description=(
-            "Send either ids or limit. Each job keeps its id, and its retry count is reset."
+            "Send either ids or limit. Each job keeps its id, and its retry count is reset. With "
+            "limit, stopped jobs and the members of cancelled batches are skipped."
         ),
         body=request_schemas.REQUEUE,
-        response="Ids",
+        response="Requeued",
     ),
     Endpoint(
         method="GET",

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, Self
 
 from asgiref.sync import sync_to_async
 from django.db import DEFAULT_DB_ALIAS
 
+from vtrr_django.batches.additions import EarlierCalls, call_hashes
 from vtrr_django.batches.callback import callback_kwargs, check_supported
 from vtrr_django.batches.other_backends import (
+    Ended,
     OtherResults,
     call_back,
     runs_immediately,
@@ -30,7 +32,7 @@ from vtrr_django.domain.payloads.payload import load_payload
 from vtrr_django.engines.base import Engine
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.enqueuing.enqueue import must_wait, waiter_for
-from vtrr_django.enqueuing.insertion import Exempt, Insertion
+from vtrr_django.enqueuing.insertion import Exempt, Insertion, unknown
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.backlog import check_backlog
 from vtrr_django.limits.pending import JobIndex
@@ -85,11 +87,13 @@ class BatchBlock:
         self.is_open = False
         self.left_out: set[str] = set()
         self.others = OtherResults()
-        self._outcomes: dict[str, bool] = {}
+        self._outcomes: dict[str, Ended] = {}
         self._then = then
         self.on_saved: list[Callable[[], None]] = []
         self._queue = queue
         self._fields, self._parent = fields, parent  # Without fields, it extends the parent's.
+        self._earlier = EarlierCalls(queue, parent) if parent and parent.batch_id else None
+        self._new_calls: list[tuple[str, str, CommitWait]] = []
         self._count = self._size = 0
         self._calls: list[tuple[BaseQueue, Sequence[NewJob], CommitWait]] = []
         self._indexes: dict[BaseQueue, JobIndex] = defaultdict(JobIndex)
@@ -118,16 +122,29 @@ class BatchBlock:
 
     def __exit__(self, kind: type[BaseException] | None, *details: object) -> None:
         self._close()
-        if kind is None:
-            self._save()
+        with self._matching_again(has_raised=kind is not None):
+            if kind is None:
+                self._save()
 
     async def __aenter__(self) -> Self:
         return self._open(await sync_to_async(opener)() if (opener := _steps_opener()) else None)
 
     async def __aexit__(self, kind: type[BaseException] | None, *details: object) -> None:
         self._close()
-        if kind is None:
-            await sync_to_async(self._save)()
+        with self._matching_again(has_raised=kind is not None):
+            if kind is None:
+                await sync_to_async(self._save)()
+
+    @contextmanager
+    def _matching_again(self, *, has_raised: bool) -> Iterator[None]:
+        """Unless the block is stored, let the job's next block match the same earlier calls."""
+        is_stored = False
+        try:
+            yield
+            is_stored = not has_raised
+        finally:
+            if self._earlier is not None and not is_stored:
+                self._earlier.put_back()
 
     def _close(self) -> None:
         self._outcomes = self.others.outcomes()
@@ -137,6 +154,28 @@ class BatchBlock:
     def add(self, queue: BaseQueue, jobs: Sequence[NewJob]) -> list[str]:
         """Collect jobs. Return their ids, or those of their duplicates."""
         check_supported(self._queue, queue, "queue")
+        if self._earlier is None:
+            return self._collect(queue, jobs)
+        calls = call_hashes(queue, jobs)
+        known = self._earlier.take(calls)
+        if not (new := unknown(jobs, known)):
+            return list(filter(None, known))
+        new_ids, commit = iter(self._collect(queue, new)), self._calls[-1][2]
+        ids = [job_id or next(new_ids) for job_id in known]
+        for call, job_id, earlier_id in zip(calls, ids, known, strict=True):
+            if earlier_id is None:
+                self._new_calls.append((call, job_id, commit))
+        return ids
+
+    def without_repeats(self, queue: BaseQueue, jobs: Sequence[NewJob]) -> Sequence[NewJob]:
+        """Return the jobs that no earlier attempt of the running job has added."""
+        if self._earlier is None:
+            return jobs
+        new = unknown(jobs, self._earlier.take(call_hashes(queue, jobs)))
+        self._earlier.put_back(len(jobs) - len(new))
+        return new
+
+    def _collect(self, queue: BaseQueue, jobs: Sequence[NewJob]) -> list[str]:
         self._reserve(jobs)
         ids = [job.id for job in jobs]
         if any(job.given_id or job.msg_id is not None for job in jobs):
@@ -193,7 +232,10 @@ class BatchBlock:
         if self._fields is None:
             if self._parent is None and (outer := OPEN_BATCH.get()):  # It is in an immediate task.
                 outer.others.results += self.others.results
-            work = partial(saving.extend, self._queue, self._parent, insertions, self._outcomes)
+            new = [(call, job_id) for call, job_id, at in self._new_calls if not at.is_rolled_back]
+            work = partial(
+                saving.extend, self._queue, self._parent, insertions, self._outcomes, new
+            )
         elif not insertions and runs_immediately(self._then):
             # That backend doesn't wait for a commit, and no worker may be running.
             batch = saving.create_finished(self._queue, self.id, self._fields, self._outcomes)

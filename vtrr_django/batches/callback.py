@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.batch_status import BATCH_OPTION, BatchStatus
+from vtrr_django.domain.job.batch_status import BATCH_OPTION, BatchStatus, callback_id
 from vtrr_django.domain.payloads.payload import change_options, load_payload, with_arguments
 from vtrr_django.domain.values import MAX_PRIORITY, describe
 from vtrr_django.enqueuing.base import BaseQueue, logger
@@ -19,6 +19,9 @@ from vtrr_django.enqueuing.targets import target_of
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.job_options import Trait, options_with
 from vtrr_django.tasks.using import TaskWithOptions
+
+PAYLOAD_MARK = '"payload":'
+"""The text in a stored callback that still has its arguments."""
 
 _IGNORED = ("id", "msg_id", "parent_id", "priority", *options_with(Trait.UNIQUE))
 
@@ -67,17 +70,20 @@ def dump_callback(
     return {"callback": job.task_name, "callback_job": json.dumps(stored)}
 
 
-def load_callback(queue: BaseQueue, stored: str, batch: BatchStatus) -> tuple[BaseQueue, NewJob]:
-    """Return the callback's queue and its job."""
+def load_callback(
+    queue: BaseQueue, stored: str, batch: BatchStatus, *, only_stopped: bool
+) -> tuple[BaseQueue, NewJob]:
+    """Return the callback's queue and its job. See ``BatchStatus.summary()``."""
     fields = json.loads(stored)
-    payload = with_arguments(fields.pop("payload"), [batch.summary()])
+    summary = batch.summary(only_stopped=only_stopped)
+    payload = with_arguments(fields.pop("payload"), [summary])
     payload = change_options(payload, {BATCH_OPTION: batch.id})
-    other = queue.sibling(fields.pop("queue"))
-    return other, NewJob(batch.id, str(batch.callback), payload, given_id=True, **fields)
+    other, job_id = queue.sibling(fields.pop("queue")), callback_id(batch.id, batch.run)
+    return other, NewJob(job_id, str(batch.callback), payload, given_id=True, **fields)
 
 
 def without_payload(stored: str) -> str:
-    """Return a callback without its arguments, which a finished batch no longer needs."""
+    """Return a callback without its arguments, once its batch cannot reopen."""
     fields = json.loads(stored)
     fields.pop("payload", None)
     return json.dumps(fields)
@@ -91,3 +97,8 @@ def callback_kwargs(stored: str) -> dict[str, Any]:
 def callback_queue(stored: str) -> str:
     """Return the name of a callback's queue."""
     return str(json.loads(stored)["queue"])
+
+
+def stored_prefix(queue: str) -> str:
+    """Return the text with which the stored callbacks of a queue begin."""
+    return f'{{"queue": "{queue}",'

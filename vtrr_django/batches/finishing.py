@@ -9,23 +9,25 @@ from __future__ import annotations
 import math
 import time
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
 from django.db.models import Value
 from django.db.models.functions import Coalesce
 
-from vtrr_django.batches.callback import load_callback, without_payload
+from vtrr_django.batches.callback import PAYLOAD_MARK, load_callback, without_payload
 from vtrr_django.batches.cancelling import CANCEL_PAGE_SIZE, cancel_members
-from vtrr_django.batches.reading import PAGE_SIZE, BatchReader
+from vtrr_django.batches.deleting import BatchDeleter
+from vtrr_django.batches.reading import PAGE_SIZE
 from vtrr_django.db.cursor import Cursor, Row
-from vtrr_django.db.deleting import delete_rows, read_chunks
+from vtrr_django.db.deleting import read_chunks
 from vtrr_django.db.fields import InstantField, from_microseconds
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.batch_status import BatchStatus, callback_id
 from vtrr_django.domain.turns import in_turns
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.archiving import ARCHIVE_CHUNK
@@ -43,15 +45,18 @@ from vtrr_django.models.batches import (
     CANCELLED,
     COMPLETED,
     FAILED,
+    IS_OPEN,
     MEMBER,
     PENDING,
+    Batch,
+    BatchHold,
     BatchMember,
 )
 
 _HISTORY = {tables.RESULT: COMPLETED, tables.COMPLETED: COMPLETED, tables.FAILED: FAILED}
 
 
-class Batches(BatchReader):
+class Batches(BatchDeleter):
     """Reads, finishes and deletes a queue's batches. Many processes can do so at once.
 
     After ``seconds``, it leaves the remaining batches in ``Engine.changed_batches``.
@@ -75,12 +80,12 @@ class Batches(BatchReader):
 
     def finish_all(self) -> int:
         """Check all of the queue's batches."""
-        chunks = read_chunks(self.store, self.own.filter(finished_at=None), "cancel_requested_at")
+        chunks = read_chunks(self.store, self.own_open, "cancel_requested_at")
         return sum(map(self._check, in_turns("batches", chunks)))
 
     def finish(self, ids: Collection[str]) -> int:
         """Check these batches. Return how many have finished now."""
-        unfinished = self.batches.filter(finished_at=None).values_list("id", "cancel_requested_at")
+        unfinished = self.batches.filter(IS_OPEN).values_list("id", "cancel_requested_at")
         pages = chunked(list(ids), PAGE_SIZE)
         return sum(self._check(self.read(unfinished.filter(id__in=page))) for page in pages)
 
@@ -143,7 +148,7 @@ class Batches(BatchReader):
     def cancel(self, batch_id: str) -> None:
         """Cancel a batch. If this is interrupted, maintenance does the rest."""
         self.store.lock_for_writing()
-        batch = self.own.filter(id=batch_id, finished_at=None)
+        batch = self.own.filter(IS_OPEN, id=batch_id)
         now = Value(self.store.now(), output_field=InstantField())  # A plain int is bound as int4.
         requested_at = Coalesce("cancel_requested_at", now)
         if self.store.with_retries(lambda: batch.update(cancel_requested_at=requested_at)):
@@ -181,15 +186,15 @@ class Batches(BatchReader):
 
     def _close(self, batch_id: str) -> bool:
         """Finish a batch unless it has pending members or another process is finishing it."""
-        batch = self.batches.filter(id=batch_id, finished_at=None)
+        batch = self.batches.filter(IS_OPEN, id=batch_id)
         if self.read(self.in_state(batch_id, PENDING)[:1]) or not (found := self.read(batch)):
             return False
-        jobs: list[NewJob] = []
-        other, statuses = self.queue, self.statuses(batch)
-        if not statuses or statuses[0].pending:
+        statuses = self.statuses(batch)
+        if not statuses or statuses[0].pending or self._must_wait(found[0], statuses[0]):
             return False
-        if (callback := found[0].callback_job) is not None:
-            other, *jobs = load_callback(self.queue, callback, statuses[0])
+        [status], callback = statuses, found[0].callback_job
+        other, jobs = self._callback(callback, status)
+        if callback is not None and not status.failed:  # Nothing can reopen the batch.
             callback = without_payload(callback)
         insertion = Insertion(other, jobs, exempt=Exempt.SETTINGS)
 
@@ -201,6 +206,9 @@ class Batches(BatchReader):
                 return False
             now = from_microseconds(cursor.now())
             batch.update(finished_at=now, store=other.engine.store_id, callback_job=callback)
+            if jobs and status.run > 1:  # If that callback has failed, its counts are now outdated.
+                earlier = callback_id(batch_id, status.run - 1)
+                self.failed_jobs.filter(queue=other.name, id=earlier).update(cancelled=True)
             # On Redis, the job exists if an earlier attempt failed to commit.
             with suppress(DuplicateJobError):
                 if jobs and other.engine.known(jobs) == [None]:
@@ -212,45 +220,22 @@ class Batches(BatchReader):
             insertion.announce()
         return closed
 
-    def prune(self) -> Iterator[object]:
-        """Delete the batches that are older than ``BATCH_TTL``, once their callbacks have run."""
-        if (ttl := self.queue.config.batch_ttl) is None:
-            return
-        expired = self.own.filter(finished_at__lt=self.store.now() - round(ttl * 1_000_000))
-        for chunk in read_chunks(self.store, expired, "callback_job", "store"):
-            for batch_id, *callback in chunk:
-                if not self.has_live_callback(batch_id, *callback):
-                    yield from self.delete(batch_id)
-            yield None
+    def _must_wait(self, row: Batch, status: BatchStatus) -> bool:
+        """Return whether a requeue holds a batch, or its previous callback has yet to end."""
+        holds = BatchHold.objects.using(self.store.alias).filter(batch=row.id)
+        if status.failed and self.read(holds.filter(until__gt=self.store.now())[:1]):
+            return True
+        return status.run > 1 and self.has_live_callback(
+            row.id, status.run - 1, row.callback_job, row.store
+        )
 
-    def drop_callback_payloads(self, before: int) -> Iterator[None]:
-        """Remove the callbacks' arguments from batches that finished before a time in microseconds.
-
-        A batch only still has them if an older release finished it, or if its process then died.
-        """
-        batches = self.own.filter(finished_at__lt=before, callback_job__contains='"payload":')
-        for batch_id in self.read(batches.values_list("id", flat=True)):
-            batch = self.batches.filter(id=batch_id)
-            for stored in self.read(batch.values_list("callback_job", flat=True)):
-                self.store.with_retries(partial(batch.update, callback_job=without_payload(stored)))
-            yield
-
-    def erase(self, key: str) -> Iterator[dict[str, int]]:
-        """Delete a tenant's batches without calling back, and yield after each step."""
-        batches = self.own.filter(partition_key=key)
-        if ids := self.read(batches.values_list("id", flat=True)):
-            self.store.with_retries(lambda: batches.update(finished_at=self.store.now()))
-        for batch_id in ids:
-            yield from self.delete(batch_id)
-
-    def delete(self, batch_id: str) -> Iterator[dict[str, int]]:
-        """Delete a finished batch, and yield after each step."""
-        page = self.members.filter(batch=batch_id).values_list("id", flat=True)[:PAGE_SIZE]
-        while pks := self.read(page):
-            delete_rows(self.store, MEMBER, "id", pks)
-            yield {}
-        self.store.with_retries(self.batches.filter(id=batch_id).delete)
-        yield {}
+    def _callback(self, stored: str | None, status: BatchStatus) -> tuple[BaseQueue, list[NewJob]]:
+        """Return the queue of a batch's callback, and its job if there is one to enqueue."""
+        if stored is None or PAYLOAD_MARK not in stored:
+            return self.queue, []
+        only_stopped = bool(status.failed) and self.were_failures_stops(status.id)
+        other, job = load_callback(self.queue, stored, status, only_stopped=only_stopped)
+        return other, [job]
 
 
 def _pending_ends(cursor: Cursor, ids: list[str]) -> dict[str, tuple[int, int]]:

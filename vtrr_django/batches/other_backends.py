@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import sys
 from importlib import import_module
-from typing import Any
+from typing import Any, NamedTuple
 
 from vtrr_django.domain.context.current_batch import OPEN_BATCH, warn_if_in_batch
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job.batch_status import BatchStatus
 
 _PACKAGES = ("django.tasks", "django_tasks")
+
+
+class Ended(NamedTuple):
+    """A task that another backend has run."""
+
+    task_name: str
+    has_succeeded: bool
 
 
 class OtherResults:
@@ -26,12 +33,16 @@ class OtherResults:
             self._latest = result
             self.results.append(result)
 
-    def outcomes(self) -> dict[str, bool]:
-        """Return whether each task has succeeded, by its id. Call this inside the block."""
+    def outcomes(self) -> dict[str, Ended]:
+        """Return the tasks that have ended, by their ids. Call this inside the block."""
         for result in self.results:
             if not result.is_finished:
                 warn_if_in_batch(result.task.module_path, "its backend is not FairBackend")
-        return {one.id: one.status == "SUCCESSFUL" for one in self.results if one.is_finished}
+        return {
+            one.id: Ended(one.task.module_path, one.status == "SUCCESSFUL")
+            for one in self.results
+            if one.is_finished
+        }
 
 
 def watch_other_backends() -> None:

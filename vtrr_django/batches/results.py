@@ -14,6 +14,7 @@ from vtrr_django.db.fields import from_microseconds
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import owners
+from vtrr_django.domain.job.own_ids import has_own_id
 from vtrr_django.domain.job.status import BatchResult, JobStatus, new_job_status
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.engines.shared.find import find_finished, is_expired
@@ -56,7 +57,10 @@ def _read_jobs(
 
 def _reuses_the_id(job: JobStatus, batch: Batch) -> bool:
     """Return whether a job was enqueued after the batch had finished, and is not its member."""
-    is_later = batch.finished_at and job.enqueued_at and job.enqueued_at > batch.finished_at
+    ended = batch.finished_at
+    if (batch.run or 1) > 1 and has_own_id(job.id, job.payload):
+        ended = batch.created_at  # The time of its first ending is no longer known.
+    is_later = ended and job.enqueued_at and job.enqueued_at > ended
     return bool(is_later) and batch.id not in owners(load_options(job.payload))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -9,8 +10,10 @@ from typing import Any, NamedTuple
 from uuid import uuid4
 
 from django.db import Error, transaction
+from django.db.models import OuterRef, Subquery
 
 from vtrr_django.batches.finishing import Batches
+from vtrr_django.batches.other_backends import Ended
 from vtrr_django.db.bulk_insert import insert_rows
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.fields import from_microseconds
@@ -26,7 +29,7 @@ from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.engines.shared import other_stores
-from vtrr_django.engines.shared.members import NEW_MEMBERS
+from vtrr_django.engines.shared.members import NEW_MEMBERS, Members
 from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.engines.shared.record_grants import explaining_refusals
 from vtrr_django.enqueuing.base import BaseQueue
@@ -39,11 +42,15 @@ from vtrr_django.models.batches import (
     CANCELLED,
     COMPLETED,
     FAILED,
+    IS_OPEN,
     PENDING,
     Batch,
+    BatchAddition,
     BatchMember,
 )
 from vtrr_django.unique.merging import join
+
+_CALLS_PER_ROW = 1000
 
 
 class _Target(NamedTuple):
@@ -58,7 +65,7 @@ def create(
     batch_id: str,
     fields: dict[str, Any],
     insertions: Sequence[Insertion],
-    outcomes: Mapping[str, bool],
+    outcomes: Mapping[str, Ended],
     *,
     unsent: bool = False,
 ) -> None:
@@ -111,7 +118,7 @@ def _after_records(
 
 
 def create_finished(
-    queue: BaseQueue, batch_id: str, fields: dict[str, Any], outcomes: Mapping[str, bool]
+    queue: BaseQueue, batch_id: str, fields: dict[str, Any], outcomes: Mapping[str, Ended]
 ) -> BatchStatus:
     """Create a batch whose members have all run, and whose callback the caller enqueues."""
     batches = Batches(queue)
@@ -125,7 +132,7 @@ def _insert(
     queue: BaseQueue,
     batch_id: str,
     fields: dict[str, Any],
-    outcomes: Mapping[str, bool],
+    outcomes: Mapping[str, Ended],
     cursor: Cursor,
 ) -> None:
     times = {"created_at": fields.get("finished_at") or from_microseconds(cursor.now())}
@@ -136,12 +143,12 @@ def _insert(
 
 
 def _insert_ended(
-    queue: BaseQueue, batch_ids: Sequence[str], outcomes: Mapping[str, bool], cursor: Cursor
+    queue: BaseQueue, batch_ids: Sequence[str], outcomes: Mapping[str, Ended], cursor: Cursor
 ) -> None:
     rows = [
-        (queue.name, job_id, batch_id, COMPLETED if has_succeeded else FAILED, None, True)
+        (queue.name, job_id, batch_id, COMPLETED if has_succeeded else FAILED, None, True, task)
         for batch_id in batch_ids
-        for job_id, has_succeeded in outcomes.items()
+        for job_id, (task, has_succeeded) in outcomes.items()
     ]
     insert_rows(cursor, [NEW_MEMBERS], rows)
 
@@ -150,24 +157,18 @@ def extend(
     queue: BaseQueue,
     parent: LeasedJob | None,
     insertions: Sequence[Insertion],
-    outcomes: Mapping[str, bool],
+    outcomes: Mapping[str, Ended],
+    calls: Sequence[tuple[str, str]],
     *,
     unsent: bool = False,
 ) -> None:
-    """Add members to the unfinished batches that are waiting for ``parent``."""
-    store, targets = Store(queue.config.database), {}
+    """Add members to the unfinished batches that are waiting for ``parent``.
+
+    ``calls`` has the hash and the returned id of each job, for the parent's later attempts.
+    """
+    store = Store(queue.config.database)
     store.lock_for_writing()
-    if parent is not None and parent.batch_id is not None:
-        members = BatchMember.objects.using(store.alias).filter(
-            queue=parent.queue, job_id=parent.id
-        )
-        ids = members.filter(state=PENDING).values("batch")
-        batches = Batch.objects.using(store.alias).filter(id__in=ids, finished_at=None)
-        rows = batches.values_list("id", "partition_key", "cancel_requested_at")
-        targets = {
-            batch_id: _Target(key, CANCELLED if cancelled else PENDING)
-            for batch_id, key, cancelled in store.with_retries(lambda: list(rows.all()))
-        }
+    targets = _targets(queue, store, parent) if parent and parent.batch_id else {}
     if parent is None or not targets:
         for insertion in insertions:
             if unsent:
@@ -178,8 +179,42 @@ def extend(
     names = [batch_id for batch_id, target in targets.items() if target.state == PENDING]
     names += [""] if "" in owners(parent.options) else []
     additions = [_addition(one, targets, names, unsent) for one in insertions]
-    save = partial(_save, queue, additions, partial(_insert_ended, queue, list(targets), outcomes))
+    owner = {"batch": parent.batch_id, "queue": parent.queue, "job_id": parent.id}
+
+    def first(cursor: Cursor) -> None:
+        _insert_ended(queue, list(targets), outcomes, cursor)
+        for chunk in chunked(calls, _CALLS_PER_ROW):
+            BatchAddition.objects.using(store.alias).create(**owner, calls=json.dumps(chunk))
+
+    save = partial(_save, queue, additions, first)
     _after_records(queue, additions, {"targets": targets} if unsent else None, save)
+
+
+def _targets(queue: BaseQueue, store: Store, parent: LeasedJob) -> dict[str, _Target]:
+    """Return the unfinished batches in which a running job is pending."""
+    members = BatchMember.objects.using(store.alias).filter(queue=parent.queue, job_id=parent.id)
+    batch = Batch.objects.filter(IS_OPEN, id=OuterRef("batch"))
+    columns = (Subquery(batch.values(name)) for name in ("partition_key", "cancel_requested_at"))
+    found = members.values_list("batch", "state", *columns)
+    rows = store.with_retries(lambda: list(found.all()))
+    if any(state == FAILED for _, state, *_ in rows):
+        store.transact(partial(_complete_requeue, queue.sibling(parent.queue), parent))
+        rows = store.with_retries(lambda: list(found.all()))
+    return {
+        batch_id: _Target(key, CANCELLED if cancelled else PENDING)
+        for batch_id, state, key, cancelled in rows
+        if state == PENDING and key is not None
+    }
+
+
+def _complete_requeue(queue: BaseQueue, job: LeasedJob, cursor: Cursor) -> None:
+    """Reopen a running job's batches. Redis can start a job before its requeue has committed."""
+    if queue.engine.transaction_alias is None:
+        current_period(cursor, queue.name, cursor.dialect.lock_wait)  # The requeue has this lock.
+    members = Members(queue.name, queue.config.database, queue.engine.changed_batches)
+    members.reopen(
+        cursor, [(job.id, job.partition_key, owners(job.options))], queue.engine.store_id
+    )
 
 
 def _save(queue: BaseQueue, additions: list[_Addition], first: Callable[[Cursor], None]) -> None:
@@ -215,7 +250,7 @@ class _Addition:
             job._replace(payload=change_options(job.payload, options)) for job in insertion.jobs
         ]
         self._existing = self._find_existing([job for job in jobs if job.given_id])
-        self._new = {job.id: job.partition_key for job in jobs if job.id not in self._existing}
+        self._new = {job.id: job for job in jobs if job.id not in self._existing}
         self.repeats: dict[str, list[NewJob]] = defaultdict(list)
 
     def _find_existing(self, given: Sequence[NewJob]) -> set[str | None]:
@@ -229,32 +264,32 @@ class _Addition:
             current_period(cursor, self.queue.name, cursor.dialect.lock_wait)
         if not (self.in_redis and self.insertion.ids):  # The transaction may be repeated.
             self.insertion.write()
-        keys = self._member_keys()
-        self._add_members(cursor, {one: keys[one] for one in sorted(keys) if one not in self._new})
+        jobs = self._stored_members()
+        self._add_members(cursor, {one: jobs[one] for one in sorted(jobs) if one not in self._new})
         members = BatchMember.objects.using(self.queue.config.database)
         members = members.filter(queue=self.queue.name, batch__in=list(self._targets))
-        for merged in chunked(list(self._new.keys() - keys), MAX_KEYS):
+        for merged in chunked(list(self._new.keys() - jobs), MAX_KEYS):
             members.filter(job_id__in=merged).delete()
 
-    def _member_keys(self) -> dict[str, str]:
-        """Return the tenants of the stored members, by job id."""
-        keys = {}
+    def _stored_members(self) -> dict[str, NewJob]:
+        """Return the calls by the ids of the jobs that do their work."""
+        jobs = {}
         self.repeats.clear()
         for job, job_id in zip(self.insertion.jobs, self.insertion.stored_ids, strict=True):
             if isinstance(job_id, MatchedId) and job_id.task_name != job.task_name:
                 continue  # The call was dropped with a warning.
-            keys[str(job_id)] = job.partition_key
+            jobs[str(job_id)] = job
             if job_id in self._existing or not (job_id in self._new or is_unique(job.msg_id)):
                 self.repeats[job_id].append(job._replace(msg_id=None))
-        return keys
+        return jobs
 
-    def _add_members(self, cursor: Cursor, keys: Mapping[str, str]) -> None:
+    def _add_members(self, cursor: Cursor, jobs: Mapping[str, NewJob]) -> None:
         """Insert rows in this order, which cancelling the batch reverses."""
         name, store = self.queue.name, self._store_id
         rows = [
-            (name, job_id, batch_id, target.state, store, key == target.partition_key)
-            for job_id, key in keys.items()
-            for batch_id, target in self._targets.items()
+            (name, job_id, batch_id, state, store, job.partition_key == key, job.task_name)
+            for job_id, job in jobs.items()
+            for batch_id, (key, state) in self._targets.items()
         ]
         insert_rows(cursor, [NEW_MEMBERS], rows)
 

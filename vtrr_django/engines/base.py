@@ -526,6 +526,7 @@ class Engine(ABC):
         Without ``ids``, this requeues up to ``limit`` jobs, oldest first. A job loses its
         ``msg_id`` if an unfinished job or an older job in this call has it. If a job is already
         enqueued, only its failed row is deleted. ``on_requeued`` merges duplicate unique jobs.
+        The members of cancelled batches are skipped.
         """
 
     @abstractmethod

@@ -84,7 +84,10 @@ def store(
         return []
     engine, jobs = queue.engine, with_stored_keys(jobs)
     if engine.config.partition_backlog is not None and Exempt.BACKLOG not in exempt:
-        check_backlog(engine, jobs)
+        batch = OPEN_BATCH.get()
+        check_backlog(
+            engine, batch.without_repeats(queue, jobs) if batch and batch.is_open else jobs
+        )
     if not (engine.config.rerun_finished_ids and Exempt.RERUN in exempt):
         return _submit(queue, jobs, on_commit, exempt)
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from vtrr_django.domain.context.current_batch import EARLIER_CALLS
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.context.current_tenant import set_job_tenant
 from vtrr_django.domain.context.idle_loop import hide_idle_loop
@@ -135,6 +136,7 @@ class Runner:
                 finally:  # The stop's exception may arrive this late.
                     threading.Event().wait()
             RESUMABLE.pop(job.token, None)
+            EARLIER_CALLS.pop(job.token, None)
             if restored is not None:
                 restored.leave()
             call_hook(tracker.hooks.after_job, tracker.worker_id, job)

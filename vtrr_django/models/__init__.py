@@ -1,6 +1,6 @@
 """The app's models."""
 
-from vtrr_django.models.batches import Batch, BatchMember
+from vtrr_django.models.batches import Batch, BatchAddition, BatchHold, BatchMember
 from vtrr_django.models.interfaces import BulkAction, ImportedJob, Nonce
 from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobKey, JobResult
 from vtrr_django.models.locks import LockRequest
@@ -22,6 +22,8 @@ from vtrr_django.models.unsent import UnsentJob
 
 __all__ = [
     "Batch",
+    "BatchAddition",
+    "BatchHold",
     "BatchMember",
     "BulkAction",
     "CompletedJob",

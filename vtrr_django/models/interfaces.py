@@ -38,6 +38,7 @@ class BulkAction(models.Model):
     done = models.JSONField(default=dict)  # By queue.
     skipped = models.JSONField(default=dict)  # By queue.
     errors = models.BigIntegerField(default=0)  # Jobs that were invalid or stayed locked.
+    without_callback = models.JSONField(null=True)  # Batches that can no longer call back.
     locked_by = models.CharField(max_length=16, default="")
     updated_at = InstantField()
 

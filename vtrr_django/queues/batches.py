@@ -17,7 +17,7 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
-from vtrr_django.domain.job.batch_status import MAX_NAME_LENGTH, BatchStatus
+from vtrr_django.domain.job.batch_status import MAX_NAME_LENGTH, BatchStage, BatchStatus
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.job.status import BatchResult, JobStatus
 from vtrr_django.domain.settings.config import QueueConfig
@@ -54,7 +54,7 @@ class BatchMixin(InspectMixin):
 
         Args:
             then: A task or a Django task to enqueue once all members have ended. Its first
-                argument is a dict with the batch's ``id`` and counts.
+                argument is a dict with the batch's ``id``, ``outcome``, ``run`` and counts.
             kwargs: Keyword arguments for ``then``. They are validated and copied by this call.
             partition_key: The tenant of the batch and its callback, and the current tenant inside
                 the block. Defaults to the current tenant.
@@ -76,7 +76,8 @@ class BatchMixin(InspectMixin):
     def extend_batch(self) -> BatchBlock:
         """Like :meth:`batch`, but add the jobs to the batch of the running job.
 
-        If that job has no unfinished batch, they become ordinary jobs.
+        Calls that an earlier attempt of that job has stored are not stored again. If it has no
+        unfinished batch, the jobs become ordinary ones.
         """
         job = current_job()
         return BatchBlock(self, (job and job.batch_id) or "", None, job)
@@ -109,6 +110,13 @@ class BatchMixin(InspectMixin):
         key = checked_key(partition_key)
         before = None if before is None else checks.check_lookup_id(before, "before")
         return self._batches().newest(key, before, limit, unfinished=unfinished)
+
+    def batch_stages(self, batch_id: Key) -> list[BatchStage]:
+        """Return a batch's counts for each task, in the order in which the tasks were added.
+
+        The list is empty if the batch is unknown.
+        """
+        return self._batches().stages(checks.check_lookup_id(batch_id, "batch_id"))
 
     def batch_failures(self, batch_id: Key, *, limit: int | None = None) -> list[JobStatus]:
         """Return a batch's failed jobs, except those that were requeued, discarded or pruned."""

@@ -18,11 +18,13 @@ from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.progress import LISTENERS, STOPPED
+from vtrr_django.domain.job.requeued import Requeued, no_callback_text
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import UNSET, Unset
 from vtrr_django.enqueuing import events
+from vtrr_django.enqueuing.base import logger
 from vtrr_django.enqueuing.enqueue import store
 from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import JobStopped, StoreUnavailable, ValidationError, count_progress
@@ -32,10 +34,10 @@ from vtrr_django.queues import task_purging, unsent
 from vtrr_django.queues.all_tenants import ALL_TENANTS, changed_tenant
 from vtrr_django.queues.batches import BatchMixin
 from vtrr_django.queues.by_task.names import find_task
+from vtrr_django.queues.copying import copy_failed_job
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.leasing.source import LocalSource
-from vtrr_django.queues.requeue import copy_failed_job, failed_ids, requeue_failed
 from vtrr_django.queues.run_now import run_all_now
 
 MAX_PER_REQUEUE = 1_000_000
@@ -270,8 +272,11 @@ class ControlMixin(BatchMixin):
         limit: int = 1000,
         partition_key: Key = ALL_TENANTS,
         restart: bool = False,
-    ) -> list[str]:
-        """Requeue failed jobs with their retry counts reset, and return their ids.
+    ) -> Requeued:
+        """Requeue failed jobs with their retry counts reset, and return a list of their ids.
+
+        Without ``ids``, this skips stopped jobs and the members of cancelled batches. The list's
+        ``skipped`` is their number. A member reopens its batch.
 
         Jobs keep their ids, but identical unique jobs are merged. Any other job loses its
         ``msg_id`` if a waiting or running job has the same one. If a job with the same id is
@@ -294,14 +299,17 @@ class ControlMixin(BatchMixin):
         key = changed_tenant(partition_key)
         if ids is not None and key is not None:
             raise ValidationError("partition_key", "Specify either ids or partition_key, not both.")
-        wanted = None if ids is None else checked_ids(ids)
-        if restart:
-            wanted, key = failed_ids(self, wanted, limit, key), None
-            self.source.steps().delete(wanted)
-        requeued = requeue_failed(self, wanted, limit, key)
-        if requeued and (dispatcher := self.dispatcher) is not None:
-            after_commit(self.engine.transaction_alias, partial(dispatcher.dispatch, len(requeued)))
-        return requeued
+        from vtrr_django.queues.requeue import Requeue, failed_jobs  # noqa: PLC0415 - it has models
+
+        with Requeue(restart=restart) as requeue:
+            if ids is not None:
+                result = requeue.named(self, checked_ids(ids))
+            else:
+                rows = failed_jobs(self).filter(**({} if key is None else {"partition_key": key}))
+                result = requeue.oldest(self, rows, limit)
+        for batch_id in sorted(result.without_callback):
+            logger.warning(no_callback_text(batch_id), extra={"queue": self.name})
+        return result
 
     def discard(self, ids: Key | Iterable[Key]) -> list[str]:
         """Permanently delete failed jobs and return the deleted ids.

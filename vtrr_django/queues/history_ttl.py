@@ -84,7 +84,7 @@ class _Expiry:
             yield {"failed": count}
         for details in _DETAILS:
             yield from ({} for _ in self._delete_details(details))
-        yield from ({} for _ in Batches(self._queue).drop_callback_payloads(self._cutoff))
+        yield from ({} for _ in Batches(self._queue).drop_arguments(self._cutoff))
 
     def _archive_all(self) -> bool:
         """Move the finished jobs from Redis to the history. Return False if they may remain."""

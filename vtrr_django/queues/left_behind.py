@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Final
 
+from vtrr_django.batches.callback import stored_prefix
 from vtrr_django.batches.finishing import Batches
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.deleting import CHUNK_SIZE
@@ -176,7 +177,7 @@ def _purge_database(queue: BaseQueue, store: Store) -> int:
 def _forget_redis(engine: Engine, store: Store) -> None:
     """Assign the rows of other Redis stores to the engine's, which doesn't have their jobs."""
     own = other_stores.own_ids(engine, other_stores.sightings(store.alias, [engine.name]))
-    callbacks = Batch.objects.filter(callback_job__startswith=f'{{"queue": "{engine.name}",')
+    callbacks = Batch.objects.filter(callback_job__startswith=stored_prefix(engine.name))
     tables = [one._default_manager.filter(queue=engine.name) for one in (BatchMember, *_JOB_ROWS)]
     for table in (callbacks, *tables):
         rows = table.using(store.alias).exclude(store=None)

@@ -9,8 +9,9 @@ from typing import Literal, TypeVar
 from asgiref.sync import sync_to_async
 
 from vtrr_django.domain import values as checks
-from vtrr_django.domain.job.batch_status import BatchStatus
+from vtrr_django.domain.job.batch_status import BatchStage, BatchStatus
 from vtrr_django.domain.job.explanation import Explanation, for_customer
+from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.domain.job.status import BatchResult, JobStatus, Status, StatusPage
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
@@ -109,8 +110,8 @@ class TenantQueue:
 
     def requeue(
         self, ids: Key | Iterable[Key] | None = None, *, limit: int = 1000, restart: bool = False
-    ) -> list[str]:
-        """Requeue these failed jobs, or else the oldest ``limit``, and return their ids."""
+    ) -> Requeued:
+        """Requeue these failed jobs, or else the oldest ``limit`` that were not cancelled."""
         queue, key = self._queue, self.partition_key
         if ids is None:
             return queue.requeue(partition_key=key, limit=limit, restart=restart)
@@ -161,6 +162,13 @@ class TenantQueue:
     async def afind_batch(self, batch_id: Key) -> BatchStatus | None:
         """Asynchronous version of :meth:`find_batch`."""
         return await sync_to_async(self.find_batch)(batch_id)
+
+    def batch_stages(self, batch_id: Key) -> list[BatchStage]:
+        """Return the counts of one of the tenant's batches for each task."""
+        if _is_malformed(batch_id):
+            return []
+        batch_id = checks.check_lookup_id(batch_id, "batch_id")
+        return self._queue._batches().stages(batch_id, self.partition_key)
 
     def batch_failures(self, batch_id: Key, *, limit: int | None = None) -> list[JobStatus]:
         """Return a batch's failed jobs, except any that were enqueued for another tenant."""

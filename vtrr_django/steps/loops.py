@@ -70,6 +70,7 @@ class Loop:
             self._report()
             self._hooks.before_work(self._point)
             self._item = item = Scope(self._parent, self._saved.inner, self._on_inner_change)
+            item.place = self.name, self._saved.done
             self._steps.enter(item, self, is_adopted=self._is_adopted)
             if values := (yield from self.reader.read()):
                 if self._hooks.saves:

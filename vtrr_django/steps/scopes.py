@@ -33,6 +33,7 @@ class Scope:
 
     Attributes:
         outer: The scopes around it, innermost first.
+        place: Its step's name, or its loop's name and the item's number.
         names: The steps and loops that this run has reached.
         failures: The calls of each step that have raised an exception.
         step_name: The step whose function this is, if any.
@@ -49,6 +50,7 @@ class Scope:
 
     entered_from: Scope | None = None
     step_name = obstacle = loss = ""
+    place: object = None
     callers: Sequence[Caller] = ()
     older_threads: Collection[object] = ()
     is_adopted = is_concurrent = is_finished = was_left = False

@@ -96,7 +96,7 @@ class Step:
         self._states = scope.begin_states(is_new_work=not record.inner)
         self._inner = inner = Scope(scope, record.inner, self._on_inner_change)
         inner.step_name, inner.older_threads = self._name, threading.enumerate()
-        inner.callers = self._point.callers
+        inner.callers, inner.place = self._point.callers, self._name
         steps.enter(inner, None, is_adopted=self._is_adopted)
         if self._is_cancelled:  # An asyncio task no longer waits for this thread.
             steps.exit(inner)

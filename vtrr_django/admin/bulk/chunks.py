@@ -16,15 +16,17 @@ from functools import partial
 from typing import Final
 
 from vtrr_django.admin.bulk import progress
-from vtrr_django.admin.bulk.actions import ACTIONS, skip_reason
+from vtrr_django.admin.bulk.actions import ACTIONS, REQUEUE, skip_reason
 from vtrr_django.admin.history_queries import all_rows
 from vtrr_django.admin.rendering import translate_db_errors
 from vtrr_django.admin.search import Selection
 from vtrr_django.db.fields import from_microseconds
+from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.exceptions import DuplicateJobError, ValidationError, VTRRError
 from vtrr_django.models import BulkAction, FailedJob
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.requeue import Requeue
 
 CHUNK_SIZE: Final = 250
 REQUEST_SECONDS: Final = 1.0
@@ -56,6 +58,7 @@ def advance(run: BulkAction) -> None:
                 break
     finally:
         progress.update(run, release)
+    _release_batches(run)
 
 
 def stop(run: BulkAction) -> None:
@@ -67,6 +70,12 @@ def stop(run: BulkAction) -> None:
 
     progress.update(run, mark_stopped)
     _wait_for_lock(run)
+    _release_batches(run)
+
+
+def _release_batches(run: BulkAction) -> None:
+    if not run.running and run.action == REQUEUE.name:
+        Requeue(run.key).end(filter(None, map(declared_queues().get, run.selected)))
 
 
 def _is_locked(run: BulkAction) -> bool:
@@ -96,6 +105,7 @@ class _Chunk:
         self.done: Counter[str] = Counter()
         self.skipped: Counter[str] = Counter()
         self.visited = self.errors = 0
+        self.without_callback: set[str] = set()
 
     def process(self) -> None:
         complete = False
@@ -145,7 +155,7 @@ class _Chunk:
     def _apply(self, queue: Queue, ids: list[str]) -> list[str]:
         """Apply the action. Return the IDs of invalid jobs, which are isolated by bisection."""
         try:
-            affected = self.action.apply(queue, ids, f"{self.run.key}/{queue.name}")
+            affected = self.action.apply(queue, ids, self.run)
         except VTRRError as error:
             self.done[queue.name] += error.done
             if not isinstance(error, ValidationError | DuplicateJobError):
@@ -153,6 +163,8 @@ class _Chunk:
             half = len(ids) // 2
             return self._apply(queue, ids[:half]) + self._apply(queue, ids[half:]) if half else ids
         self.done[queue.name] += len(affected)
+        if isinstance(affected, Requeued):
+            self.without_callback |= affected.without_callback
         return []
 
     def _record(self, *, complete: bool) -> None:
@@ -161,6 +173,8 @@ class _Chunk:
         # Repeating a chunk reports the same copies again, so they only count with the cursor.
         if moves_cursor or not self.action.keeps_jobs:
             run.done = Counter(run.done) + self.done
+        if self.without_callback:
+            run.without_callback = sorted(self.without_callback.union(run.without_callback or ()))
         if moves_cursor:
             run.cursor = self.end
             run.visited += self.visited

@@ -15,13 +15,20 @@ from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
-from vtrr_django.admin.bulk.actions import Action, skip_reason, skipped_message
+from vtrr_django.admin.bulk.actions import (
+    Action,
+    cancelled_message,
+    cancelled_notice,
+    skip_reason,
+    skipped_message,
+)
 from vtrr_django.admin.history_queries import queue_names, recent_names
 from vtrr_django.admin.links import job_key
 from vtrr_django.admin.markup import number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.rendering import render
 from vtrr_django.admin.search import Selection
+from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.models import BulkAction, FailedJob
 
 SALT: Final = "vtrr_django.admin.bulk.confirmation"
@@ -41,6 +48,9 @@ def confirm(
         names += [*tasks, *error_classes]
         may_see = has_perm(request, SEE_PAYLOADS)
         selection = selection.resolve_search(FailedJob, tasks, queues, messages=may_see)
+    if action.skips_cancelled and len(selection.seqs or ()) != 1:
+        cancelled = selection.rows(FailedJob, queues).filter(is_cancelled()).count()
+        selection = replace(selection, cancelled=cancelled)
     rows = selection.rows(FailedJob, queues)
     # If rows must be read, Coalesce makes MariaDB scan the table instead of the queue index.
     name = Coalesce("queue", Value("")) if selection.needs_scan else F("queue")
@@ -50,7 +60,9 @@ def confirm(
     if not selected:
         for queue, n in excluded.items():
             messages.error(request, f"{skipped_message(n)} {skip_reason(queue, alias)}")
-        if not excluded:
+        if selection.cancelled:
+            messages.warning(request, cancelled_message(selection.cancelled))
+        elif not excluded:
             messages.info(request, gettext("No failed jobs match the selection."))
         return HttpResponseRedirect(request.get_full_path())
 
@@ -75,6 +87,7 @@ def confirm(
         "description": descriptions[selection],
         "counts": [(queue, number(n)) for queue, n in selected.items()],
         "excluded": [(n, number(n), skip_reason(queue, alias)) for queue, n in excluded.items()],
+        "cancelled": selection.cancelled and cancelled_notice(selection.cancelled),
         "token": signing.dumps(fields, salt=SALT, compress=True),
     }
     return render(model_admin, request, "vtrr_django/admin/bulk_confirm.html", context)

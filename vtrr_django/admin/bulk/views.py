@@ -23,9 +23,16 @@ from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.bulk import audit_log, chunks, confirmation, legacy, progress
-from vtrr_django.admin.bulk.actions import ACTIONS, skip_reason, skipped_message
+from vtrr_django.admin.bulk.actions import (
+    ACTIONS,
+    cancelled_message,
+    no_callback_message,
+    skip_reason,
+    skipped_message,
+)
 from vtrr_django.admin.links import admin_url
 from vtrr_django.admin.rendering import AdminView, outage_page, render, report_unchanged
+from vtrr_django.admin.search import Selection
 from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
 from vtrr_django.models import BulkAction
 
@@ -167,6 +174,10 @@ def _results(run: BulkAction) -> Iterator[tuple[int, str]]:
         fallback = gettext("Queue %s was not configured for this database at the time.") % queue
         reason = skip_reason(queue, progress.store_of(run).alias) or fallback
         yield messages.ERROR, f"{skipped_message(n)} {reason}"
+    if cancelled := Selection.from_json(run.selection).cancelled:
+        yield messages.WARNING, cancelled_message(cancelled)
+    if run.without_callback:
+        yield messages.WARNING, no_callback_message(run.without_callback)
     if run.state != BulkAction.DONE:
         return
     skipped = sum(n for queue, n in run.skipped.items() if queue in run.selected)
@@ -180,8 +191,8 @@ def _results(run: BulkAction) -> Iterator[tuple[int, str]]:
         yield messages.WARNING, text % markup.number(errors)
     if gone := missing - errors:
         text = ngettext(
-            "%s failed job had already been requeued or discarded.",
-            "%s failed jobs had already been requeued or discarded.",
+            "%s failed job had already been requeued, cancelled or discarded.",
+            "%s failed jobs had already been requeued, cancelled or discarded.",
             gone,
         ) % markup.number(gone)
         cause = gettext("Either another user did that, or this action did before an interruption.")

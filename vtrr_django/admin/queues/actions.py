@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from time import monotonic
@@ -15,7 +16,7 @@ from django.utils.text import get_text_list
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from vtrr_django.admin import markup
-from vtrr_django.admin.bulk.actions import ACTIONS
+from vtrr_django.admin.bulk.actions import ACTIONS, cancelled_message, no_callback_message
 from vtrr_django.admin.markup import capped_count, number
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
@@ -24,6 +25,7 @@ from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.conf.rates import comma_spellings
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import PartitionStats, QueueStats
+from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.exceptions import (
     OUTAGE_ERRORS,
@@ -35,6 +37,7 @@ from vtrr_django.models import QueueState
 from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.by_task.names import find_task, is_paused
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.requeue import Requeue, failed_jobs, pages_to_requeue
 from vtrr_django.reports.activity import count_history
 
 T = TypeVar("T")
@@ -58,7 +61,6 @@ ACTION_PERMISSIONS: Final = {
 
 RESUME_SECONDS: Final = 5.0
 REQUEUE_SECONDS: Final = 5.0
-REQUEUE_CHUNK: Final = 1000
 MAX_LOGGED_IDS: Final = 20
 MAX_URL_LENGTH: Final = 2000
 
@@ -256,31 +258,43 @@ class ActionView(ButtonView):
         elif result := self.attempt(lambda: self.queue.requeue(ids)):
             n = result if isinstance(result, int) else len(result)
             self.changed(ACTIONS["requeue"].result(n), ids=result)
+            self._warn_about(result)
         else:
             self.notify(gettext("The job has already been requeued or discarded."))
 
     def _requeue_all(self) -> None:
-        self.queue.archive()  # Include the failed jobs that are still in Redis.
-        requeued, detail = self.attempt(self._requeue_until_timeout), ""
-        if not requeued:
+        result, detail = self.attempt(self._requeue_until_timeout), ""
+        requeued, skipped = (
+            (result, 0) if isinstance(result, int) else (len(result), result.skipped)
+        )
+        if requeued:
+            with suppress(*OUTAGE_ERRORS):  # They are requeued even if the rest can't be counted.
+                if (n := count_failed(self.queue) - skipped) > 0:
+                    detail = ngettext("%s failed job remains.", "%s failed jobs remain.", n)
+                    detail %= capped_count(n)
+            self.changed(ACTIONS["requeue"].result(requeued), detail)
+        elif not skipped:
             self.notify(gettext("There are no failed jobs to requeue."))
-            return
-        with suppress(*OUTAGE_ERRORS):  # They are requeued even if the rest can't be counted.
-            if n := count_failed(self.queue):
-                detail = ngettext("%s failed job remains.", "%s failed jobs remain.", n)
-                detail %= capped_count(n)
-        self.changed(ACTIONS["requeue"].result(requeued), detail)
+        self._warn_about(result)
 
-    def _requeue_until_timeout(self) -> int:
-        total = count_failed(self.queue)  # Without this limit, jobs that fail again would loop.
-        deadline, requeued = monotonic() + REQUEUE_SECONDS, 0
-        with count_progress(lambda: requeued):
-            while requeued < total and monotonic() < deadline:
-                chunk = self.queue.requeue(limit=min(REQUEUE_CHUNK, total - requeued))
-                if not chunk:
-                    break
-                requeued += len(chunk)
-        return requeued
+    def _requeue_until_timeout(self) -> Requeued:
+        """If time runs out, the batches wait a minute for the user's next click."""
+        operation, result = Requeue.paged(self.queue), Requeued()
+        deadline = monotonic() + REQUEUE_SECONDS
+        with count_progress(lambda: len(result)):
+            for ids in pages_to_requeue(failed_jobs(self.queue), sys.maxsize, result):
+                if result and monotonic() >= deadline:
+                    return result
+                result.add(operation.selected(self.queue, ids))
+        operation.end([self.queue])
+        return result
+
+    def _warn_about(self, result: Requeued | int) -> None:
+        if isinstance(result, Requeued):
+            if result.skipped:
+                self.notify(cancelled_message(result.skipped), messages.WARNING)
+            if result.without_callback:
+                self.notify(no_callback_message(result.without_callback), messages.WARNING)
 
     def cancel(self) -> None:
         ids, detail = self.request.POST.getlist("id"), ""

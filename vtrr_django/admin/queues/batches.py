@@ -11,7 +11,8 @@ from django.utils.translation import gettext
 from vtrr_django.admin import markup
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.batch_members import MemberRows, take_shared_reasons
-from vtrr_django.domain.job.batch_status import BatchStatus
+from vtrr_django.batches.reading import BatchReader
+from vtrr_django.domain.job.batch_status import BatchStage, BatchStatus
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import QueueState
@@ -73,6 +74,15 @@ class BatchListView(BatchView):
         return self.render("batches.html", context)
 
 
+def _stage_row(stage: BatchStage) -> dict[str, Any]:
+    counts = stage.completed, stage.failed, stage.cancelled, stage.pending
+    return {
+        "task": markup.name(stage.task_name or None),
+        "bar": markup.progress_bar(stage.total - stage.pending, stage.total),
+        "counts": list(map(markup.number, counts)),
+    }
+
+
 class BatchDetailView(BatchView):
     """Show a batch with its first pending and failed members."""
 
@@ -86,6 +96,8 @@ class BatchDetailView(BatchView):
                 context["title"] = gettext("Batch %(id)s") % {"id": markup.plain_name(batch.name)}
             self.names.load([batch.partition_key])
             context |= self.row(batch, self.estimates([batch], context))
+            context["stages"] = [_stage_row(one) for one in self.queue.batch_stages(batch.id)]
+            context["has_lost_callback"] = BatchReader(self.queue).has_lost_callback(batch)
             context |= {"batch": batch, **self._members(batch, context.get("error", ""))}
         except ValidationError as error:
             raise Http404(str(error)) from error
@@ -94,6 +106,7 @@ class BatchDetailView(BatchView):
             return self.render("batch.html", context)
         context["cells"] |= {
             gettext("Pending"): markup.number(batch.pending),
+            gettext("Run"): markup.number(batch.run),
             gettext("Created at"): context["created_at"],
             gettext("Finished at"): markup.absolute_time(batch.finished_at),
         }

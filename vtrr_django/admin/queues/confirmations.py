@@ -7,13 +7,18 @@ from django.utils.html import format_html
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
+from vtrr_django.admin.bulk.actions import cancelled_notice
 from vtrr_django.admin.links import unquote_job_id
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER
 from vtrr_django.admin.queues.actions import count_failed
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.batches.cancelled_jobs import is_cancelled
+from vtrr_django.db.store import Store
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import QueueState
 from vtrr_django.queues.by_task.names import find_task
+from vtrr_django.queues.requeue import failed_jobs
+from vtrr_django.reports.activity import MAX_HISTORY_COUNT
 from vtrr_django.tasks.discovery import load_tasks
 
 
@@ -30,17 +35,22 @@ class RequeueAllView(QueueView):
             "back_url": self.links.queue(name),
         }
         try:
-            self.queue.archive()  # Include the failed jobs that are still in Redis.
+            rows = failed_jobs(self.queue).filter(is_cancelled())
+            cancelled = Store(self.queue.config.database).with_retries(rows.count)
             count = count_failed(self.queue)
         except OUTAGE_ERRORS as error:
             return self.render("confirm.html", context | {"error": str(error)})
-        if not count:
-            context["text"] = gettext("There are no failed jobs to requeue.")
+        notice = f" {cancelled_notice(cancelled)}" if cancelled else ""
+        if count <= MAX_HISTORY_COUNT:  # Otherwise, counting has stopped early.
+            count -= cancelled
+        if count <= 0:
+            context["text"] = gettext("There are no failed jobs to requeue.") + notice
             return self.render("confirm.html", context)
         text = gettext(
-            "Every tenant's failed jobs will run again, including those that were stopped. Side "
-            "effects, such as emails or payments, may be repeated."
+            "Every tenant's failed jobs will run again. Side effects, such as emails or payments, "
+            "may be repeated."
         )
+        text += notice
         button = ngettext("Requeue %s job", "Requeue %s jobs", count) % markup.capped_count(count)
         return self.render("confirm.html", context | {"text": text, "button": button})
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from vtrr_django.domain.job import NewJob
 
@@ -29,9 +30,13 @@ class OpenBatch(Protocol):
     @property
     def id(self) -> str: ...
     def add(self, queue: Any, jobs: Sequence[NewJob]) -> list[str]: ...
+    def without_repeats(self, queue: Any, jobs: Sequence[NewJob]) -> Sequence[NewJob]: ...
 
 
 OPEN_BATCH: ContextVar[OpenBatch | None] = ContextVar("vtrr_batch", default=None)
+
+EARLIER_CALLS: Final[dict[str, dict[str, deque[str]]]] = {}
+"""What ``batches/additions.py`` has read for the running jobs, by lease token."""
 
 
 def warn_if_in_batch(task_name: str, reason: str) -> None:

@@ -1,4 +1,4 @@
-"""The value that ``Queue.find_batch()`` returns, and how a job names its batch."""
+"""The values that describe a batch, and how a job names its batch."""
 
 from __future__ import annotations
 
@@ -23,6 +23,8 @@ MAX_NAME_LENGTH: Final = 200
 
 COUNTS: Final = ("total", "completed", "failed", "cancelled", "pending")
 
+_LATER_CALLBACK: Final = "-vtrr-callback-"
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BatchStatus:
@@ -30,11 +32,13 @@ class BatchStatus:
 
     Attributes:
         name: The text that was passed to ``batch()``, if any. Escape it like any user input.
-        callback: The name of the callback's task, if there is one. Its job has the batch's id.
+        callback: The name of the callback's task, if there is one.
         failed: Members that failed permanently or were stopped.
         cancelled: Members that were removed while they were waiting.
         pending: Members that are waiting or running.
         finished_at: When the callback was enqueued, which is just after the last member ended.
+            It is None again once a member has been requeued.
+        run: 1 at first. It increases whenever a requeued member reopens the finished batch.
     """
 
     id: str
@@ -50,10 +54,43 @@ class BatchStatus:
     cancel_requested_at: datetime | None
     finished_at: datetime | None
     name: str | None = None
+    run: int = 1
 
-    def summary(self) -> dict[str, Any]:
-        """Return the argument of the batch's callback."""
-        return {name: getattr(self, name) for name in ("id", *COUNTS)}
+    def summary(self, *, only_stopped: bool = False) -> dict[str, Any]:
+        """Return the callback's argument. ``only_stopped`` means that no failure was an error."""
+        if self.cancel_requested_at:
+            outcome = "cancelled"
+        elif self.failed and not only_stopped:
+            outcome = "failed"
+        else:
+            outcome = "completed" if self.completed == self.total else "cancelled"
+        return {name: getattr(self, name) for name in ("id", *COUNTS, "run")} | {"outcome": outcome}
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BatchStage:
+    """The counts of a batch's members that have the same task. See :class:`BatchStatus`.
+
+    Attributes:
+        task_name: The task. It is empty for the members that 0.6.0 or an earlier release added.
+    """
+
+    task_name: str
+    total: int
+    completed: int
+    failed: int
+    cancelled: int
+    pending: int
+
+
+def callback_id(batch_id: str, run: int) -> str:
+    """Return the id of the callback's job for one run of a batch."""
+    return batch_id if run <= 1 else f"{batch_id}{_LATER_CALLBACK}{run}"
+
+
+def batch_of_callback(job_id: str) -> str:
+    """Reverse :func:`callback_id`. Any other id is returned unchanged."""
+    return job_id.partition(_LATER_CALLBACK)[0]
 
 
 def batches_of(payload: str) -> list[str]:

@@ -32,10 +32,17 @@ def with_own_id_marked(job: NewJob) -> NewJob:
     """Add the option to a job whose ``given_id`` could be taken for a generated one."""
     if isinstance(job.id, _GeneratedId):
         return job._replace(id=str.__str__(job.id))
-    if len(job.id) != len(GENERATED_PATTERN) or not _matches(job.id):
+    if not _matches(job.id):
         return job
     return job._replace(payload=change_options(job.payload, {_OPTION: True}))
 
 
+def has_own_id(job_id: str, payload: str) -> bool:
+    """Return whether a stored job's id was chosen by its caller."""
+    return OWN_ID_MARK in payload or not _matches(job_id)
+
+
 def _matches(job_id: str) -> bool:
+    if len(job_id) != len(GENERATED_PATTERN):
+        return False
     return job_id[8] + job_id[13:15] + job_id[18] + job_id[23] == "--7--"

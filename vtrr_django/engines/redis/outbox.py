@@ -127,7 +127,7 @@ class Outbox:
                 latest = self._records.rebuilder.not_archived(
                     list({job.id: job for job in jobs}.values())
                 )
-                self._history.drop_earlier_failures(cursor, latest)
+                self._history.drop_earlier_failures(cursor, latest, self._commands.store_id)
                 self._history.record(cursor, latest, reduce=reduce)
                 copied[kind] = [entry_id for entry_id, _ in entries]
         return copied
@@ -218,9 +218,9 @@ class Outbox:
         def work(cursor: Cursor) -> int:
             self._lock(cursor)
             failed = self._history.lock_failed(cursor, ids, limit)
+            failed = self._history.reopen(cursor, failed, self._commands.store_id)
             # If the transaction is retried, the jobs from earlier attempts are still in Redis.
             jobs = [job for job in self._reconcile(cursor, failed) if job.id not in requeued]
-            self._history.reopen(cursor, failed.values(), self._commands.store_id)
             requeued.update((job.id, job) for job in store(jobs))
             self._history.delete_failed(cursor, failed)
             return len(failed)

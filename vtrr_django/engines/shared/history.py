@@ -16,7 +16,7 @@ from vtrr_django.db.limits import SAFE_BYTES, may_be_too_large
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
-from vtrr_django.domain.job.batch_status import BATCH_MARK, batches_of
+from vtrr_django.domain.job.batch_status import BATCH_MARK, batch_of_callback, batches_of
 from vtrr_django.domain.job.locks import held_briefly
 from vtrr_django.domain.job.merging import revived
 from vtrr_django.domain.job.steps import STEPS_OPTION
@@ -110,6 +110,10 @@ def _to_copy(row: Sequence[Any]) -> NewJob:
     return job if is_unique(job.msg_id) else job._replace(msg_id=None)
 
 
+def _as_member(job: NewJob | EndedJob) -> tuple[str, str, list[str]]:
+    return job.id, job.partition_key, batches_of(job.payload) if BATCH_MARK in job.payload else []
+
+
 def timeout_failure(timeouts: int, worker_id: str | None) -> Failure:
     """Describe reaching ``MAX_TIMEOUTS``. ``timeouts`` must include the last expiry."""
     reason = (
@@ -186,15 +190,23 @@ class History:
     def members(self) -> Members:
         return Members(self.name, self.store.alias, self.changed_batches)
 
-    def reopen(self, cursor: Cursor, jobs: Collection[NewJob], store_id: str) -> None:
-        """Prepare the rows of failed jobs for a requeue, which may be into another store."""
-        self.members.reopen(cursor, jobs, store_id)
+    def reopen(self, cursor: Cursor, failed: dict[int, NewJob], store_id: str) -> dict[int, NewJob]:
+        """Prepare the rows of failed jobs for a requeue, which may be into another store.
+
+        Return the jobs, except the members of cancelled batches.
+        """
+        cancelled = self.members.reopen(cursor, map(_as_member, failed.values()), store_id)
+        failed = {seq: job for seq, job in failed.items() if job.id not in cancelled}
+        resumable = [job.id for job in failed.values() if f'"{STEPS_OPTION}":' in job.payload]
+        batches = [
+            batch_of_callback(job.id) for job in failed.values() if BATCH_MARK in job.payload
+        ]
         steps = JobStep.objects.filter(queue=self.name)
-        for table, mark in ((steps, f'"{STEPS_OPTION}":'), (Batch.objects.all(), BATCH_MARK)):
-            if ids := [job.id for job in jobs if mark in job.payload]:
-                rows = table.using(self.store.alias).filter(id__in=ids).exclude(store=store_id)
-                if rows.exists():  # On InnoDB, an UPDATE also locks the rows that it skips.
-                    rows.update(store=store_id)
+        for table, ids in ((steps, resumable), (Batch.objects.all(), batches)):
+            rows = table.using(self.store.alias).filter(id__in=ids).exclude(store=store_id)
+            if ids and rows.exists():  # On InnoDB, an UPDATE also locks the rows that it skips.
+                rows.update(store=store_id)
+        return failed
 
     def record(self, cursor: Cursor, jobs: Sequence[EndedJob], *, reduce: bool = False) -> None:
         """Insert failed jobs and results, and completed jobs unless their retention is 0.
@@ -276,14 +288,19 @@ class History:
     def find(self, cursor: Cursor, table: str, ids: Sequence[str]) -> list[tuple[int, str]]:
         return Lookup(table, "id", "seq, id").rows(cursor, self.name, ids)
 
-    def drop_earlier_failures(self, cursor: Cursor, jobs: Sequence[EndedJob]) -> None:
-        """Delete the failed rows of jobs that were requeued and have ended again."""
+    def drop_earlier_failures(
+        self, cursor: Cursor, jobs: Sequence[EndedJob], store_id: str
+    ) -> None:
+        """Complete the requeues that reached Redis but never committed, as their jobs end again."""
         if self.config.rerun_finished_ids:
             return  # A completed job can fail later, so record() compares the times.
-        by_id = {job.id: job for job in jobs}
+        by_id, requeued = {job.id: job for job in jobs}, []
         for seq, job_id in self.find(cursor, FAILED, list(by_id)):
-            if by_id[job_id].failure is None or self.failed_before(cursor, seq, by_id[job_id]):
+            job = by_id[job_id]
+            if job.failure is None or self.failed_before(cursor, seq, job):
                 _delete(cursor, FAILED, [seq])
+                requeued.append(_as_member(job))
+        self.members.reopen(cursor, requeued, store_id)
 
     def failed_before(self, cursor: Cursor, seq: int, job: EndedJob) -> bool:
         sql = f"SELECT seq FROM {FAILED} WHERE seq = %s AND failed_at < %s"

@@ -5,28 +5,45 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from django.db.models.functions import Coalesce
+
 from vtrr_django.db.bulk_insert import Table
-from vtrr_django.db.cursor import Cursor, Row
+from vtrr_django.db.cursor import MAX_KEYS, Cursor, Row
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.job import NewJob
-from vtrr_django.domain.job.batch_status import BATCH_MARK
+from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.job.batch_status import (
+    BATCH_MARK,
+    batch_of_callback,
+    callback_id,
+)
 from vtrr_django.domain.job.merging import Change
-from vtrr_django.engines.shared.lookups import Lookup
-from vtrr_django.models.batches import BATCH, CANCELLED, COMPLETED, FAILED, MEMBER, PENDING, Batch
+from vtrr_django.engines.shared.lookups import Lookup, list_seqs
+from vtrr_django.models.batches import (
+    BATCH,
+    BEING_DELETED,
+    CANCELLED,
+    COMPLETED,
+    FAILED,
+    IS_OPEN,
+    MEMBER,
+    PENDING,
+    REOPENED,
+    Batch,
+)
 
 MAX_CHANGED = 10_000
 """Caps the set of changed batches, which only shrinks in a process that runs maintenance."""
 
 NEW_MEMBERS = Table(
     MEMBER,
-    ("queue", "job_id", "batch", "state", "store", "same_tenant"),
+    ("queue", "job_id", "batch", "state", "store", "same_tenant", "task_name"),
     key="queue, job_id, batch",
 )
 
 # "state + 0" keeps the planner from using the other index.
 _SET_STATE = f"UPDATE {MEMBER} SET state = %s WHERE queue = %s AND job_id = %s AND state + 0"
 _PENDING_BATCHES = Lookup(MEMBER, "job_id", "batch", f" AND state + 0 = {PENDING}")
-_FAILED_MEMBERS = Lookup(MEMBER, "job_id", "id, batch", f" AND state + 0 = {FAILED}")
+_FAILED_MEMBERS = Lookup(MEMBER, "job_id", "id, job_id, batch", f" AND state + 0 = {FAILED}")
 _BATCHES = Lookup(MEMBER, "job_id", "job_id, batch")
 
 
@@ -48,10 +65,8 @@ class Members:
         """Record that jobs ended, given (job id, batch ids, whether it failed) for each."""
         rows, changed = [], set()
         for job_id, batches, failed in jobs:
-            if batches == [job_id]:
-                # On Redis, the process that enqueued this callback may have died before its commit.
-                sql = f"UPDATE {BATCH} SET finished_at = COALESCE(finished_at, %s) WHERE id = %s"
-                cursor.run(sql, [cursor.now(), job_id])
+            if batches == [batch_of_callback(job_id)]:
+                self._finish_after_callback(cursor, job_id)
             else:
                 rows.append((FAILED if failed else COMPLETED, self.queue, job_id))
                 changed.update(batches)
@@ -59,17 +74,54 @@ class Members:
             cursor.run_each(f"{_SET_STATE} IN ({PENDING}, {FAILED})", rows)
             self.report(changed)
 
-    def reopen(self, cursor: Cursor, jobs: Iterable[NewJob], store_id: str) -> None:
-        """Make requeued jobs pending again, unless their batch has finished or was cancelled."""
-        ids = [job.id for job in jobs if BATCH_MARK in job.payload]
-        if not (failed := _FAILED_MEMBERS.rows(cursor, self.queue, ids)):
+    def _finish_after_callback(self, cursor: Cursor, job_id: str) -> None:
+        """On Redis, the process that enqueued a callback may have died before its commit."""
+        if (batch_id := batch_of_callback(job_id)) == job_id:
+            sql = f"UPDATE {BATCH} SET finished_at = COALESCE(finished_at, %s) WHERE id = %s"
+            cursor.run(sql, [cursor.now(), job_id])
             return
-        # The lock keeps a batch from finishing meanwhile.
-        batches = Batch.objects.using(self.alias).select_for_update().order_by("id")
-        wanted = batches.filter(id__in={batch for _, batch in failed})
-        is_open = set(wanted.filter(finished_at=None, cancel_requested_at=None).values_list("id"))
-        rows = [(store_id, pk) for pk, batch in failed if (batch,) in is_open]
-        cursor.run_each(f"UPDATE {MEMBER} SET state = {PENDING}, store = %s WHERE id = %s", rows)
+        batch = Batch.objects.using(self.alias).filter(IS_OPEN, id=batch_id)
+        for run in batch.values_list("run", flat=True):
+            if job_id == callback_id(batch_id, run or 1):
+                batch.filter(run=run).update(finished_at=cursor.now())
+
+    def reopen(
+        self, cursor: Cursor, jobs: Iterable[tuple[str, str, list[str]]], store_id: str | None
+    ) -> set[str]:
+        """Make failed members pending, given (job id, tenant, batch ids) for each job.
+
+        This reopens their batches, unless those were cancelled. Return the ids of the members whose
+        batches were all cancelled.
+        """
+        by_id = {job_id: (key, names) for job_id, key, names in jobs}
+        if not (failed := _FAILED_MEMBERS.rows(cursor, self.queue, by_id)):
+            return set()
+        # The lock keeps a batch from finishing or being cancelled meanwhile.
+        rows = Batch.objects.using(self.alias)
+        locked = rows.select_for_update().order_by("id").defer("callback_job")
+        batches = {one.id: one for one in locked.filter(id__in={row[2] for row in failed})}
+        cancelled, kept, reopened, pks = set(), set(), set(), []
+        for pk, job_id, batch_id in _FAILED_MEMBERS.rows(cursor, self.queue, by_id):
+            batch, (key, names) = batches.get(batch_id), by_id[job_id]
+            if batch is None or batch.run == BEING_DELETED:
+                continue
+            if batch_id not in names and key != batch.partition_key:
+                continue  # Another tenant's job has the id of a member that was discarded.
+            if batch.cancel_requested_at:
+                cancelled.add(job_id)
+            else:
+                kept.add(job_id)
+                reopened.add(batch_id)
+                pks.append(pk)
+        for chunk in chunked(sorted(pks), MAX_KEYS):
+            cursor.run(
+                f"UPDATE {MEMBER}{cursor.dialect.using('PRIMARY')} "
+                f"SET state = {PENDING}, store = %s WHERE id IN ({list_seqs(chunk)})",
+                [store_id],
+            )
+        finished = rows.filter(id__in=reopened).exclude(IS_OPEN)
+        finished.update(finished_at=REOPENED, run=Coalesce("run", 1) + 1)
+        return cancelled - kept
 
     def move(self, cursor: Cursor, changes: Sequence[Change]) -> None:
         """Replace batch members that were deleted as duplicates with the jobs that absorb them."""

@@ -418,7 +418,7 @@ class SQLEngine(BuiltinEngine):
     def _requeue(self, ids: Sequence[str] | None, limit: int) -> tuple[list[NewJob], int]:
         def work(cursor: Cursor) -> tuple[list[NewJob], int]:
             failed = self._history.lock_failed(cursor, ids, limit)
-            self._history.reopen(cursor, failed.values(), DATABASE_STORE)
+            failed = self._history.reopen(cursor, failed, DATABASE_STORE)
             jobs = self._enqueuer.requeue(cursor, list(failed.values()))
             self._history.delete_failed(cursor, failed)
             return jobs, len(failed)

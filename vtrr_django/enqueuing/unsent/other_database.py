@@ -41,14 +41,14 @@ def _save(queue: BaseQueue, group: str) -> None:
     rows = rows.filter(stage=UNCONFIRMED, sender=NEW, details__contains=group).order_by("seq")
     members: list[tuple[object, ...]] = []
     new: Mapping[str, Any] | None = None
-    for name, job_id, key, details in records.read(
-        rows.values_list("queue", "id", "partition_key", "details")
+    for name, job_id, key, task, details in records.read(
+        rows.values_list("queue", "id", "partition_key", "task_name", "details")
     ):
         with suppress(ValueError, KeyError):  # Sending a corrupt record fails its job.
             batch = json.loads(details)["batch"]
             new = batch.get("new", new)
             for batch_id, (tenant, state) in batch["targets"].items():
-                members.append((name, job_id, batch_id, state, UNSENT_STORE, key == tenant))
+                members.append((name, job_id, batch_id, state, UNSENT_STORE, key == tenant, task))
 
     def write(cursor: Cursor) -> None:
         if new is not None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial, reduce
 from operator import or_
 from typing import Any, Final, NamedTuple
@@ -15,10 +16,12 @@ from django.db.models.lookups import Exact
 from vtrr_django.db.cursor import MAX_KEYS
 from vtrr_django.db.store import Store
 from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.management.commands._messages import printable
 from vtrr_django.models import FailedJob
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.requeue import failed_jobs, pages_to_requeue
 from vtrr_django.reports.errors import class_contains, message_contains
 
 MAX_GROUPS: Final = 20
@@ -32,21 +35,32 @@ class Match(NamedTuple):
     error_class: str
 
 
-def select(queue: Queue, options: dict[str, Any]) -> list[Match]:
-    """Return the failed jobs that match the command's options, oldest first."""
-    rows = _rows(queue).order_by("failed_at", "seq").values_list(*Match._fields)
+def matching(queue: Queue, options: dict[str, Any]) -> QuerySet[FailedJob]:
+    """Return the failed jobs that match the command's filters, including cancelled ones."""
+    rows = failed_jobs(queue)
     if keys := options["partition"]:
         rows = rows.filter(partition_key__in=keys)
     if tasks := options["task"]:
         rows = rows.filter(reduce(or_, map(_has_task, tasks)))
     if errors := options["error"]:
         rows = rows.filter(reduce(or_, map(_has_error, errors)))
-    by_id = [rows.filter(id__in=ids) for ids in chunked(checked_ids(options["ids"]), MAX_KEYS)]
-    queue.archive()  # Include the failed jobs that are still in Redis.
-    store, matches = Store(queue.config.database), list[Match]()
-    for part in by_id or [rows[: options["limit"]]]:
-        matches += map(Match._make, store.with_retries(partial(list, part)))
-    return matches
+    return rows
+
+
+def preview(queue: Queue, options: dict[str, Any]) -> tuple[Requeued, list[Match]]:
+    """Return what the command would requeue and skip, and the details of those jobs."""
+    rows, store, result = matching(queue, options), Store(queue.config.database), Requeued()
+    pages: Iterable[Sequence[str]] = chunked(checked_ids(options["ids"]), MAX_KEYS)
+    if not options["ids"]:
+        pages = pages_to_requeue(rows, options["limit"] or sys.maxsize, result)
+    details, matches = rows.order_by("failed_at", "seq").values_list(*Match._fields), list[Match]()
+    for ids in pages:
+        found = list(
+            map(Match._make, store.with_retries(partial(list, details.filter(id__in=ids))))
+        )
+        result.extend(one.id for one in found)
+        matches += found
+    return result, matches
 
 
 def _has_task(task: str) -> Q:
@@ -63,14 +77,11 @@ def summary(queue: Queue, matches: Sequence[Match]) -> Iterator[str]:
     """Yield the number of jobs and the latest message for each task and error class."""
     counts = Counter((one.task_name, one.error_class) for one in matches)
     latest = {(one.task_name, one.error_class): one.id for one in matches}
+    rows = failed_jobs(queue)
     for group, count in counts.most_common(MAX_GROUPS):
-        reasons = _rows(queue).filter(id=latest[group]).values_list("reason", flat=True)
+        reasons = rows.filter(id=latest[group]).values_list("reason", flat=True)
         yield f"{count:>9,}  {printable(', '.join(filter(None, group)))}"
         if reason := Store(queue.config.database).with_retries(reasons.first):
             yield f"{'':>9}  Latest message: {printable(reason)}"
     if len(counts) > MAX_GROUPS:
         yield f"Only the {MAX_GROUPS} largest of {len(counts):,} groups are listed."
-
-
-def _rows(queue: Queue) -> QuerySet[FailedJob]:
-    return FailedJob.objects.using(queue.config.database).filter(queue=queue.name)

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
-from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 
-from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.job.requeued import Requeued, no_callback_text
 from vtrr_django.domain.values import pluralize
-from vtrr_django.exceptions import count_progress
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
-from vtrr_django.management.commands._failed_jobs import select, summary
+from vtrr_django.management.commands._failed_jobs import matching, preview, summary
 from vtrr_django.management.commands._messages import quoted
 from vtrr_django.management.commands._options import (
     Repeatable,
@@ -23,12 +20,9 @@ from vtrr_django.management.commands._options import (
     select_tenants,
     values_of,
 )
-from vtrr_django.queues.controls import MAX_PER_REQUEUE
+from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.queue import Queue
-
-CHUNK = 1000
-
-Requeue = Callable[..., list[str]]
+from vtrr_django.queues.requeue import Requeue
 
 
 class Command(QueueCommand):
@@ -36,7 +30,10 @@ class Command(QueueCommand):
 
     progress = ("job", "requeued")
     changes_all_tenants = True
-    help = "Requeues failed jobs and resets their retry counts."
+    help = (
+        "Requeues failed jobs and resets their retry counts. Stopped jobs and the members of "
+        "cancelled batches are skipped, unless you specify their ids."
+    )
 
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument(
@@ -90,10 +87,11 @@ class Command(QueueCommand):
         def requeue(queue: Queue) -> None:
             left = options["limit"] and options["limit"] - len(done)
             if left != 0:
-                done.extend(self._requeue_in(queue, options | {"limit": left}))
+                done.extend(self._requeue_in(queue, operation, options | {"limit": left}))
 
         runner = MultiQueueRunner(queues)
-        runner.run(requeue, *self.progress)
+        with Requeue(restart=options["restart"]) as operation:
+            runner.run(requeue, *self.progress)
         runner.raise_errors()
         if missed := sorted(set(options["ids"]) - set(done)):
             names = " or ".join(queue.name for queue in queues)
@@ -102,26 +100,32 @@ class Command(QueueCommand):
                 f"{', '.join(map(repr, missed))}. To select a tenant, use --tenant."
             )
 
-    def _requeue_in(self, queue: Queue, options: dict[str, Any]) -> list[str]:
+    def _requeue_in(self, queue: Queue, operation: Requeue, options: dict[str, Any]) -> list[str]:
         scope, keys = f"in queue {queue.name}", options["partition"]
         if keys:
             scope = f"for tenant {' or '.join(map(quoted, keys))} {scope}"
         if options["dry_run"]:
-            matches = select(queue, options)
-            done = [one.id for one in matches]
+            done, matches = preview(queue, options)
             heading = f"Would requeue {pluralize(len(done), 'job')} {scope}."
             result = "\n".join([heading, *summary(queue, matches)])
         else:
-            done = _requeue(queue, options)
+            done = _requeue(queue, operation, options)
             result = f"Requeued {pluralize(len(done), 'job')} {scope}."
-        if not done or len(keys) > 1:
+        has_matches = bool(done or done.skipped)
+        if not has_matches or len(keys) > 1:
             for key in keys:
                 self.warn_if_unknown(queue, key, options)
-        if not done and keys:
+        if not has_matches and keys:
             result = f"There are no failed jobs to requeue {scope}."
-        if not done and (options["task"] or options["error"]):
+        if not has_matches and (options["task"] or options["error"]):
             result = f"No failed jobs match {scope}. To list the others, use --all --dry-run."
         self.info(result, options)
+        if done.skipped:
+            verb = "Would skip" if options["dry_run"] else "Skipped"
+            jobs = pluralize(done.skipped, "stopped or cancelled job")
+            self.info(f"{verb} {jobs}. To requeue one anyway, specify its id.", options)
+        for batch_id in sorted(done.without_callback):
+            self.warn(f"Warning: {no_callback_text(batch_id)}", options)
         return done
 
 
@@ -145,41 +149,7 @@ def _clean_options(options: dict[str, Any]) -> None:
         raise CommandError(f"--limit must be at least 1, not {limit}.")
 
 
-def _requeue(queue: Queue, options: dict[str, Any]) -> list[str]:
-    requeue, keys = partial(queue.requeue, restart=options["restart"]), options["partition"]
-    if options["task"] or options["error"] or len(keys) > 1:
-        return _requeue_ids(requeue, [one.id for one in select(queue, options)])
+def _requeue(queue: Queue, operation: Requeue, options: dict[str, Any]) -> Requeued:
     if options["ids"]:
-        return requeue(options["ids"])
-    if keys:
-        return _requeue_tenant(requeue, keys[0], options["limit"])
-    return _requeue_all(requeue, options["limit"] or queue.stats()["failed"])
-
-
-def _requeue_ids(requeue: Requeue, ids: list[str]) -> list[str]:
-    done: list[str] = []
-    with count_progress(lambda: len(done)):
-        for chunk in chunked(ids, CHUNK):
-            done += requeue(chunk)
-    return done
-
-
-def _requeue_tenant(requeue: Requeue, key: str, limit: int | None) -> list[str]:
-    # Use as few calls as possible, because a later call also sees jobs that have failed again.
-    done: list[str] = []
-    with count_progress(lambda: len(done)):
-        while size := min(MAX_PER_REQUEUE, (limit or sys.maxsize) - len(done)):
-            chunk = requeue(partition_key=key, limit=size)
-            done += chunk
-            if len(chunk) < size:
-                break
-    return done
-
-
-def _requeue_all(requeue: Requeue, left: int) -> list[str]:
-    # Stop at a count, so that jobs that fail again are not requeued forever.
-    done: list[str] = []
-    with count_progress(lambda: len(done)):
-        while left > len(done) and (more := requeue(limit=min(CHUNK, left - len(done)))):
-            done += more
-    return done
+        return operation.named(queue, checked_ids(options["ids"]))
+    return operation.oldest(queue, matching(queue, options), options["limit"] or sys.maxsize)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol, cast
 
+from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.engines.shared.lookups import first_values
@@ -15,7 +16,7 @@ from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.limits.reserve import Reserve
 from vtrr_django.limits.unsent import job_records
 from vtrr_django.models import StopRequest
-from vtrr_django.models.batches import BATCH
+from vtrr_django.models.batches import BATCH, REOPENED
 from vtrr_django.models.tables import LOCK, RECORD, UNSENT
 from vtrr_django.stats import capacity
 from vtrr_django.stats.idle import needing_no_pruning, save_idle
@@ -100,8 +101,9 @@ class LocalGroup:
 
     def _finish(self) -> set[str]:
         table = BATCH + self._store.dialect.using("vtrr_batch_finished")
-        names = self._without_rows(table, "AND finished_at IS NULL ORDER BY finished_at")
-        return names - self._with_changed_batches()
+        unfinished = "AND finished_at IS NULL ORDER BY finished_at"
+        reopened = f"AND finished_at = {to_microseconds(REOPENED)}"
+        return self._without_rows(table, unfinished, reopened) - self._with_changed_batches()
 
     def _measure(self) -> set[str]:
         recorders = {name: source.queue.recorder for name, source in self._sources.items()}
@@ -130,10 +132,10 @@ class LocalGroup:
     def _with_changed_batches(self) -> set[str]:
         return {engine.name for engine in self._engines if engine.changed_batches}
 
-    def _without_rows(self, table: str, rest: str = "") -> set[str]:
-        select = _any_row(table, rest)
-        rows = self._store.call(partial(first_values, keys=self._names, selects=[select]))
-        return {name for name, _, found in rows if found is None}
+    def _without_rows(self, table: str, *conditions: str) -> set[str]:
+        selects = [_any_row(table, rest) for rest in conditions or [""]]
+        rows = self._store.call(partial(first_values, keys=self._names, selects=selects))
+        return {name for name, _, *found in rows if all(value is None for value in found)}
 
 
 def _any_row(table: str, rest: str) -> str:

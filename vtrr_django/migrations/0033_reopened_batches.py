@@ -1,0 +1,37 @@
+"""Let batches reopen, and count their members by task. Workers can go on."""
+
+from django.db import migrations, models
+
+from vtrr_django.db import fields
+from vtrr_django.db.migrating import AddFieldBetweenTransactions
+
+
+class Migration(migrations.Migration):
+    atomic = False
+
+    dependencies = [
+        ("vtrr_django", "0032_job_keys"),
+    ]
+
+    operations = [
+        AddFieldBetweenTransactions(
+            model_name="batch",
+            name="run",
+            field=models.IntegerField(help_text="NULL means 1.", null=True),
+        ),
+        AddFieldBetweenTransactions(
+            model_name="batchmember",
+            name="task_name",
+            field=fields.KeyField(max_length=255, null=True),
+        ),
+        AddFieldBetweenTransactions(
+            model_name="bulkaction",
+            name="without_callback",
+            field=models.JSONField(null=True),
+        ),
+        AddFieldBetweenTransactions(
+            model_name="failedjob",
+            name="cancelled",
+            field=models.BooleanField(help_text="Whether bulk requeues must skip it.", null=True),
+        ),
+    ]
