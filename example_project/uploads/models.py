@@ -89,10 +89,11 @@ def delete_files(instance: Upload, using: str, **kwargs: Any) -> None:
 
 
 class Summary(models.Model):
-    """How a batch of uploads ended. The batch's callback creates it."""
+    """How a batch of uploads ended. The batch's callback saves it after each run."""
 
     batch_id = models.CharField(max_length=64, primary_key=True)
     owner = models.ForeignKey(settings.AUTH_USER_MODEL, on_delete=models.CASCADE)
+    run = models.PositiveIntegerField(default=1)
     text = models.CharField(max_length=200)
 
     class Meta:

@@ -63,7 +63,10 @@ class BatchRow(TypedDict):
 def batches_of(owner_id: int) -> list[BatchRow]:
     """Return a user's batches that are in progress, and the last few that have a summary."""
     batches = queue.for_tenant(owner_id).batches(limit=MAX_BATCHES)
-    summaries = Summary.objects.in_bulk([batch.id for batch in batches])
+    runs = {batch.id: batch.run for batch in batches}
+    saved = Summary.objects.filter(pk__in=runs)
+    # Requeuing a job begins another run of its batch, which outdates the summary.
+    summaries = {one.batch_id: one for one in saved if one.run == runs[one.batch_id]}
     summarized = [batch for batch in batches if batch.id in summaries]
     summarized.sort(key=lambda batch: batch.finished_at or batch.created_at, reverse=True)
     rows = []

@@ -77,7 +77,7 @@ def send_summary(self: Any, batch: dict[str, Any]) -> None:
     """Update the files whose jobs didn't complete, then save and email a summary.
 
     The numbers come from the rows, because the queue counts a damaged file as completed and a
-    stopped job as failed. If this runs twice, the only effect is a second email.
+    stopped job as failed. This runs again after a failed job has been requeued.
     """
     uploads = Upload.objects.filter(batch_id=batch["id"]).order_by("pk")
     unfinished = uploads.filter(state__in=[Upload.State.WAITING, Upload.State.PROCESSING])
@@ -94,6 +94,6 @@ def send_summary(self: Any, batch: dict[str, Any]) -> None:
     counts = {state: uploads.filter(state=state).count() for state in Upload.State.values}
     text = ", ".join(f"{count} {state}" for state, count in counts.items() if count)
     text = f"Files: {text or 'deleted'}."
-    Summary(batch_id=batch["id"], owner=owner, text=text).save()
+    Summary(batch_id=batch["id"], run=batch["run"], owner=owner, text=text).save()
     lines = [f"{u.original_name}: {u.reason}" for u in uploads.filter(state=Upload.State.FAILED)]
     send_mail("Your upload has finished", "\n".join([text, *lines]), None, [owner.email])

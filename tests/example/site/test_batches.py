@@ -50,6 +50,23 @@ def test_the_summary_counts_damaged_files_and_failed_jobs(as_ann, png, mailoutbo
     ]
 
 
+def test_a_requeued_upload_gets_a_new_summary(as_ann, monkeypatch, mailoutbox):
+    upload(as_ann, b"first", b"second", b"third")
+    run_jobs(queue, max_jobs=1)
+    with monkeypatch.context() as patch:
+        patch.setattr(processing, "examine", lambda *args, **kwargs: 1 / 0)
+        run_jobs(queue, skip_delays=True)
+    assert batches(as_ann)[0]["summary"] == "Files: 1 done, 2 failed."
+
+    assert len(queue.requeue()) == 2
+    [batch] = batches(as_ann)
+    assert (batch["summary"], batch["status"], bool(batch["cancel_url"])) == ("", "1 of 3", True)
+
+    run_jobs(queue)
+    assert (batches(as_ann)[0]["summary"], states()) == ("Files: 3 done.", ["done"] * 3)
+    assert mailoutbox[-1].body == "Files: 3 done."
+
+
 def test_cancelling_stops_the_running_file_and_skips_the_rest(as_ann, monkeypatch, mailoutbox):
     url = upload(as_ann, b"done", b"running", b"waiting")["cancel_url"]
     assert f'action="{url}"' in as_ann.get("/").text
