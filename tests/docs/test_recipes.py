@@ -32,22 +32,18 @@ def test_pipeline(project):
     output = run_code(
         project,
         """
-ann, bob = User.objects.create_user("ann"), User.objects.create_user("bob")
-path = f"/uploads/{start_upload(ann.pk, ['c.pdf', 'd.pdf'])}/"
-client.force_login(ann)
-for jobs in (1, 10):
-    run_jobs(max_jobs=jobs)
-    response = client.get(path)
-    print("Page", response.text, response.get("Refresh"))
-client.force_login(bob)
-print("Page", client.get(path).status_code)
+from django.core.files.uploadedfile import SimpleUploadedFile
+client.force_login(User.objects.create_user("ann"))
+path = client.post("/uploads/", {"file": SimpleUploadedFile("a.zip", b"text")}).url
+run_jobs()
+print(client.get(path).text)
+client.force_login(User.objects.create_user("bob"))
+print("Another user gets", client.get(path).status_code, client.post(path).status_code)
 """,
     )
-    assert re.findall(r"Page (.*)", output) == [
-        '<progress value="1" max="2"></progress> 0 failed 2',
-        '<progress value="2" max="2"></progress> 0 failed None',
-        "404",
-    ]
+    expected = ("a.zip could not be", "Unpacked 0 of 1", "1 failed", "Another user gets 404 404")
+    assert [text for text in expected if text not in output] == []
+    assert "refresh" not in output
 
 
 def test_customer_schedules(project):
