@@ -96,7 +96,9 @@ class QuotaExceeded(VTRRError):
 
     def __str__(self) -> str:
         fits = self.requested <= self.limit
-        advice = "Wait until some of its jobs have run" if fits else "Enqueue fewer jobs at once"
+        advice = "Wait until some of its jobs have run"
+        if not fits:
+            advice = "These jobs can never fit. Enqueue fewer jobs at once"
         return (
             f"Tenant {self.partition_key!r} would exceed its backlog limit in queue {self.queue!r} "
             f"(limit: {self.limit:,}, waiting jobs: {self.count:,}, new jobs: {self.requested:,}). "

@@ -152,6 +152,12 @@ with override_settings(TASKS={"default": FAIR | {"QUEUES": []}, "immediate": IMM
         calls.append((current_tenant(), value, *more.items()))
 
     @task
+    def unpack(queue_name):
+        with get_queue(queue_name).extend_batch():
+            for number in range(4):
+                echo.using(queue_name=queue_name).enqueue(number)
+
+    @task
     def fan_out(queue_name):
         child = echo.using(backend="immediate")
         child.enqueue("child")

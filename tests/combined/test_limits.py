@@ -82,7 +82,7 @@ def test_a_fan_out_exceeds_the_limit_only_once(make_queue, again):
     job_id = crawl.enqueue(partition_key="a")
     limits["a"] = 0
     run_jobs(queue)
-    assert (tasks.ran, queue.find(job_id).delivery_count) == (["ok"], 5)
+    assert (tasks.ran, queue.find(job_id).status) == (["ok"], "failed")
 
 
 @pytest.mark.parametrize("setting", FUNCTIONS)

@@ -73,7 +73,7 @@ class Runner:
                 RETRY=jobs.RETRY,
                 PREFETCH=1,
                 EVENT_LOOP=jobs.event_loop(kind),
-                PARTITION_BACKLOG={"full": 0},
+                PARTITION_BACKLOG={"full": 0, "small": 5, "crowded": 5},
             )
             for kind in jobs.KINDS
         }

@@ -20,6 +20,7 @@ from tests.runners import runners
 from tests.runners.project import jobs
 from vtrr_django import ValidationError, tenant
 from vtrr_django.client import RemoteQueue
+from vtrr_django.domain.job.states import State
 from vtrr_django.models import QueueTotals
 from vtrr_django.queues.by_task.setting_aside import FRESH_SECONDS
 
@@ -246,6 +247,37 @@ def test_a_job_can_exceed_a_backlog_limit_with_one_successor(runner, key):
     job = runner.run(key, *[["fan out", successor := f"after {key}"]] * 3)
     assert job.error_class == "vtrr_django.exceptions.QuotaExceeded"
     assert seen(runner, successor, "tenant", 1) == ["full"]
+
+
+@supported("Waiting for room")
+@pytest.mark.parametrize("kind", ["plain", "async"])
+def test_a_job_waits_for_room_without_running_or_using_a_retry(runner, key, kind):
+    queue, file = runner.queues[kind], f"file of {key}"
+    old = [runner.enqueue("old", kind=kind, partition_key="small", delay=600) for _ in range(2)]
+    job_id = runner.enqueue(key, *[["add files", "small", file]] * 3, kind=kind)
+    due_times = set()
+
+    def has_checked_twice():
+        if (job := queue.job(job_id)).state is State.SCHEDULED:
+            due_times.add(job.ready_at)
+        return len(due_times) > 2 and "backlog_full" in queue.explain(job_id).codes
+
+    runner.until(has_checked_twice)
+    queue.cancel(old)
+    assert runner.finished(job_id, kind).status == "completed"
+    assert seen(runner, key, "retries") == [0, 0]
+    assert len(runner.attempts(file, 4)) == 4
+    assert job_id not in "".join(line for line in runner.log().splitlines() if "ERROR" in line)
+
+
+@supported("Waiting for room")
+def test_jobs_that_fill_their_own_backlog_do_not_wait_for_each_other(runner, key):
+    runner.queue.pause("crowded")
+    steps = [["add files", "crowded", key]] * 20
+    ids = [runner.enqueue(f"{key} {n}", *steps, partition_key="crowded") for n in range(5)]
+    runner.queue.resume("crowded")
+    assert {runner.finished(job_id).status for job_id in ids} == {"completed"}
+    assert len(runner.attempts(key, 20)) == 20
 
 
 @supported("Expiry")

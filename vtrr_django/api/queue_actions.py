@@ -16,6 +16,7 @@ from vtrr_django.domain.values import child_path, describe
 from vtrr_django.enqueuing.enqueue import enqueue
 from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.limits.waiters import for_remote_job
 from vtrr_django.queues.all_tenants import ALL_TENANTS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.requeue import Requeue, failed_jobs
@@ -58,7 +59,9 @@ def publish(call: ApiCall) -> dict[str, Any]:
     if (generated := call.request.headers.get(GENERATED_IDS_HEADER)) not in (None, "1"):
         raise ValidationError(GENERATED_IDS_HEADER, "Must be 1, or be omitted.")
     adjust = with_generated_id if generated else None
-    return {"ids": enqueue(call.queue, items, path=path, exempt=exempt, adjust=adjust)}
+    waited = call.data.get("waited")
+    with for_remote_job(None if waited is None else waited.get("lock", "")):
+        return {"ids": enqueue(call.queue, items, path=path, exempt=exempt, adjust=adjust)}
 
 
 def _with_options(job: dict[str, Any], path: str) -> dict[str, Any]:

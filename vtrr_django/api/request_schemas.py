@@ -134,6 +134,13 @@ _ITEM_FIELDS = {
     "parent_id": _key(schema.JOB_ID, "The id of the job that created this one."),
     "id": _key(schema.JOB_ID, f"{schema.JOB_ID['description']} Default: a new UUIDv7."),
 }
+_WAITER = Object(lock=text("The name of the ordered lock that the running job holds, if any."))
+_WAITED = Field(
+    _WAITER.schema,
+    _WAITER.clean,
+    "The Python client sends this for a running job that has waited for room. Other such jobs then "
+    "don't count toward PARTITION_BACKLOG. It is only read at the top level of the request.",
+)
 _JOB = _component(
     "Job",
     Object(
@@ -148,6 +155,7 @@ _JOB = _component(
             "Exempt the job from PARTITION_BACKLOG, because it is the one follow-up of a running "
             "job. This is ignored in a list of jobs."
         ),
+        waited=_WAITED,
     ),
 )
 _CONFLICTS = (
@@ -174,7 +182,9 @@ REQUEST_SCHEMAS["Job"]["not"] = {
         _having("ordered", "lock_limit", ordered=_TRUE, lock_limit=_SEVERAL),
     ]
 }
-_JOBS = _component("Jobs", Object(["jobs"], jobs=array(_JOB, 1, CHUNK, "The jobs to enqueue.")))
+_JOBS = _component(
+    "Jobs", Object(["jobs"], jobs=array(_JOB, 1, CHUNK, "The jobs to enqueue."), waited=_WAITED)
+)
 PUBLISH = fields.one_of(
     _JOB, _JOBS, select=lambda body: _JOB if body.get("jobs") is None else _JOBS
 )

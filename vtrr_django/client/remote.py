@@ -30,8 +30,10 @@ from vtrr_django.domain.values import (
     describe,
 )
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, ValidationError
+from vtrr_django.execution.enqueued import ENQUEUED, refused
 from vtrr_django.limits.successors import is_successor
 from vtrr_django.limits.throttles import check_throttle
+from vtrr_django.limits.waiters import waiter_lock
 from vtrr_django.queues.all_tenants import ALL_TENANTS, changed_tenant
 from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.messages import message_item, message_items
@@ -193,12 +195,12 @@ class RemoteQueue(RemoteLeases):
         for chunk in chunks(map(dump_job, jobs), MAX_JOBS_PER_REQUEST if path else 1):
             content = dump_list("jobs", chunk) if path else chunk[0]
             try:
-                body = yield from self._transport.request("jobs", content, generated_ids=generated)
+                body = yield from self._send_chunk(content, generated_ids=generated)
             except QuotaExceeded as error:
                 error.done = len(ids)
                 if not is_successor(current_job(), [job.id for job in jobs]):
-                    raise
-                body = yield from self._send_successor(chunk[0], error)
+                    raise refused(error) from None
+                body = yield from self._send_again(chunk[0], {"successor": True}, error)
             except ValidationError as error:
                 match = _JOB_PATH.match(error.path)
                 if match is None or not path:
@@ -206,12 +208,28 @@ class RemoteQueue(RemoteLeases):
                 # Report the position in the caller's list, not in this chunk.
                 item_path = f"{path}[{len(ids) + int(match[1])}]{error.path[match.end() :]}"
                 raise ValidationError(item_path, error.problem) from error
-            ids += body.get_list("ids", str, len(chunk))
+            stored = body.get_list("ids", str, len(chunk))
+            if (enqueued := ENQUEUED.get()) is not None:
+                enqueued.add(jobs[len(ids) : len(ids) + len(chunk)], stored)
+            ids += stored
         return ids
 
-    def _send_successor(self, job: bytes, refusal: QuotaExceeded) -> Flow[Any]:
+    def _send_chunk(self, content: bytes, **options: Any) -> Flow[Any]:
         try:
-            return (yield from self._transport.request("jobs", job[:-1] + b',"successor":true}'))
+            return (yield from self._transport.request("jobs", content, **options))
+        except QuotaExceeded as error:
+            if (lock := waiter_lock(current_job())) is None:
+                raise
+            waited = {"waited": {"lock": lock}}
+            return (yield from self._send_again(content, waited, error, **options))
+
+    def _send_again(
+        self, content: bytes, fields: Mapping[str, object], refusal: QuotaExceeded, **options: Any
+    ) -> Flow[Any]:
+        """Repeat a refused request with more fields."""
+        content = content[:-1] + b"," + dump(fields)[1:]
+        try:
+            return (yield from self._transport.request("jobs", content, **options))
         except ValidationError:
             raise refusal from None  # The server is older.
 

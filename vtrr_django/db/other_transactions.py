@@ -82,6 +82,10 @@ class CommitWait:
         return watches == self._watches and all(watch.is_newest(self) for watch in watches)
 
     @property
+    def has_transactions(self) -> bool:
+        return bool(self._watches)
+
+    @property
     def is_rolled_back(self) -> bool:
         for watch in self._watches:
             watch.refresh()

@@ -25,7 +25,13 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.enqueuing.base import BaseQueue, require_database
 from vtrr_django.enqueuing.insertion import Exempt, Insertion, unknown, warn_of_conflicts
 from vtrr_django.exceptions import VTRRError
-from vtrr_django.limits.backlog import check_backlog, compare_backlogs, read_limits
+from vtrr_django.execution.enqueued import ENQUEUED, refused
+from vtrr_django.limits.backlog import (
+    check_backlog,
+    compare_backlogs,
+    read_limits,
+    record_uncommitted,
+)
 from vtrr_django.limits.plans import Declared, read_declared
 from vtrr_django.limits.settings import read_each
 from vtrr_django.limits.unsent import has_key, job_records, known_ids
@@ -106,6 +112,8 @@ def store_each(queue: BaseQueue, jobs: Sequence[NewJob]) -> list[str]:
     jobs = with_stored_keys(jobs)
     settings, errors = _check_tenants(queue, jobs)
     accepted = [job for job in jobs if job.partition_key not in errors]
+    if queue.config.partition_backlog is not None:
+        record_uncommitted(queue.engine, accepted)
     ids: list[str] = []
     for chunk in chunked(accepted, CHUNK):
         declared = Declared.union([settings[job.partition_key] for job in chunk])
@@ -131,7 +139,7 @@ def _check_tenants(
     queue.engine.lock_for_writing()
     settings, unreadable = read_each(read, dict.fromkeys(job.partition_key for job in jobs))
     full = compare_backlogs(queue.engine, jobs, backlog_limits, current_job())
-    return settings, unreadable | {error.partition_key: error for error in full}
+    return settings, unreadable | {error.partition_key: refused(error) for error in full}
 
 
 def _submit(
@@ -144,10 +152,22 @@ def _submit(
     """Insert accepted jobs when ``with batch()`` ends, after the caller's commits, or now."""
     if not jobs:
         return []
-    if (batch := OPEN_BATCH.get()) is not None and batch.is_open:
-        return batch.add(queue, jobs)
-    insertion, engine = Insertion(queue, jobs, declared, exempt), queue.engine
+    engine, batch = queue.engine, OPEN_BATCH.get()
     on_commit = engine.config.enqueue_on_commit if on_commit is None else on_commit
+    if batch is not None and batch.is_open:
+        ids, on_commit = batch.add(queue, jobs), True
+    else:
+        ids, batch = _insert(Insertion(queue, jobs, declared, exempt), on_commit), None
+    if (enqueued := ENQUEUED.get()) is not None:
+        alias = _joined_alias(engine) if on_commit else engine.transaction_alias
+        others = other_transactions(alias) if alias and on_commit else []
+        commit = enqueued.transaction(others, alias) if alias else None
+        enqueued.add(jobs, ids, commit, batch, reruns_ids=engine.config.rerun_finished_ids)
+    return ids
+
+
+def _insert(insertion: Insertion, on_commit: bool) -> list[str]:
+    queue, engine, jobs = insertion.queue, insertion.engine, insertion.jobs
     if not (on_commit and (wait_for := waiter_for(engine))):
         return submit(insertion, on_commit)
     known: Sequence[str | None] = [None] * len(jobs)

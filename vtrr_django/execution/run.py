@@ -20,6 +20,7 @@ from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome,
 from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.progress import LISTENERS
 from vtrr_django.domain.job.refusals import SKIPPED_BASE
+from vtrr_django.domain.job.room import ROOM_OPTION, request_of
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import dump_result
@@ -28,6 +29,7 @@ from vtrr_django.exceptions import (
     Discard,
     JobExpired,
     JobStopped,
+    QuotaExceeded,
     Retry,
     Snooze,
     SoftTimeLimitExceeded,
@@ -45,6 +47,7 @@ from vtrr_django.execution.context import (
     seconds_until,
 )
 from vtrr_django.execution.database_wait import may_be_outage
+from vtrr_django.execution.enqueued import CANNOT_WAIT, ENQUEUED, Enqueued
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.job_options import RestoredContext, check_expiry
 from vtrr_django.execution.leases import Lease
@@ -120,6 +123,7 @@ class Runner:
     def run_as_current(self, lease: Lease, context: TaskContext) -> Outcome | None:
         job, tracker, runnable = lease.job, lease.tracker, context.runnable
         CURRENT_JOB.set(job)
+        ENQUEUED.set(Enqueued(job))
         call_hook(tracker.hooks.before_job, tracker.worker_id, job)
         set_job_tenant(job.partition_key)
         LISTENERS[job.token] = monitor = tracker.monitor
@@ -127,7 +131,10 @@ class Runner:
         restored = RestoredContext(lease) if tracker.propagators else None
         lease.thread = threading.get_ident()
         try:
-            return self.run_to_outcome(lease, context, restored)
+            outcome = self.run_to_outcome(lease, context, restored)
+            if restored is not None and outcome is not None and request_of(outcome):
+                restored.raised = None  # A trace must not show an error.
+            return outcome
         finally:
             lease.thread = 0
             if lease.forced:  # Another job of this thread would end with the process.
@@ -282,8 +289,7 @@ class Runner:
             reason = f"SoftTimeLimitExceeded: The job exceeded its soft time limit{length}."
         if isinstance(exc, (ValidationError, MaxRetriesExceeded)) or exc is context.given_up:
             return fail(lease, exc, reason)
-        delay = _retry_delay(lease, exc, context.runnable)
-        return fail(lease, exc, reason) if delay is None else _retry(lease, exc, delay, reason)
+        return _run_again_or_fail(lease, exc, context.runnable, reason)
 
     def resolve(self, lease: Lease) -> Runnable | None:
         """Return the job's task, or None if this process cannot run it."""
@@ -384,9 +390,10 @@ def _decode_arguments(lease: Lease) -> bool:
 
 
 def _may_start(lease: Lease, runnable: Runnable) -> bool:
-    """Return False if a job must wait for its lock, or for an identical unique job."""
+    """Return False if a job must wait for its lock, an identical job or room in a backlog."""
     job, has_lock = lease.job, bool(runnable.has_lock)
-    if (job.msg_id and is_unique(job.msg_id)) or has_lock or lock_of(job.options):
+    may_wait = job.options is not None and (lock_of(job.options) or ROOM_OPTION in job.options)
+    if (job.msg_id and is_unique(job.msg_id)) or has_lock or may_wait:
         try:
             with lease.tracker.setup.store_connections():
                 started = lease.tracker.source.start(job, task_has_lock=has_lock)
@@ -467,6 +474,38 @@ def _celery_outcome(lease: Lease, exc: Any, runnable: Runnable) -> Outcome | Non
         delay = runnable.default_retry_delay if exc.when is None else seconds_until(exc.when)
         return _retry(lease, exc.exc, check_delay(delay or 0, "Retry.when"))
     return None
+
+
+def _run_again_or_fail(
+    lease: Lease, exc: BaseException, runnable: Runnable, reason: str
+) -> Outcome:
+    if isinstance(exc, QuotaExceeded):
+        if outcome := _wait_for_room(lease, exc):
+            return outcome
+        reason = error_text.given_reason(f"{error_text.reason(exc)} {CANNOT_WAIT}")
+    delay = _retry_delay(lease, exc, runnable)
+    return fail(lease, exc, reason) if delay is None else _retry(lease, exc, delay, reason)
+
+
+def _wait_for_room(lease: Lease, exc: QuotaExceeded) -> Outcome | None:
+    """Snooze a job, or fail it if its jobs can never fit. Return None if it must not run again."""
+    enqueued = ENQUEUED.get() or Enqueued(lease.job)
+    if exc.requested > exc.limit:
+        return fail(lease, exc)
+    if (needed := enqueued.needed(exc)) > exc.limit:
+        # The transaction's earlier calls were rolled back, so report them all as one.
+        whole = QuotaExceeded(
+            exc.queue, exc.partition_key, exc.limit, exc.count + exc.requested - needed, needed
+        )
+        return fail(lease, exc, error_text.reason(whole))
+    if (request := enqueued.request(exc, has_steps=lease.steps is not None)) is None:
+        return None
+    logger.info(
+        "Job %s is waiting for room for %d jobs in the backlog of tenant %r in queue %s.",
+        *(label(lease.job), needed, exc.partition_key, exc.queue),
+        extra=lease.log_extra,
+    )
+    return make_outcome(OutcomeKind.SNOOZE, lease, delay=request.delay(), reason=request.reason)
 
 
 def _stopped(lease: Lease, exc: BaseException) -> Outcome:

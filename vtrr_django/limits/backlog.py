@@ -9,17 +9,22 @@ from typing import Final
 
 from django.db import DEFAULT_DB_ALIAS
 
+from vtrr_django.db.other_transactions import other_transactions
+from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import LeasedJob, NewJob
+from vtrr_django.domain.job.room import RoomRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import MAX_INT32, check_integer
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import QuotaExceeded, StoreUnavailable
+from vtrr_django.execution.enqueued import ENQUEUED, refused
 from vtrr_django.limits import availability
 from vtrr_django.limits.pending import JobIndex, pending_jobs
 from vtrr_django.limits.settings import read_setting
 from vtrr_django.limits.successors import is_successor
-from vtrr_django.limits.unsent import count_recorded, count_stored, known_ids
+from vtrr_django.limits.unsent import count_recorded, count_stored, has_key, known_ids
+from vtrr_django.limits.waiters import has_waiters, waiter_lock
 from vtrr_django.limits.waiting import waiting_jobs
 from vtrr_django.unique.drafts import open_drafts
 
@@ -36,7 +41,30 @@ def check_backlog(engine: Engine, jobs: Sequence[NewJob]) -> None:
     engine.lock_for_writing()
     limits = read_limits(engine.config, {job.partition_key: None for job in jobs})
     if errors := compare_backlogs(engine, jobs, limits, current_job()):
-        raise errors[0]
+        raise refused(errors[0])
+    if (block := OPEN_BATCH.get()) is None or not block.is_open:  # It checks again when it ends.
+        record_uncommitted(engine, jobs)
+
+
+def record_uncommitted(engine: Engine, jobs: Sequence[NewJob]) -> None:
+    """Record the room that a running job uses in a transaction, which a refusal would roll back."""
+    if (enqueued := ENQUEUED.get()) is None:
+        return
+    if commit := enqueued.transaction(other_transactions(DEFAULT_DB_ALIAS), DEFAULT_DB_ALIAS):
+        new = Counter(job.partition_key for job in jobs)
+        if any(map(has_key, jobs)):
+            new = _count_new(engine, jobs, JobIndex())
+        enqueued.reserve(engine.name, new, commit)
+
+
+def must_wait_for_room(engine: Engine, request: RoomRequest, lock: str) -> bool:
+    """Return whether a waiting job's new jobs don't fit yet. If they never can, it must fail."""
+    key = request.partition_key
+    limits = read_limits(engine.config, [key])
+    if key not in limits or request.jobs > limits[key]:
+        return False
+    excess = _count_waiting(engine, limits, JobIndex())[key] + request.jobs - limits[key]
+    return excess > 0 and not has_waiters(engine, key, excess, lock)
 
 
 def read_limits(config: QueueConfig, keys: Iterable[str]) -> dict[str, int]:
@@ -53,7 +81,8 @@ def compare_backlogs(
 ) -> list[QuotaExceeded]:
     """Return an exception for each tenant that these jobs would take over its backlog limit.
 
-    ``parent`` is the running job that is enqueuing them. It may exceed the limit by one job.
+    ``parent`` is the running job that is enqueuing them. It may exceed the limit by one job. If it
+    has waited for room, the other jobs that wait for room don't count.
     """
     if not limits:
         return []
@@ -75,7 +104,19 @@ def compare_backlogs(
         for key, number in new.items()
         if counts[key] + number > limits[key]
     ]
+    if (lock := waiter_lock(parent)) is not None:
+        errors = [error for error in errors if not _fits_without_waiters(engine, error, lock)]
     return [] if errors and is_successor(parent, [job.id for job in jobs]) else errors
+
+
+def _fits_without_waiters(engine: Engine, error: QuotaExceeded, lock: str) -> bool:
+    excess = error.count + error.requested - error.limit
+    if error.requested > error.limit:
+        return False
+    try:
+        return has_waiters(engine, error.partition_key, excess, lock)
+    except StoreUnavailable:
+        return False
 
 
 def _count_waiting(engine: Engine, limits: Mapping[str, int], index: JobIndex) -> dict[str, int]:

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from vtrr_django import signals
 from vtrr_django.conf import DEFAULT_QUEUE
-from vtrr_django.domain.values import describe
+from vtrr_django.domain.job import room
+from vtrr_django.domain.values import MAX_DELAY, describe
 from vtrr_django.enqueuing.isolation import SilentDispatcher, current_isolation
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.hooks import NoHooks
@@ -63,22 +64,29 @@ def run_jobs(
         warn_unless_isolated(source)
     consumers = [_Consumer(source, interrupt=interrupt) for source in sources]
     skipping = consumers.copy() if skip_delays else []
-    runs = 0
+    runs, may_have_room = 0, False
     while runs < max_jobs:
-        # Signals are sent after the lease, so a receiver may have enqueued a job since.
-        turn = _next_turn(consumers, _Consumer.lease) or _next_turn(consumers, _Consumer.lease)
-        if not turn and sum(_maintain(one.tracker.source) for one in consumers):
-            turn = _next_turn(consumers, _Consumer.lease)
-        turn = turn or _next_turn(skipping, _Consumer.lease_without_waiting)
+        turn = _next_ready(consumers)
+        if not turn and may_have_room and _delay_waiters(consumers, 0):
+            turn, may_have_room = _next_turn(consumers, _Consumer.lease), False
+        if is_skipping := not turn:
+            # Frequent checks for room would keep later jobs from becoming due.
+            _delay_waiters(skipping, MAX_DELAY)
+            turn = _next_turn(skipping, _Consumer.lease_without_waiting)
         if not turn:
             break
         consumer, lease = turn
         consumer.run(lease)
-        runs += not (interrupt and lease.outcome and lease.outcome.yielded)
+        if lease.runtime or lease.job.id not in consumer.waiters:
+            runs += not (interrupt and lease.outcome and lease.outcome.yielded)
+            may_have_room = True
+        elif is_skipping:  # The job has only checked for room, and no other job is left.
+            runs += 1
         if len(consumers) > 1:
             consumer.lease(0)  # The next queue's job may depend on this outcome.
     for consumer in consumers:
         consumer.lease(0)
+    _delay_waiters(skipping, room.MIN_DELAY)
     return summarize(consumer.tracker for consumer in consumers)
 
 
@@ -98,7 +106,7 @@ def _checked_queue(queue: object, *, skip_delays: bool) -> Any:
 
 
 class _Consumer:
-    """Leases and runs the jobs of one queue."""
+    """Leases and runs the jobs of one queue. ``waiters`` has the ids of those that need room."""
 
     def __init__(self, queue: Queue, *, interrupt: bool) -> None:
         self._queue = queue
@@ -110,6 +118,7 @@ class _Consumer:
         self.tracker = LeaseTracker(queue.source, new_worker_id(), NoHooks(), setup)
         self._runner = _runner(queue)
         self._finished: list[Lease] = []
+        self.waiters: dict[str, None] = {}
 
     def lease(self, count: int = 1) -> list[Lease]:
         """Save the last job's outcome, and lease up to ``count`` jobs."""
@@ -128,12 +137,33 @@ class _Consumer:
             leases = self.lease()
         return leases
 
+    def delay_waiters(self, delay: float) -> list[str]:
+        if not (self.waiters and isinstance(self._queue, Queue)):
+            return []
+        return self._queue.engine.reschedule(list(self.waiters), delay)
+
     def run(self, lease: Lease) -> None:
         with simulate_autocommit():
             self._runner.run(lease)
         _warn_if_overdue(self._queue, lease)
+        self.waiters.pop(lease.job.id, None)
         if lease.outcome is not None:
             self._finished = [lease]
+            if room.request_of(lease.outcome):
+                self.waiters[lease.job.id] = None
+
+
+def _delay_waiters(consumers: list[_Consumer], delay: float) -> int:
+    """Change when the jobs that wait for room check again, and return their number."""
+    return sum(len(one.delay_waiters(delay)) for one in consumers)
+
+
+def _next_ready(consumers: list[_Consumer]) -> tuple[_Consumer, Lease] | None:
+    # Signals are sent after the lease, so a receiver may have enqueued a job since.
+    turn = _next_turn(consumers, _Consumer.lease) or _next_turn(consumers, _Consumer.lease)
+    if not turn and sum(_maintain(one.tracker.source) for one in consumers):
+        turn = _next_turn(consumers, _Consumer.lease)
+    return turn
 
 
 def _next_turn(

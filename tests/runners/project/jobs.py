@@ -188,6 +188,11 @@ def _fan_out(self, label):
                 self.apply_async([label], queue=self.name)
 
 
+def _add_files(self, key, label):
+    """Enqueue four jobs in one call."""
+    _TASKS[current_job().queue].queue(key, [{"args": [label]}] * 4)
+
+
 def _stop(self):
     get_queue(current_job().queue).stop(current_job().id)
     until(lambda: self.stopping, "the request to stop")
@@ -257,4 +262,5 @@ STEPS = {
     "write": _write,
     "stop": _stop,
     "fan out": _fan_out,
+    "add files": _add_files,
 }

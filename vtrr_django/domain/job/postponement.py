@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from vtrr_django.domain.job import CELERY_MESSAGE, Cause, JobInfo, Outcome, OutcomeKind
 from vtrr_django.domain.job.refusals import REFUSALS
+from vtrr_django.domain.job.room import request_of
 from vtrr_django.domain.payloads.payload import load_options
 
 MAX_TEXT_LENGTH: Final = 200
@@ -24,6 +25,8 @@ def encode_postponement(outcome: Outcome) -> str | None:
     """Return the ASCII text to store with a job, or None if the outcome doesn't delay it."""
     if not outcome.delay or outcome.kind not in (OutcomeKind.RETRY, OutcomeKind.SNOOZE):
         return None
+    if request_of(outcome):
+        return json.dumps(["backlog_full", "", ""])
     if outcome.kind is OutcomeKind.RETRY:
         code = "retry"
     elif outcome.reason in REFUSALS:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, cast
 
 from django.utils.translation import gettext, ngettext
 
@@ -14,10 +14,13 @@ from vtrr_django.domain.job.locks import Stage, stored_lock
 from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.postponement import postponement_of
 from vtrr_django.domain.job.refusals import SKIPPED_BASE
+from vtrr_django.domain.job.room import request_in
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.payloads.payload import read_metadata
+from vtrr_django.domain.payloads.payload import load_options, read_metadata
+from vtrr_django.exceptions import VTRRError
 from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.explain.snapshot import MAX_AHEAD, Snapshot
+from vtrr_django.queues.inspect import InspectMixin
 from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.unique.starting import jobs_to_wait_for
 
@@ -43,10 +46,9 @@ def obstacles(snapshot: Snapshot, job: JobInfo) -> list[Reason]:
         return [reason]  # A held job's due time means nothing.
     if code == "task_paused":
         return []  # Its due time means nothing either.
-    if code == "unknown_task":
-        return [_unknown_task(snapshot, job)]
-    if code == "refused":
-        return [_refused(snapshot, job)]
+    special = {"unknown_task": _unknown_task, "refused": _refused, "backlog_full": _backlog_full}
+    if code in special:
+        return [special[code](snapshot, job)]
     is_due = snapshot.is_due(job)
     if (is_due or code == "postponed") and (reason := _identical_job(snapshot, job)):
         return [reason]
@@ -149,6 +151,42 @@ def _refused(snapshot: Snapshot, job: JobInfo) -> Reason:
         blocking=not snapshot.is_due(job),  # The next worker may be of another kind.
         hint=hint,
     )
+
+
+def _backlog_full(snapshot: Snapshot, job: JobInfo) -> Reason:
+    return Reason(
+        code="backlog_full",
+        message=gettext("The job is waiting for room in a backlog, to enqueue more jobs."),
+        blocking=not snapshot.is_due(job),  # There may be room by now.
+        hint=_backlog_hint(snapshot, job),
+    )
+
+
+def _backlog_hint(snapshot: Snapshot, job: JobInfo) -> str:
+    """Describe the full backlog. Only the hint may, because it can be another tenant's."""
+    if (request := request_in(load_options(job.payload))) is None:
+        return ""
+    try:
+        if request.queue != snapshot.queue.name:
+            snapshot = Snapshot(cast("InspectMixin", snapshot.queue.sibling(request.queue)))
+        tenant = snapshot.tenant(request.partition_key)
+    except VTRRError:  # That queue is unavailable, or on another server.
+        return ""
+    hint = gettext(
+        "It needs room in the PARTITION_BACKLOG of tenant “%(tenant)s” in queue %(queue)s "
+        "(new jobs: %(new)s, ready jobs: %(ready)s, scheduled jobs: %(scheduled)s)."
+    ) % {
+        "tenant": request.partition_key,
+        "queue": request.queue,
+        "new": format_count(request.jobs),
+        "ready": format_count(tenant.ready),
+        "scheduled": format_count(tenant.scheduled),
+    }
+    if snapshot.depth.paused or tenant.paused:
+        return f"{hint} {gettext('Those jobs are paused.')}"
+    if snapshot.depth.task_pauses.names:
+        return f"{hint} {gettext('The jobs of paused tasks count as scheduled.')}"
+    return hint
 
 
 def moved_task_hint(snapshot: Snapshot, job: JobInfo) -> str:

@@ -45,7 +45,7 @@ from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.by_task import setting_aside
 from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.by_task.pausing import TaskPauser
-from vtrr_django.queues.leasing import lost_replies, scope
+from vtrr_django.queues.leasing import lost_replies, room, scope
 from vtrr_django.queues.leasing.atomic import Call
 from vtrr_django.queues.leasing.handover import Handover
 from vtrr_django.queues.leasing.starting import start
@@ -275,6 +275,9 @@ class LocalSource(JobSource):
                 settle_postponed(self.queue.engine, unstarted)
             for delay in {one.delay for one in unstarted if one.reason == SKIPPED_BASE}:
                 self._handover.send_triggers_in(delay)
+        if snoozed := [one for one in compress(outcomes, done) if one.kind is OutcomeKind.SNOOZE]:
+            with self._report_errors():
+                room.save_requests(self.queue.engine, snoozed)
         return recorder.finished(outcomes, done)
 
     @contextmanager

@@ -1,4 +1,4 @@
-"""Decide whether a leased job may start: it needs its lock, and no identical job may be running."""
+"""Decide whether a leased job may start, or waits for its lock, an identical job or for room."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import describe_exception, reason
 from vtrr_django.execution.run import UNKNOWN_TASK_DELAY
+from vtrr_django.queues.leasing.room import check_room
 from vtrr_django.tasks.locks import lock_options
 from vtrr_django.tasks.task import BaseTask
 from vtrr_django.unique.merging import set_options
@@ -20,6 +21,11 @@ from vtrr_django.unique.starting import start_unique
 
 def start(queue: BaseQueue, job: LeasedJob, runnable: BaseTask | None) -> LeasedJob | Outcome:
     """Return the job with its current options, or the outcome that keeps it from starting."""
+    started = _take_turn(queue, job, runnable)
+    return started if isinstance(started, Outcome) else check_room(queue, started)
+
+
+def _take_turn(queue: BaseQueue, job: LeasedJob, runnable: BaseTask | None) -> LeasedJob | Outcome:
     if lock_of(job.options) is None and not (runnable and runnable.has_lock):
         return start_unique(queue.engine, job)
     end = partial(Outcome, job_id=job.id, token=job.token, runtime=0.0, has_lock=True)

@@ -27,7 +27,14 @@ from vtrr_django.contrib.celery.triggers.task import (
     make_run_method,
 )
 from vtrr_django.domain.job import LeasedJob
-from vtrr_django.exceptions import Discard, JobExpired, Retry, Snooze, ValidationError
+from vtrr_django.exceptions import (
+    Discard,
+    JobExpired,
+    QuotaExceeded,
+    Retry,
+    Snooze,
+    ValidationError,
+)
 from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.run import FATAL_EXCEPTIONS, MOVED_TASK_ADVICE
 from vtrr_django.queues.queue import Queue
@@ -37,7 +44,10 @@ from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import BaseTask, Task
 
-_NEVER_AUTORETRIED = (Snooze, Discard, Retry, Reject, ValidationError, *FATAL_EXCEPTIONS)
+_NEVER_AUTORETRIED = (
+    *(Snooze, Discard, Retry, Reject, ValidationError, *FATAL_EXCEPTIONS),
+    QuotaExceeded,  # If the job cannot wait for room, the runner applies autoretry_for.
+)
 _LIMITS = ("time_limit", "soft_time_limit")
 _CELERY_OPTIONS = (
     *("max_retries", "default_retry_delay", "autoretry_for", "retry_kwargs"),

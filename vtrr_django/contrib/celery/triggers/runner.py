@@ -23,7 +23,7 @@ from vtrr_django.contrib.celery.pool import (
 from vtrr_django.contrib.celery.triggers import greenlets
 from vtrr_django.domain.job import Cause, LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.refusals import ASYNC_IN_GREENLET
-from vtrr_django.exceptions import JobStopped, Retry
+from vtrr_django.exceptions import JobStopped, QuotaExceeded, Retry
 from vtrr_django.execution.causes import drop_tracebacks
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.error_text import describe_exception
@@ -37,6 +37,11 @@ TASK: ContextVar[Any] = ContextVar("vtrr_task")
 """The Celery task of the current trigger, or of its job if the queue has several tasks."""
 
 RUNNING: ContextVar[CeleryAttempt | None] = ContextVar("vtrr_running", default=None)
+
+_AUTORETRY_OPTIONS = (
+    *("max_retries", "default_retry_delay", "retry_kwargs"),
+    *("retry_backoff", "retry_backoff_max", "retry_jitter"),
+)
 
 
 class CeleryAttempt(TaskContext):
@@ -104,6 +109,13 @@ class CeleryRunnable:
 
     def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
         delay = self.runnable.retry_delay(exc, job)
+        autoretry_for = tuple(getattr(self.task, "autoretry_for", ()))
+        if isinstance(exc, QuotaExceeded) and isinstance(exc, autoretry_for):
+            # Celery has let it through, because the job might have waited for room instead.
+            names = [name for name in _AUTORETRY_OPTIONS if hasattr(self.task, name)]
+            given = {name: getattr(self.task, name) for name in names}  # Some are its base's.
+            policy = replace(self.runnable.options, **given).autoretry_policy()
+            delay = policy.delay(job.delivery_count) if policy.allows(job.delivery_count) else None
         # Celery retries eager tasks immediately, and no later trigger would run the job.
         return 0.0 if delay and self.task.request.is_eager else delay
 
