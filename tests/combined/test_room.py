@@ -3,8 +3,10 @@
 import logging
 import uuid
 from collections import Counter
+from io import StringIO
 
 import pytest
+from django.core.management import call_command
 from django.db import transaction
 
 from tests.batches.helpers import Tasks
@@ -169,6 +171,12 @@ def test_explain_says_which_backlog_is_full_but_not_to_a_customer(site):
     assert "“b”" not in repr(own)
 
 
+def test_vtrr_job_shows_the_wait(site):
+    job_id = site.waiter()
+    call_command("vtrr_job", job_id, queue=site.queue.name, stdout=(out := StringIO()))
+    assert "waiting for room" in out.getvalue()
+
+
 def test_skip_delays_reaches_the_jobs_that_fill_the_backlog(site):
     site.unpack().enqueue("x", partition_key="a")
     site.fill(4, delay=86400 * 30)
@@ -273,10 +281,14 @@ def test_a_job_that_can_skip_its_earlier_jobs_enqueues_more_than_the_limit(site,
     assert sorted(site.ran) == list(range(17))
 
 
-def test_random_keys_do_not_make_a_job_run_forever(site):
+@pytest.mark.parametrize("in_step", [False, True])
+def test_random_keys_do_not_make_a_job_run_forever(site, in_step):
+    def add():
+        for n in range(17):
+            site.work.using(msg_id=uuid.uuid4().hex if n else "fixed").enqueue()
+
     def body(task, name):
-        for _ in range(17):
-            site.work.using(msg_id=uuid.uuid4().hex).enqueue()
+        return task.step("add", add) if in_step else add()
 
     site.unpack(body).enqueue("x", partition_key="a")
     assert (run_jobs(site.queue).failed, site.runs["x"]) == (1, 2)

@@ -33,13 +33,13 @@ CANNOT_WAIT: Final = (
 class _Calls:
     """Consecutive enqueues in the same step or item, transaction and ``with batch()`` block.
 
-    ``first_id`` is a checksum of the first call's id if all jobs have keys, or else 0.
+    ``last_id`` is a checksum of the last job's id if all jobs have keys, or else 0.
     """
 
     scope: Scope | None
     commit: CommitWait | None
     block: OpenBatch | None
-    first_id: int
+    last_id: int
     is_saved: bool
 
     def mark_saved(self) -> None:
@@ -58,10 +58,9 @@ class _Calls:
 class Enqueued:
     """The enqueues of one attempt. ``commit`` arguments are their open transactions, if any."""
 
-    __slots__ = ("_calls", "_commit", "_job", "_last", "_refused", "_uncommitted")
-
     def __init__(self, job: LeasedJob) -> None:
-        self._job = job
+        self._job, self._earlier = job, request_in(job.options)
+        self._missing_id = self._earlier.last_id if self._earlier else 0
         self._calls: dict[_Calls, None] = {}
         self._last: _Calls | None = None
         self._commit: CommitWait | None = None
@@ -91,11 +90,14 @@ class Enqueued:
             not is_unique(job.msg_id) if job.msg_id else job.given_id and not reruns_ids
             for job in jobs
         )
-        first_id = zlib.crc32(ids[0].encode()) + 1 if has_keys else 0
-        calls = _Calls(entered_scope(), commit, block, first_id, is_saved=block is None)
+        last_id = _checksum(ids[-1]) if has_keys else 0
+        if self._missing_id and self._missing_id in map(_checksum, ids):
+            self._missing_id = 0
+        calls = _Calls(entered_scope(), commit, block, last_id, is_saved=block is None)
         if last := self._last:
             is_same = (last.scope, last.commit, last.block) == (calls.scope, commit, block)
-            if is_same and (has_keys or not last.first_id):
+            if is_same:
+                last.last_id = last.last_id and last_id
                 return
             if last.is_skipped:  # A loop can have millions of items.
                 self._calls.pop(last, None)
@@ -120,20 +122,26 @@ class Enqueued:
         """Return the number of jobs that must fit in the backlog at once."""
         return self._refused.get(error.args, error.requested)
 
-    def request(self, error: QuotaExceeded, *, has_steps: bool) -> RoomRequest | None:
-        """Return what the job must wait for, or None if another run might duplicate jobs."""
+    def request(self, error: QuotaExceeded, *, has_progressed: bool) -> RoomRequest | None:
+        """Return what the job must wait for, or None if another run might duplicate jobs.
+
+        ``has_progressed`` is whether this attempt has finished a step or an item.
+        """
         stored = [one for one in self._calls.copy() if one.is_stored]
-        repeated = [one.first_id for one in stored if not one.is_skipped]
+        repeated = [one.last_id for one in stored if not one.is_skipped]
         # A thread without the job's context variables may have enqueued anything.
         if error.args not in self._refused or not all(repeated):
             return None
-        earlier = request_in(self._job.options)
-        first_id, since = next(iter(repeated), 0), time.time()
-        if earlier is not None and not has_steps:  # With steps, each run continues elsewhere.
-            if first_id and earlier.first_id not in (0, first_id):
+        last_id, since = next(reversed(repeated), 0), time.time()
+        if (earlier := self._earlier) is not None and not has_progressed:
+            if last_id and self._missing_id:
                 return None  # Its keys are random, or the history has forgotten them.
-            first_id, since = first_id or earlier.first_id, earlier.since
-        return RoomRequest(error.queue, error.partition_key, self.needed(error), since, first_id)
+            last_id, since = last_id or earlier.last_id, earlier.since
+        return RoomRequest(error.queue, error.partition_key, self.needed(error), since, last_id)
+
+
+def _checksum(job_id: str) -> int:
+    return zlib.crc32(job_id.encode()) + 1
 
 
 def refused(error: QuotaExceeded) -> QuotaExceeded:

@@ -498,7 +498,8 @@ def _wait_for_room(lease: Lease, exc: QuotaExceeded) -> Outcome | None:
             exc.queue, exc.partition_key, exc.limit, exc.count + exc.requested - needed, needed
         )
         return fail(lease, exc, error_text.reason(whole))
-    if (request := enqueued.request(exc, has_steps=lease.steps is not None)) is None:
+    has_progressed = lease.steps is not None and lease.steps.state.has_progressed
+    if (request := enqueued.request(exc, has_progressed=has_progressed)) is None:
         return None
     logger.info(
         "Job %s is waiting for room for %d jobs in the backlog of tenant %r in queue %s.",

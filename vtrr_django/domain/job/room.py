@@ -27,14 +27,14 @@ class RoomRequest(NamedTuple):
 
     Attributes:
         since: The Unix time at which the job began to wait.
-        first_id: A checksum of the id of the first job that it has enqueued with a key, or 0.
+        last_id: A checksum of the id of the last job that it has enqueued with a key, or 0.
     """
 
     queue: str
     partition_key: str
     jobs: int
     since: float
-    first_id: int
+    last_id: int
 
     @property
     def reason(self) -> str:
@@ -63,6 +63,6 @@ def request_of(outcome: Outcome) -> RoomRequest | None:
 
 def _checked(values: object) -> RoomRequest | None:
     match values:
-        case [str(queue), str(key), int(jobs), float(since), int(first_id)] if 0 < since < 2**40:
-            return RoomRequest(queue, key, jobs, since, first_id)
+        case [str(queue), str(key), int(jobs), float(since), int(last_id)] if 0 < since < 2**40:
+            return RoomRequest(queue, key, jobs, since, last_id)
     return None

@@ -9,6 +9,7 @@ from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, expiry_time
 from vtrr_django.domain.job.progress import has_stop_option
 from vtrr_django.domain.job.room import ROOM_OPTION, RoomRequest, request_in, request_of
+from vtrr_django.domain.values import check_partition_key
 from vtrr_django.engines.base import Engine
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
@@ -55,6 +56,8 @@ def _is_ending(job: LeasedJob) -> bool:
 
 def _is_full(queue: BaseQueue, job: LeasedJob, request: RoomRequest) -> bool:
     try:
+        # An HTTP client may have sent the key.
+        check_partition_key(request.partition_key, "partition_key", required=False)
         engine = queue.sibling(request.queue).engine
         return must_wait_for_room(engine, request, kept_lock(job.options))
     except (ConfigurationError, ValidationError):
