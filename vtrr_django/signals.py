@@ -21,11 +21,11 @@ Arguments: ``queue``, ``job`` (a ``LeasedJob``) and ``worker_id``.
 """
 
 job_finished = Signal(use_caching=True)
-"""Sent when a job completes or fails permanently.
+"""Sent when a job completes, fails permanently or is stopped.
 
-Arguments: ``queue``, ``job_id``, ``task_name``, ``partition_key``, ``status`` ("completed" or
-"failed"), ``reason``, ``error_class``, ``worker_id`` ("" outside a worker), ``weight`` and
-``runtime`` (the seconds that this attempt ran, or None if that is unknown).
+Arguments: ``queue``, ``job_id``, ``task_name``, ``partition_key``, ``status`` ("completed",
+"failed" or "stopped"), ``reason``, ``error_class``, ``worker_id`` ("" outside a worker), ``weight``
+and ``runtime`` (the seconds that this attempt ran, or None if that is unknown).
 
 A job that reaches ``MAX_TIMEOUTS`` sends it after ``job_reclaimed``, with the ``error_class``
 "vtrr_django.LeaseTimeout", the last ``worker_id`` and no ``runtime``.
@@ -42,6 +42,7 @@ job_reclaimed = Signal(use_caching=True)
 """Sent when a job is reclaimed because its lease expired.
 
 Arguments: ``queue``, ``job_id``, ``partition_key``, ``task_name``, ``timeouts`` (the number of
-expired leases so far) and ``dead`` (True if the job failed because it reached ``MAX_TIMEOUTS``).
+expired leases so far), ``dead`` (True if the job ended because it reached ``MAX_TIMEOUTS``) and
+``stopped`` (True if such a job had been asked to stop, so that it counts as stopped, not failed).
 A lease that expires after its worker was told to stop is not counted.
 """

@@ -1,6 +1,7 @@
 """Task statistics, groups of failed jobs, and the jobs of a worker."""
 
 import pytest
+from django.urls import reverse
 
 from tests.admin.helpers import (
     RUN,
@@ -17,6 +18,7 @@ from tests.admin.helpers import (
 )
 from tests.admin.html import numbers
 from tests.contract.jobs import put
+from vtrr_django.domain.job.progress import STOPPED
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -68,6 +70,14 @@ def test_a_group_of_failed_jobs_is_requeued_alone(queue, root, error):
 
     assert ids(queue.jobs().jobs) == ids(group)
     assert failed_ids(queue.config.database) == ids(others)
+
+
+def test_stopped_jobs_are_listed_but_not_grouped(queue, root):
+    add_failed("default", queue.name, 2, error_class=STOPPED)
+    add_failed("default", queue.name)
+    assert [row[1] for row in rows(get_page(root, queue_url(queue, "tasks")), "#failures")] == ["1"]
+    url = reverse("admin:vtrr_django_failedjob_changelist")
+    assert len(get_page(root, url).select("#result_list tbody tr")) == 3
 
 
 def test_groups_follow_the_permissions(queue, staff, root):

@@ -220,26 +220,26 @@ def test_task_finished_reports_a_result_that_the_store_rejected(queue, connect, 
     assert statuses == [result.status] == ["FAILED"]
 
 
-def test_djangos_tasks_are_members_and_callbacks_and_can_be_stopped(queue):
+def test_djangos_tasks_are_members_and_callbacks_and_can_be_stopped(queue, caplog):
     with queue.batch(then=on(queue, tasks.echo), partition_key="acme") as batch:
         results = [on(queue, task).enqueue() for task in (tasks.describe, tasks.report)]
     work(queue, *results)
     assert results[0].return_value["tenant"] == "acme"
     assert (results[1].status, results[1].errors[-1].exception_class) == ("FAILED", JobStopped)
     assert queue.find(results[1].id).progress.done == 2
-    assert get_result(batch.id).return_value == [
-        [summary(batch.id, completed=1, failed=1, outcome="cancelled")],
-        {},
-    ]
+    assert "ERROR" not in {record.levelname for record in caplog.records}
+    expected = summary(batch.id, completed=1, failed=1, outcome="cancelled")
+    assert get_result(batch.id).return_value == [[expected], {}]
 
 
-def test_stopping_a_task_that_has_yielded_sends_task_finished(queue, connect):
+def test_stopping_a_task_that_has_yielded_sends_task_finished(queue, connect, caplog):
     finished = []
     connect("task_finished", lambda task_result, **_: finished.append(task_result.status))
     result = on(queue, tasks.resumable).enqueue()
     run_slice(queue)
     queue.stop(result.id)
     assert finished == ["FAILED"]
+    assert [one.levelname for one in caplog.records if "FAILED" in one.getMessage()] == ["WARNING"]
 
 
 @sqlite

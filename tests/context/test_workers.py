@@ -112,9 +112,10 @@ def test_the_manuals_sentry_setup_reports_each_failed_job_once(site):
         "import django, sys; django.setup(); from tests.context.failing.tasks import fail\n"
         "for how in sys.argv[1:]: fail.enqueue(how, partition_key=how, id=f'job-{how}')",
         "succeeds",
+        "stopped",
         *errors,
     )
-    site.work(jobs=5, concurrency=1)
+    site.work(jobs=6, concurrency=1)
 
     events = site.read("events")
     assert sorted(event.get("tags", {}).get("tenant", "") for event in events) == sorted(errors)

@@ -13,6 +13,7 @@ from vtrr_django import StoreUnavailable
 from vtrr_django.execution.forced_stops import ForcedStops
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker, RunnerSetup
+from vtrr_django.signals import job_finished
 
 pytestmark = pytest.mark.stores("sqlite", "redis", "postgres", "mariadb")
 
@@ -64,12 +65,15 @@ def test_a_requeued_job_is_no_longer_forced(process):
     assert again.poll() == (["stop_requested"], 0)
 
 
-def test_the_failure_counts_for_its_tenant(process):
+def test_it_is_reported_as_a_stop_of_its_tenant(process, listen):
     queue = process.queue
+    finished = listen(job_finished, queue)
     queue.stop(process.id, force=True)
     queue.recorder._reset()  # Another process fails the job.
     queue.source.fail_forced(process.lease.job.token, process.id)
-    assert queue.recorder.take().tenants["acme"].failed == 1
+    assert queue.recorder.take().tenants["acme"].failed == 0
+    sent = finished.call_args.kwargs
+    assert (sent["status"], sent["partition_key"]) == ("stopped", "acme")
 
 
 @pytest.mark.parametrize("answers", [True, False])

@@ -607,6 +607,7 @@ def test_job_started_is_sent_before_the_job_runs(runner, key):
     [
         ([], ["completed"]),
         ([DISCARD], ["failed"]),
+        pytest.param([["stop"]], ["stopped"], marks=supported("Stopping")),
         pytest.param([FAIL, SNOOZE], ["completed", "retry", "snooze"], marks=supported("RETRY")),
     ],
 )

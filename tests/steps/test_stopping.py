@@ -31,8 +31,9 @@ def test_a_paused_tenants_job_fails_at_once_and_can_resume(store, queue, listen)
     assert (tenant.ready, tenant.leased, queue.stop(job_id)) == (0, 0, None)
     [call] = finished.call_args_list
     names = ("job_id", "task_name", "partition_key", "status", "error_class", "runtime")
-    assert [call.kwargs[name] for name in names] == [job_id, "long", "a", "failed", STOPPED, 0]
-    assert (queue.figures.totals().counts["failed"], queue.figures.tenants()["a"].failed) == (1, 1)
+    assert [call.kwargs[name] for name in names] == [job_id, "long", "a", "stopped", STOPPED, 0]
+    queue.measure()
+    assert (queue.figures.totals().counts["failed"], queue.figures.tenants()["a"].failed) == (0, 0)
     queue.prune()
     queue.requeue(job_id)
     queue.resume("a")
@@ -90,4 +91,4 @@ def test_with_a_custom_engine_it_fails_at_its_next_lease(store, queue, monkeypat
     monkeypatch.setattr(type(queue.engine), "fail_ready", Engine.fail_ready)
     job_id = yielded(queue, queue.task(recording([])))
     assert (queue.stop(job_id), queue.find(job_id).status) == ("requested", "waiting")
-    assert (run_jobs(queue).failed, queue.find(job_id).stopped) == (1, True)
+    assert (run_jobs(queue).stopped, queue.find(job_id).stopped) == (1, True)

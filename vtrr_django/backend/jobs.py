@@ -10,6 +10,7 @@ from typing import Any
 from django.apps import apps
 
 from vtrr_django.backend.compat import framework_of, task_package
+from vtrr_django.backend.finished import send_finished
 from vtrr_django.backend.metadata import load_task
 from vtrr_django.backend.results import new_result, stored_result
 from vtrr_django.backend.running import TaskRun, sender_of
@@ -59,7 +60,9 @@ def send_failed(job: JobStatus | None) -> None:
     if job and job.status == "failed" and (metadata := read_metadata(job.payload)):
         task = load_task(job.queue, job, metadata, metadata["backend"])
         enqueued_at = datetime.fromisoformat(metadata["enqueued_at"])
-        _send("task_finished", stored_result(task, job, enqueued_at))
+        result = stored_result(task, job, enqueued_at)
+        with traced(), repeatable(False):
+            send_finished(sender_of(task), result, job.error_class)
 
 
 def _send(name: str, result: Any) -> None:

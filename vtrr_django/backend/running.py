@@ -13,6 +13,7 @@ from django.utils import timezone
 from vtrr_django.backend import results
 from vtrr_django.backend.backend import FairBackend
 from vtrr_django.backend.compat import framework_of
+from vtrr_django.backend.finished import send_finished
 from vtrr_django.backend.metadata import load_task
 from vtrr_django.backend.task import call_signature, own_limits, run_options, task_options
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
@@ -127,4 +128,4 @@ class TaskRun(BaseTask):
             results.set_status(result, "FAILED")
             results.add_error(result, outcome.error_class, outcome.traceback)
         results.set_finished_at(result, timezone.now())
-        signals.task_finished.send_robust(self._sender, task_result=result)
+        send_finished(self._sender, result, outcome.error_class)

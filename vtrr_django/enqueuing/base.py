@@ -24,6 +24,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.enqueuing import events
 from vtrr_django.enqueuing.dispatch import Dispatcher, load_dispatcher
 from vtrr_django.enqueuing.isolation import Isolation, StandIn, current_isolation
+from vtrr_django.enqueuing.reclaimed_stops import record_if_stopped
 from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.limits.controls import QueueLimits
 from vtrr_django.limits.plans import look_up_plans
@@ -155,6 +156,7 @@ class BaseQueue(TaskRegistry):
         return engine
 
     def _on_reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
+        jobs = [record_if_stopped(self.engine, job) for job in jobs]
         self.recorder.reclaimed(jobs)
         self.locks.removed([job.job_id for job in jobs if job.dead])
         events.reclaimed(self, self.engine, jobs)

@@ -106,7 +106,9 @@ def finished(
         if not (accepted and (send_finished if is_final else send_retried)):
             continue
         if is_final:
-            details: dict[str, Any] = {"status": _STATUS[outcome.kind]}
+            details: dict[str, Any] = {
+                "status": "stopped" if outcome.is_stop else _STATUS[outcome.kind]
+            }
         else:
             details = {"kind": outcome.kind.value, "delay": outcome.delay}
         default = None, None, None, outcome.runtime
@@ -139,10 +141,12 @@ def reclaimed(queue: TaskRegistry, engine: Engine, jobs: Sequence[Reclaimed]) ->
             task_name=job.task_name,
             timeouts=job.timeouts,
             dead=job.dead,
+            stopped=job.stopped,
         )
         if job.dead:
             details = {"reason": job.reason, "worker_id": job.worker_id, "runtime": None}
-            _failed(queue, engine, job.job_id, job, error_class=LEASE_TIMEOUT, **details)
+            error_class = STOPPED if job.stopped else LEASE_TIMEOUT
+            _failed(queue, engine, job.job_id, job, error_class=error_class, **details)
 
 
 def stopped(queue: TaskRegistry, engine: Engine, job: JobInfo, reason: str) -> None:
@@ -154,9 +158,10 @@ def stopped(queue: TaskRegistry, engine: Engine, job: JobInfo, reason: str) -> N
 def _failed(
     queue: TaskRegistry, engine: Engine, job_id: str, job: JobInfo | Reclaimed, **details: Any
 ) -> None:
-    """Send the signals for a job that has failed without an outcome from a worker."""
+    """Send the signals for a job that has failed or stopped without an outcome from a worker."""
     details.update(task_name=job.task_name, partition_key=job.partition_key, weight=job.weight)
-    _send(signals.job_finished, queue, job_id=job_id, status="failed", **details)
+    status = "stopped" if details["error_class"] == STOPPED else "failed"
+    _send(signals.job_finished, queue, job_id=job_id, status=status, **details)
     if get_settings().django_tasks:
         with _logging_errors("task_finished", queue, job_id):
             integrations.django_tasks().send_failed(engine.find(job_id))

@@ -10,7 +10,7 @@ from vtrr_django.domain.context import propagation
 from vtrr_django.domain.job import expiry_time
 from vtrr_django.domain.job.merging import EXPIRED_OPTION
 from vtrr_django.domain.payloads.typed_values import unpack
-from vtrr_django.exceptions import JobExpired, Retry, Snooze, is_yield
+from vtrr_django.exceptions import JobExpired, JobStopped, Retry, Snooze, is_yield
 from vtrr_django.execution.celery_exceptions import is_celery
 from vtrr_django.execution.error_text import shortened
 from vtrr_django.execution.leases import Lease
@@ -54,6 +54,10 @@ class RestoredContext:
     def leave(self) -> None:
         """Exit the ``CONTEXT`` context managers with the job's error. Log any error they raise."""
         error, self.raised = _error_of(self.raised), None
+        if isinstance(error, JobStopped) or self._lease.tracker.monitor.should_stop(
+            self._lease.job
+        ):
+            error = None  # A stop is not an error, whatever the job has raised.
         try:
             if error is None:
                 self._stack.close()

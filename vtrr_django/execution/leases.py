@@ -389,7 +389,7 @@ class LeaseTracker:
             self._held.update(new)
             for lease, outcome, accepted in zip(finished, outcomes, results, strict=False):
                 if accepted or lease.ended_by_own_call():
-                    self._counts[_COUNTED_AS[outcome.kind]] += 1
+                    self._counts["stopped" if outcome.is_stop else _COUNTED_AS[outcome.kind]] += 1
                 elif outcome.kind is not OutcomeKind.RELEASE or outcome.yielded:
                     self._counts["lost"] += 1
                     rejected.append(lease)

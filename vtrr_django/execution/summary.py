@@ -20,6 +20,7 @@ class WorkerSummary:
         jobs: Jobs that ran. This is the sum of the other counts, except ``released``.
         succeeded: Jobs that completed.
         failed: Jobs that failed permanently.
+        stopped: Jobs that were asked to stop, and did.
         retried: Jobs that will be retried.
         snoozed: Jobs that were postponed without using a retry, including unknown tasks.
         lost: Jobs that finished after losing their lease.
@@ -32,6 +33,7 @@ class WorkerSummary:
     jobs: int = 0
     succeeded: int = 0
     failed: int = 0
+    stopped: int = 0
     retried: int = 0
     snoozed: int = 0
     lost: int = 0

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from abc import abstractmethod
 from collections.abc import Iterable
 from decimal import Decimal
 from functools import partial
@@ -47,9 +46,6 @@ class ControlMixin(BatchMixin):
     """The part of ``Queue`` that operators and tenants use to control jobs."""
 
     source: LocalSource
-
-    @abstractmethod
-    def measure(self) -> None: ...
 
     # Limits
 
@@ -254,14 +250,12 @@ class ControlMixin(BatchMixin):
         engine, reason = self.engine, error_text.reason(JobStopped())
         if not engine.fail_ready(job.id, reason, STOPPED):
             return
-        self.recorder.failed(job.partition_key, job.task_name)
         if stored_lock(job.payload):
             self.locks.removed([job.id])
         events.stopped(self, engine, job, reason)
         try:  # This process may not be a worker, which would do these regularly.
             engine.archive()
             self._finish_changed_batches()
-            self.measure()
         except StoreUnavailable as error:
             engine.on_left_undone(error)
 

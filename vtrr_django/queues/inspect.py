@@ -14,7 +14,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.chunks import enumerate_limited
 from vtrr_django.domain.job import JobInfo, JobPage, PartitionStats, QueueStats
-from vtrr_django.domain.job.progress import Progress
+from vtrr_django.domain.job.progress import STOPPED, Progress
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.values import Key
@@ -123,6 +123,7 @@ class InspectMixin(BaseQueue):
 
         Keys: ``queue engine paused ready claimed scheduled failed completed
         partitions_waiting oldest_ready_at oldest_wait_seconds recent_failures recent_runs``.
+        ``failed`` doesn't count stopped jobs.
         """
         stats = self.engine.stats()
         return {
@@ -132,7 +133,7 @@ class InspectMixin(BaseQueue):
             "ready": stats.ready,
             "claimed": stats.leased,
             "scheduled": stats.scheduled,
-            "failed": stats.failed,
+            "failed": stats.failed and max(0, stats.failed - self._count_stopped()),
             "completed": stats.completed,
             "partitions_waiting": stats.partitions_waiting,
             "oldest_ready_at": stats.oldest_ready_at,
@@ -140,6 +141,13 @@ class InspectMixin(BaseQueue):
             "recent_failures": stats.recent_failures,
             "recent_runs": stats.recent_runs,
         }
+
+    def _count_stopped(self) -> int:
+        from vtrr_django.models import FailedJob  # noqa: PLC0415 - the apps may not be loaded on import
+
+        store = self._database()
+        rows = FailedJob.objects.using(store.alias).filter(queue=self.name, error_class=STOPPED)
+        return store.with_retries(rows.count)
 
     @property
     def figures(self) -> StatisticsReader:

@@ -12,6 +12,7 @@ from django.db.models import Case, Max, When
 
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
+from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.execution.worker_id import place_of
 from vtrr_django.models import (
     CompletedJob,
@@ -35,6 +36,7 @@ class QueueActivity:
     Attributes:
         now: The database's time.
         completed: The number of completed jobs in the history, or 0 unless it was requested.
+        failed: The number of failed jobs in the history, except stopped ones.
         unknown_task_at: When a worker last received a job for an unregistered task.
         has_schedules: Whether a worker has seen a schedule of the queue that is not paused.
         minutes: The last hour, oldest first.
@@ -59,10 +61,12 @@ def count_history(
 
     Completed jobs are much more numerous, so their count is 0 unless ``completed`` is set.
     """
-    count = "(SELECT COUNT(*) FROM (SELECT 1 FROM {} WHERE queue = %s LIMIT {}) t)"
+    count = "(SELECT COUNT(*) FROM (SELECT 1 FROM {} WHERE queue = %s{} LIMIT {}) t)"
     columns = [
-        count.format(CompletedJob._meta.db_table, MAX_HISTORY_COUNT + 1 if completed else 0),
-        count.format(FailedJob._meta.db_table, MAX_HISTORY_COUNT + 1),
+        count.format(CompletedJob._meta.db_table, "", MAX_HISTORY_COUNT + 1 if completed else 0),
+        count.format(
+            FailedJob._meta.db_table, f" AND error_class <> '{STOPPED}'", MAX_HISTORY_COUNT + 1
+        ),
         f"(SELECT unknown_at FROM {QueueTotals._meta.db_table} WHERE queue = %s)",  # noqa: S608
         f"(SELECT COUNT(active_since) FROM {ScheduleState._meta.db_table} WHERE queue = %s)",  # noqa: S608
     ]

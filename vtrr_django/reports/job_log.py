@@ -59,7 +59,7 @@ def on_started(*, queue: Queue, job: LeasedJob, worker_id: str, **more: Any) -> 
 
 
 def on_finished(*, status: str, reason: str, error_class: str, worker_id: str, **more: Any) -> None:
-    """Log that a job completed or failed outside a worker. Workers log their own jobs."""
+    """Log that a job has ended outside a worker. Workers log their own jobs."""
     if worker_id or error_class == LEASE_TIMEOUT:  # on_reclaimed() logs a timeout.
         return
     job, extra = _describe(**more)
@@ -67,6 +67,8 @@ def on_finished(*, status: str, reason: str, error_class: str, worker_id: str, *
     extra["error_class"] = error_class
     if status == "failed":
         logger.warning("Job %s failed: %s", job, reason, extra=extra)
+    elif status == "stopped":
+        logger.warning("Job %s was stopped.", job, extra=extra)
     else:
         logger.debug("Job %s completed.", job, extra=extra)
 
@@ -93,7 +95,9 @@ def on_retried(
 def on_reclaimed(*, timeouts: int, dead: bool, **more: Any) -> None:
     """Log a timeout: an expired lease, or one that was ended because its process died."""
     job, extra = _describe(**more)
-    if dead:
+    if more.get("stopped"):
+        logger.warning("Job %s was stopped.", job, extra=extra)
+    elif dead:
         message = (
             "Job %s failed: It reached MAX_TIMEOUTS (%d). Check whether it crashes its worker or "
             "exceeds its hard time limit."

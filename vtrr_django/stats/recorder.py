@@ -171,7 +171,8 @@ class Recorder:
     ) -> EndedLeases:
         """Count outcomes and run times. Return what is known about the leases.
 
-        With ``keep_leases``, the outcomes are retries that wait for a Celery message.
+        Of a stop, only the run time is counted. With ``keep_leases``, the outcomes are retries that
+        wait for a Celery message.
         """
         ended: EndedLeases = {}
         if not outcomes:
@@ -200,6 +201,8 @@ class Recorder:
                 if runtime is not None:
                     runs.counts[bucket_of(runtime)] += 1
                     runs.total += runtime
+                if kind is not _ACK and outcome.is_stop:
+                    continue
                 _count_outcome(kind, counted, tenant, task_name, runtime)
                 if kind is not _ACK:
                     worker_id = "" if held is None else held[1]
@@ -213,6 +216,8 @@ class Recorder:
             counted = self._counted
             counted.reclaimed += len(jobs)
             for job in jobs:
+                if job.stopped:
+                    continue
                 if job.dead:
                     tenant = counted.tenant(job.partition_key)
                     _count_outcome(OutcomeKind.FAIL, counted, tenant, job.task_name, None)

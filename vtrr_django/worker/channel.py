@@ -42,6 +42,7 @@ class Assignment:
         may_pause: The parent accepts "suspect", a request to isolate a job with expired leases.
         may_excuse: The parent accepts "excused", which reports that a stuck job was forced to stop.
         may_taint: The parent accepts "tainted", which reports that a job's call was interrupted.
+        may_count_stops: The parent accepts "stopped" among the counts of jobs.
         max_jobs: What is left of ``--max-jobs``, if the process replaces a tainted one.
         exclusive: ``job`` waits until the worker's other jobs have ended.
         place: The id of its ``ProcessSeat``, for the worker's id. Older parents use this name.
@@ -58,6 +59,7 @@ class Assignment:
     may_pause: bool = False
     may_excuse: bool = False
     may_taint: bool = False
+    may_count_stops: bool = False
     max_jobs: int | None = None
     exclusive: bool = False
     place: str = ""

@@ -165,6 +165,7 @@ class Parent:
             may_pause=True,
             may_excuse=True,
             may_taint=True,
+            may_count_stops=True,
         )
         try:
             process = WatchedProcess(assignment, self._options.concurrency, self._launch)

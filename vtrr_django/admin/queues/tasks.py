@@ -16,6 +16,7 @@ from vtrr_django.admin.history_queries import all_rows
 from vtrr_django.admin.markup import REASON_LENGTH, duration, number, percent
 from vtrr_django.admin.permissions import PURGE, SEE_PAYLOADS, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.domain.job.task_pauses import NO_PAUSES, TaskPauses
 from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.models import FailedJob, QueueState
@@ -103,7 +104,9 @@ class TaskListView(QueueView):
     def _failures(self) -> dict[str, Any]:
         store = self.queue.figures.store
         table = all_rows(FailedJob, store.alias)
-        rows = table.filter(queue=self.queue.name).order_by("-failed_at")
+        rows = (
+            table.filter(queue=self.queue.name).exclude(error_class=STOPPED).order_by("-failed_at")
+        )
         rows = rows.values_list("task_name", "error_class", "partition_key", "seq")
         found = store.with_retries(lambda: list(rows[: MAX_GROUPED + 1]))
         tenants: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from vtrr_django.domain.attempts import Attempt
 from vtrr_django.domain.job.batch_status import BATCH_OPTION
-from vtrr_django.domain.job.progress import LISTENERS, check_progress
+from vtrr_django.domain.job.progress import LISTENERS, STOPPED, check_progress
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.steps import StepMethods
 from vtrr_django.domain.job.task_pauses import NO_PAUSES, SET_ASIDE_SECONDS, TaskPauses
@@ -237,6 +237,11 @@ class Outcome:
     has_lock: bool | None = field(default=None, compare=False, repr=False)
 
     @property
+    def is_stop(self) -> bool:
+        """Whether the job was stopped. A remote worker's outcome has no ``cause`` to show that."""
+        return self.kind is OutcomeKind.FAIL and self.error_class == STOPPED
+
+    @property
     def is_unstarted(self) -> bool:
         """Whether the job never started, so that rates don't count it."""
         if self.kind is OutcomeKind.FAIL:
@@ -284,6 +289,7 @@ class Reclaimed:
     """A job whose lease expired. ``dead`` means it reached ``MAX_TIMEOUTS`` and failed.
 
     ``timeouts`` counts its expired leases, including this one unless the worker was shutting down.
+    ``stopped`` means that a dead job had been asked to stop. The queue sets it, not the engine.
     """
 
     job_id: str
@@ -294,6 +300,7 @@ class Reclaimed:
     reason: str = field(default="", compare=False)
     worker_id: str = field(default="", compare=False)
     weight: int | None = field(default=None, compare=False)
+    stopped: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

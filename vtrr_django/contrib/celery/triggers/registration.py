@@ -30,6 +30,7 @@ from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import (
     Discard,
     JobExpired,
+    JobStopped,
     QuotaExceeded,
     Retry,
     Snooze,
@@ -201,7 +202,7 @@ def register(app: Any, queue: Queue, runnable: BaseTask) -> None:
         name=runnable.name,
         base=base,
         # Celery doesn't log these as errors.
-        throws=(*getattr(base, "throws", ()), Discard, JobExpired),
+        throws=(*getattr(base, "throws", ()), Discard, JobExpired, JobStopped),
         dont_autoretry_for=(*getattr(base, "dont_autoretry_for", ()), *_NEVER_AUTORETRIED),
         bind=True,
         shared=False,
