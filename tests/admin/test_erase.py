@@ -81,6 +81,25 @@ def test_an_unfinished_erasure_returns_to_the_confirmation(queue, root, monkeypa
     assert messages(root.post(url, {"partition": "acme"})) == [("warning", 1, 0, 0, 1)]
 
 
+def test_it_waits_for_other_queues_and_names_them(make_queues, root):
+    api, files = make_queues({}, {})
+    put(files.engine, "acme", "acme")
+    [running] = files.lease(1)
+
+    def erase():
+        response = root.post(queue_url(api, "erase"), {"partition": "acme"}, follow=True)
+        [message] = response.context["messages"]
+        assert (message.level_tag, files.name in str(message)) == ("warning", True)
+        return str(message)
+
+    assert "Partly erased" in erase()
+    put(api.engine, "acme")
+    files.ack(running)
+    assert api.lease(1) == []
+    assert "Erased from this queue. Deleted jobs: 1 waiting" in erase()
+    assert (api.partitions(), files.depth().ready) == ([], 1)
+
+
 def test_an_outage_is_shown_and_logged_without_its_text(queue, root, monkeypatch):
     def fail(key):
         raise StoreUnavailable("simulated outage 42")

@@ -36,9 +36,10 @@ def test_all_queues_are_erased_after_a_confirmation(queues, monkeypatch):
     assert ready(queues) == [0, 1]
 
 
-def test_one_queue(queues):
+def test_one_queue(queues, capsys):
     call("vtrr_erase", "--partition=acme", "--queue=uploads", "--noinput")
     assert ready(queues) == [2, 1]
+    assert "queue mails" in line_with(capsys.readouterr().err, "still has jobs")
 
 
 @pytest.mark.parametrize("argument", ["--partition=", "--queue=", "--wait=-1"])

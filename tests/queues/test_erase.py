@@ -280,6 +280,7 @@ def test_a_job_can_erase_any_tenant_but_its_own(store, make_queue):
 def test_a_custom_engine_loses_its_failed_jobs_and_settings(make_queue, monkeypatch):
     queue = make_queue()
     monkeypatch.setattr(type(queue.engine), "erase", Engine.erase)
+    monkeypatch.setattr(type(queue.engine), "erase_partition", Engine.erase_partition)
     put(queue.engine, "acme", "acme", "acme")
     failed, running = queue.lease(2)
     queue.fail(failed, "broken")

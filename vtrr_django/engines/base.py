@@ -501,13 +501,16 @@ class Engine(ABC):
         """Remove all ready and scheduled jobs (of one partition); return how many."""
 
     def erase(self, partition_key: str) -> Iterator[Mapping[str, int]]:
-        """Delete a partition's finished jobs, and then its records unless it has live jobs.
+        """Delete a partition's finished jobs.
 
         Work in small chunks, and yield after each with the number of "completed", "failed" or
-        "results" that it deleted. The default only deletes failed jobs and resets the settings.
+        "results" that it deleted. The default only deletes failed jobs.
         """
         for ids in chunked(self.failed_job_ids(partition_key), 200):
             yield {"failed": len(self.discard(ids))}
+
+    def erase_partition(self, partition_key: str) -> None:
+        """Delete a partition's records, including its pause, unless it has live jobs."""
         found = self.partitions(partition_key=partition_key)
         if not any(one.ready or one.scheduled or one.leased for one in found):
             self.set_partition(partition_key, share=None, limit=None)

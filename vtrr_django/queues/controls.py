@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Iterable
 from decimal import Decimal
 from functools import partial
@@ -46,6 +47,9 @@ class ControlMixin(BatchMixin):
     """The part of ``Queue`` that operators and tenants use to control jobs."""
 
     source: LocalSource
+
+    @abstractmethod
+    def measure(self) -> None: ...
 
     # Limits
 

@@ -315,7 +315,8 @@ class Queue(ControlMixin, FinishMixin):
         """Permanently delete a tenant's jobs, history, results, statistics and settings.
 
         If some of its jobs are running, the tenant stays paused so that no others start. Call this
-        again until the result's ``done`` is true.
+        again until the result's ``done`` is true. It ignores other queues, whose jobs can enqueue
+        more here, so use the ``vtrr_erase`` command if the tenant has jobs in several.
 
         Args:
             partition_key: The tenant. It must not be None or "".
@@ -327,6 +328,8 @@ class Queue(ControlMixin, FinishMixin):
             TransactionManagementError: A transaction is open on the queue's database.
             StoreUnavailable: The database or Redis is unavailable. Call this again later.
         """
-        from vtrr_django.queues.erase import erase  # It imports models.
+        from vtrr_django.queues.erase import Eraser  # It imports models.
 
-        return erase(self, partition_key, timeout, self.measure)
+        eraser = Eraser([self], partition_key, timeout)
+        eraser.run()
+        return eraser.result(self)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from django.contrib import messages
@@ -15,6 +16,9 @@ from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import QueueState
+from vtrr_django.queues.declared import declared_queues
+from vtrr_django.queues.erase import Eraser
+from vtrr_django.queues.queue import Queue
 
 ERASE_SECONDS: Final = 5.0
 
@@ -39,13 +43,16 @@ class EraseView(BaseActionView):
         key = _checked(self.key)
         url = self.links.url(QueueState, "erase", self.queue.name, key=key)
         try:
-            erasure = self.queue.erase(key, timeout=ERASE_SECONDS)
+            eraser = Eraser([self.queue], key, ERASE_SECONDS, declared_queues().values())
+            eraser.run()
+            erasure = eraser.result(self.queue)
         except OUTAGE_ERRORS as error:
             text = gettext("An error interrupted the erasure.")
             self.notify(f"{text} {error}", messages.ERROR)
         else:
-            text = _describe(erasure)
-            self.notify(text, messages.SUCCESS if erasure.done else messages.WARNING)
+            others = list(_describe_other_queues(eraser, self.queue))
+            text = " ".join([_describe(erasure, sum(map(len, eraser.running.values()))), *others])
+            self.notify(text, messages.SUCCESS if erasure.done and not others else messages.WARNING)
             if erasure.done:
                 url = self.links.queue(self.queue.name)
         # The entry outlives the tenant, so it has the key but no display name, job ID or error.
@@ -61,15 +68,15 @@ def _checked(key: str | None) -> str:
         raise Http404(str(error)) from error
 
 
-def _describe(erasure: Erasure) -> str:
+def _describe(erasure: Erasure, running: int) -> str:
     if erasure.done:
-        state = gettext("Erased.")
-    elif n := len(erasure.running):
+        state = gettext("Erased from this queue.")
+    elif running:
         state = ngettext(
             "Partly erased, and paused. Erase it again when its %s running job has finished.",
             "Partly erased, and paused. Erase it again when its %s running jobs have finished.",
-            n,
-        ) % number(n)
+            running,
+        ) % number(running)
     else:
         state = gettext("Partly erased. Erase it again to continue.")
     deleted = gettext("Deleted jobs: {waiting} waiting, {completed} completed, {failed} failed.")
@@ -78,3 +85,14 @@ def _describe(erasure: Erasure) -> str:
         completed=number(erasure.completed),
         failed=number(erasure.failed),
     )
+
+
+def _describe_other_queues(eraser: Eraser, own: Queue) -> Iterator[str]:
+    running = [queue for queue in eraser.running if queue is not own]
+    for text, queues in (
+        (gettext("It has running jobs in other queues: %s."), running),
+        (gettext("It still has jobs or batches in other queues: %s."), eraser.unfinished),
+        (gettext("These queues could not be checked: %s."), eraser.unavailable),
+    ):
+        if queues:
+            yield text % ", ".join(queue.name for queue in queues)

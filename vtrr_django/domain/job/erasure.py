@@ -10,7 +10,7 @@ class Erasure:
     """What one call of ``Queue.erase()`` deleted.
 
     Attributes:
-        done: Whether the tenant is gone. Otherwise, call ``erase()`` again.
+        done: Whether the tenant is gone from the queue. Otherwise, call ``erase()`` again.
         waiting: The number of deleted waiting jobs.
         completed: The number of deleted completed jobs.
         failed: The number of deleted failed jobs.

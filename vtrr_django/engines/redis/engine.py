@@ -478,6 +478,8 @@ class RedisEngine(BuiltinEngine):
 
     def erase(self, partition_key: str) -> Iterator[Mapping[str, int]]:
         yield from erase_tenant(self.commands, self._outbox, self.store, partition_key)
+
+    def erase_partition(self, partition_key: str) -> None:
         self._keeper.change_setting(partition_key, "erase_partition", partition_key)
 
     def _purge_scheduled(self, scope: tuple[str, str]) -> Iterator[int]:

@@ -383,6 +383,8 @@ class SQLEngine(BuiltinEngine):
 
     def erase(self, partition_key: str) -> Iterator[Mapping[str, int]]:
         yield from erase_history(self.store, self.name, partition_key)
+
+    def erase_partition(self, partition_key: str) -> None:
         erase_partition(self.store, self.name, partition_key)
 
     def _remove(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from time import monotonic, sleep
 from typing import Any
 
@@ -20,6 +21,8 @@ from vtrr_django.management.commands._options import (
     seconds_argument,
     select_queues,
 )
+from vtrr_django.queues.declared import declared_queues
+from vtrr_django.queues.erase import Eraser
 from vtrr_django.queues.queue import Queue
 from vtrr_django.tasks.discovery import load_tasks
 
@@ -32,8 +35,8 @@ class Command(QueueCommand):
     durations = ("wait",)
     help = (
         "Permanently deletes a tenant's waiting, completed and failed jobs, results, statistics "
-        "and settings. If its jobs are still running, the tenant stays paused and the command "
-        "exits with 1."
+        "and settings. If its jobs are still running in any queue, the tenant stays paused and "
+        "the command exits with 1."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -58,40 +61,45 @@ class Command(QueueCommand):
         wait = checks.check_seconds(options["wait"], "--wait", 0, checks.MAX_DELAY)
         load_tasks(strict=False)  # They may declare more queues.
         queues = select_queues(options["queue"])
-        runner = MultiQueueRunner(queues)
-        self.warn_if_unknown_everywhere(runner, key, options)
+        self.warn_if_unknown_everywhere(MultiQueueRunner(queues), key, options)
         if options["interactive"]:
             self.confirm(
                 "erase",
                 "This will permanently delete all jobs, results, statistics and settings of tenant "
                 f"{quoted(key)} from these queues: {', '.join(queue.name for queue in queues)}.",
             )
-        self._remaining: dict[Queue, Erasure] = {}
-        runner.run(lambda queue: self._erase(queue, key, options), "job", "deleted")
         deadline = monotonic() + wait
-        while self._remaining and monotonic() < deadline:
+        eraser, runner = self._erase(queues, key, options, is_first=True)
+        while not eraser.done and (eraser.running or not eraser.errors) and monotonic() < deadline:
             sleep(POLL_INTERVAL)
-            runner.run(lambda queue: self._repeat(queue, key, options), "job", "deleted")
-        for queue, erasure in self._remaining.items():
-            self.stderr.write(_explain(erasure, queue))
+            eraser, runner = self._erase(queues, key, options, is_first=False)
+        for line in _explain(eraser, key):
+            self.stderr.write(line, self.style.WARNING)
+        if eraser.errors and runner.remaining:
+            names = ", ".join(queue.name for queue in runner.remaining)
+            self.stderr.write(f"Tenant {quoted(key)} stays paused in these queues: {names}.")
         runner.raise_errors()
-        if self._remaining:
+        if not eraser.done:
             raise CommandError(
                 f"Tenant {quoted(key)} is only partly erased, and stays paused. Run this command "
                 "again, or use --wait."
             )
 
-    def _erase(self, queue: Queue, key: str, options: dict[str, Any]) -> None:
-        previous = self._remaining.pop(queue, None)
-        erasure = queue.erase(key)
-        if not erasure.done:
-            self._remaining[queue] = erasure
-        if previous is None or erasure != Erasure(done=False, running=previous.running):
-            self.info(_describe(erasure, describe_scope(key, queue)), options)
+    def _erase(
+        self, queues: list[Queue], key: str, options: dict[str, Any], *, is_first: bool
+    ) -> tuple[Eraser, MultiQueueRunner]:
+        """Make one attempt, and print what has changed. The runner has the queues' errors."""
+        eraser = Eraser(queues, key, watched=declared_queues().values())
+        eraser.run()
 
-    def _repeat(self, queue: Queue, key: str, options: dict[str, Any]) -> None:
-        if queue in self._remaining:
-            self._erase(queue, key, options)
+        def report(queue: Queue) -> None:
+            erasure = eraser.result(queue)
+            if is_first or erasure != Erasure(done=False, running=erasure.running):
+                self.info(_describe(erasure, describe_scope(key, queue)), options)
+
+        runner = MultiQueueRunner(queues)
+        runner.run(report, "job", "deleted")
+        return eraser, runner
 
 
 def _describe(erasure: Erasure, scope: str) -> str:
@@ -101,7 +109,16 @@ def _describe(erasure: Erasure, scope: str) -> str:
     )
 
 
-def _explain(erasure: Erasure, queue: Queue) -> str:
-    if erasure.running:
-        return f"Jobs are still running in queue {queue.name}: {', '.join(erasure.running)}"
-    return f"Jobs are still being enqueued in queue {queue.name}."
+def _explain(eraser: Eraser, key: str) -> Iterator[str]:
+    """Yield what is left of the tenant."""
+    for queue, ids in eraser.running.items():
+        yield f"Jobs are still running in queue {queue.name}: {', '.join(ids)}"
+    if not (eraser.done or eraser.running or eraser.errors):
+        yield "Jobs are still being enqueued."
+    for queue in eraser.unfinished:
+        yield (
+            f"Warning: Tenant {quoted(key)} still has jobs or batches in queue {queue.name}, which "
+            "can enqueue more. To erase it from all queues, omit --queue."
+        )
+    for queue in eraser.unavailable:
+        yield f"Warning: Could not check queue {queue.name} for jobs of tenant {quoted(key)}."
