@@ -67,6 +67,16 @@ def test_a_message_whose_fields_look_like_an_envelope(queue, file):
     assert [job.kwargs for job in drain(queue)] == [fields]
 
 
+def test_the_task_selects_the_queue(make_queues, file):
+    def deliver(self: Any, to: str) -> None: ...
+
+    _, queue = make_queues({}, {})
+    queue.task(deliver)
+    file.jobs({"payload": json.dumps(FIELDS)})
+    apply(file, "--task=deliver")
+    assert [job.kwargs for job in drain(queue)] == [FIELDS]
+
+
 def test_a_task_takes_the_fields_as_keywords(queue, file):
     def deliver(self: Any, to: str, copies: int = 1) -> None: ...
 

@@ -34,9 +34,8 @@ from vtrr_django.management.commands._options import (
     add_tenant_argument,
     only_value,
     require_tenant,
+    select_command_queues,
     select_queue,
-    select_queues,
-    select_some_queues,
     select_tenants,
     tenant_option,
 )
@@ -171,12 +170,7 @@ class TenantCommand(QueueCommand):
         """Return a runner for the selected queues, and the tenants' keys or else ``[None]``."""
         if self.needs_tenant:
             require_tenant(options)
-        if not options.get("all_queues"):
-            queues = select_some_queues(options["queue"])
-        elif options["queue"] is None:
-            queues = select_queues(None)
-        else:
-            raise CommandError("--all-queues cannot be combined with --queue.")
+        queues = select_command_queues(options)
         for key in (keys := select_tenants(options["partition"])):
             if len(queues) == 1:
                 self.warn_if_unknown(queues[0], key, options)
@@ -219,6 +213,11 @@ class MultiQueueRunner:
         """The queues that have not failed."""
         return [queue for queue in self._queues if queue not in self._failed]
 
+    @property
+    def errors(self) -> list[str]:
+        """The distinct messages of the failures."""
+        return list(dict.fromkeys(self._failed.values()))
+
     def run(
         self,
         step: Callable[[Queue], object],
@@ -250,9 +249,7 @@ class MultiQueueRunner:
     def raise_errors(self) -> None:
         """Raise a CommandError that lists the failures, if there were any."""
         if self._failed:
-            raise CommandError(
-                "\n".join(dict.fromkeys(self._failed.values()))
-            ) from self._first_error
+            raise CommandError("\n".join(self.errors)) from self._first_error
 
 
 def _describe_error(error: Exception, noun: str, verb: str) -> str:

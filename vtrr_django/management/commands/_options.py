@@ -173,3 +173,12 @@ def select_queue(name: str | Sequence[str] | None) -> Queue:
 def select_some_queues(names: str | Sequence[str] | None) -> list[Queue]:
     """Return the named queues, or the only queue for None."""
     return [select_queue(None)] if names is None else select_queues(names)
+
+
+def select_command_queues(options: dict[str, Any]) -> list[Queue]:
+    """Return the queues that ``--queue`` or ``--all-queues`` selects."""
+    if not options.get("all_queues"):
+        return select_some_queues(options["queue"])
+    if options["queue"] is not None:
+        raise CommandError("--all-queues cannot be combined with --queue.")
+    return select_queues(None)

@@ -12,13 +12,16 @@ from vtrr_django.contrib.liteworks.importer import Importer
 from vtrr_django.contrib.liteworks.report import ImportReport, Status, import_warnings
 from vtrr_django.contrib.liteworks.rows import ImportOptions
 from vtrr_django.contrib.liteworks.source import open_file
+from vtrr_django.contrib.liteworks.task_resolver import TaskResolver
 from vtrr_django.domain.values import check_partition_key, pluralize
+from vtrr_django.exceptions import ValidationError
 from vtrr_django.management.commands._base import QueueCommand
 from vtrr_django.management.commands._options import (
     Repeatable,
     add_queue_argument,
     only_value,
     select_queue,
+    select_queues,
 )
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues.queue import Queue
@@ -185,7 +188,7 @@ class Command(QueueCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         options["partition"] = only_value(options["partition"], "--tenant", "tenant")
-        queue, import_options = select_queue(options["queue"]), _import_options(options)
+        queue, import_options = _select_queue(options), _import_options(options)
         load_tasks()
         with open_file(options["file"]) as source:
             self.warn_if_unknown(queue, options["partition"], options)
@@ -209,6 +212,24 @@ class Command(QueueCommand):
                 self.warn(FILE_CHANGED, options)
         if report.problems:
             self.warn(_problems(report), options)
+
+
+def _select_queue(options: dict[str, Any]) -> Queue:
+    """Return the queue that ``--queue`` names, or else the only one that registers ``--task``."""
+    if options["queue"] is None and options["task"] is not None:
+        load_tasks()
+        queues = [queue for queue in select_queues(None) if _registers(queue, options["task"])]
+        if len(queues) == 1:
+            return queues[0]
+    return select_queue(options["queue"])
+
+
+def _registers(queue: Queue, task: str) -> bool:
+    try:
+        target = TaskResolver(queue, task, {}).fixed_target
+    except ValidationError:
+        return False
+    return target is not None and target.runnable is not None
 
 
 def _import_options(options: dict[str, Any]) -> ImportOptions:

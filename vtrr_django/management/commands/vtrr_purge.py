@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
@@ -9,8 +10,8 @@ from django.core.management.base import CommandError, CommandParser
 from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import count_waiting, describe_scope
-from vtrr_django.management.commands._options import add_noinput_argument, only_value
-from vtrr_django.management.commands._tasks import add_task_argument, select_task
+from vtrr_django.management.commands._options import add_noinput_argument, only_value, select_queue
+from vtrr_django.management.commands._tasks import add_task_argument, for_each_task
 from vtrr_django.queues import left_behind, task_purging, unsent
 from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.queue import Queue
@@ -38,20 +39,19 @@ class Command(TenantCommand):
         add_noinput_argument(parser)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        queue, key = self.select(options)
+        key = only_value(options["partition"], "--tenant", "tenant")
         task = only_value(options.get("task"), "--task", "task")
-        if options.get("orphaned"):
-            if key is not None or task is not None:
-                flag = "--task" if key is None else "--tenant"
-                raise CommandError(f"--orphaned applies to a whole queue, so omit {flag}.")
-            self._purge_orphaned(queue, options)
-            return
+        if options.get("orphaned") and (key is not None or task is not None):
+            flag = "--task" if key is None else "--tenant"
+            raise CommandError(f"--orphaned applies to a whole queue, so omit {flag}.")
         if task is not None:
-            self._purge_task(queue, name := select_task(queue, task), key, options)
-            if running := task_purging.count_running(queue, name, key):
-                self.info(
-                    f"Still running, and may be retried: {pluralize(running, 'job')}.", options
-                )
+            if options["queue"] is not None:
+                select_queue(options["queue"])  # This refuses a second queue.
+            for_each_task(options, partial(self._purge_task, key, options), *self.progress)
+            return
+        queue, key = self.select(options)
+        if options.get("orphaned"):
+            self._purge_orphaned(queue, options)
             return
         if options["interactive"]:
             ready, scheduled = count_waiting(queue, key)
@@ -71,6 +71,14 @@ class Command(TenantCommand):
         )
 
     def _purge_task(
+        self, key: str | None, options: dict[str, Any], queue: Queue, name: str
+    ) -> None:
+        self.warn_if_unknown(queue, key, options)
+        self._purge_waiting(queue, name, key, options)
+        if running := task_purging.count_running(queue, name, key):
+            self.info(f"Still running, and may be retried: {pluralize(running, 'job')}.", options)
+
+    def _purge_waiting(
         self, queue: Queue, name: str, key: str | None, options: dict[str, Any]
     ) -> None:
         scope = describe_scope(key, queue)

@@ -39,10 +39,10 @@ class Command(PauseCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         refuse_tenant(options)
-        runner, keys = self.select_several(options)
         if options.get("task") is not None:
-            for_each_task(runner, options, lambda *task: self.info(_resume_task(*task), options))
+            for_each_task(options, lambda *task: self.info(_resume_task(*task), options))
             return
+        runner, keys = self.select_several(options)
 
         def resume(queue: Queue) -> None:
             for key in keys:

@@ -37,20 +37,41 @@ def find_task(queue: BaseQueue, task: object) -> str:
     """
     if getattr(task, "queue_name", None) == queue.name:  # Django's tasks are not registered.
         return check_task_name(getattr(task, "module_path", None), "task")
-    given = getattr(task, "module_path", None) or getattr(task, "name", task)
-    given = check_task_name(given.strip() if isinstance(given, str) else given, "task")
+    given = given_name(task)
     known: set[str] = set()
     for names in _known_names(queue):
-        if given in names:
-            return names_of(queue, given)[0]
-        found = sorted({names_of(queue, one)[0] for one in names if one.endswith(f".{given}")})
-        if len(found) == 1:
-            return found[0]
-        if found:
-            problem = f"{given!r} matches several tasks. Use one of these: {', '.join(found)}."
-            raise ValidationError("task", problem)
+        if found := _match(queue, given, names):
+            return found
         known.update(names)
     raise UnknownTask("task", _describe_unknown(queue, given, known))
+
+
+def find_declared_task(queue: BaseQueue, task: object) -> str | None:
+    """Like :func:`find_task`, but only search the code, which needs no store. None if not found."""
+    return _match(queue, given_name(task), _declared_names(queue))
+
+
+def given_name(task: object) -> str:
+    """Return the name of a task, or the validated text that stands for one."""
+    given = getattr(task, "module_path", None) or getattr(task, "name", task)
+    return check_task_name(given.strip() if isinstance(given, str) else given, "task")
+
+
+def check_unambiguous(given: str, found: Collection[str]) -> None:
+    """Raise a ValidationError if a name matches more than one full name."""
+    if len(found) > 1:
+        names = ", ".join(sorted(found))
+        raise ValidationError(
+            "task", f"{given!r} matches several tasks. Use one of these: {names}."
+        )
+
+
+def _match(queue: BaseQueue, given: str, names: Collection[str]) -> str | None:
+    if given in names:
+        return names_of(queue, given)[0]
+    found = {names_of(queue, one)[0] for one in names if one.endswith(f".{given}")}
+    check_unambiguous(given, found)
+    return next(iter(found), None)
 
 
 def _known_names(queue: BaseQueue) -> Iterator[Collection[str]]:
@@ -64,6 +85,7 @@ def _known_names(queue: BaseQueue) -> Iterator[Collection[str]]:
         OTHER_TASKS
     }
     yield unsent.task_names(queue)
+    yield _names_of_failed_jobs(queue)
 
 
 def _declared_names(queue: BaseQueue) -> set[str]:
@@ -86,6 +108,15 @@ def _names_of_jobs(queue: BaseQueue, seconds: float) -> set[str]:
             if time.monotonic() >= deadline:
                 break
     return names
+
+
+def _names_of_failed_jobs(queue: BaseQueue) -> set[str]:
+    from vtrr_django.models import FailedJob  # noqa: PLC0415 - the apps may not be loaded on import
+
+    queue.engine.archive()
+    store = Store(queue.config.database)
+    rows = FailedJob.objects.using(store.alias).filter(queue=queue.name)
+    return store.with_retries(lambda: set(rows.values_list("task_name", flat=True).distinct()))
 
 
 def _describe_unknown(queue: BaseQueue, given: str, known: Collection[str]) -> str:
