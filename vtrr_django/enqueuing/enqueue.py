@@ -14,6 +14,7 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from vtrr_django.conf import get_settings
 from vtrr_django.db.other_transactions import CommitWait, other_transactions
 from vtrr_django.db.store import in_transaction, is_manual
 from vtrr_django.domain.chunks import chunked
@@ -159,11 +160,16 @@ def _submit(
     else:
         ids, batch = _insert(Insertion(queue, jobs, declared, exempt), on_commit), None
     if (enqueued := ENQUEUED.get()) is not None:
-        alias = _joined_alias(engine) if on_commit else engine.transaction_alias
-        others = other_transactions(alias) if alias and on_commit else []
-        commit = enqueued.transaction(others, alias) if alias else None
+        alias, commit = _joined_alias(engine) if on_commit else engine.transaction_alias, None
+        if alias and _has_backlog_limits(engine):  # Otherwise, the caller's connections are spared.
+            commit = enqueued.transaction(other_transactions(alias) if on_commit else [], alias)
         enqueued.add(jobs, ids, commit, batch, reruns_ids=engine.config.rerun_finished_ids)
     return ids
+
+
+def _has_backlog_limits(engine: Engine) -> bool:
+    configs = (engine.config, *get_settings().queues.values())
+    return any(config.partition_backlog is not None for config in configs)
 
 
 def _insert(insertion: Insertion, on_commit: bool) -> list[str]:

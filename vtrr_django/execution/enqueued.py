@@ -15,6 +15,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from vtrr_django.db.other_transactions import CommitWait
 from vtrr_django.domain.context.current_batch import OpenBatch
 from vtrr_django.domain.job import LeasedJob, NewJob
+from vtrr_django.domain.job.batch_status import batch_of_callback
 from vtrr_django.domain.job.room import RoomRequest, request_in
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.exceptions import QuotaExceeded
@@ -84,12 +85,13 @@ class Enqueued:
         reruns_ids: bool = False,
     ) -> None:
         """Record a call that has returned ``ids``. ``reruns_ids`` is ``RERUN_FINISHED_IDS``."""
-        if block is not None and block.id == self._job.batch_id != self._job.id:
-            return  # extend_batch() skips the members that an earlier attempt has added.
-        has_keys = block is None and all(
-            not is_unique(job.msg_id) if job.msg_id else job.given_id and not reruns_ids
-            for job in jobs
-        )
+        if block is None:
+            has_keys = all(
+                not is_unique(job.msg_id) if job.msg_id else job.given_id and not reruns_ids
+                for job in jobs
+            )
+        else:  # A member's extend_batch() returns the earlier ids, unless the arguments differ.
+            has_keys = block.id == self._job.batch_id != batch_of_callback(self._job.id)
         last_id = _checksum(ids[-1]) if has_keys else 0
         if self._missing_id and self._missing_id in map(_checksum, ids):
             self._missing_id = 0

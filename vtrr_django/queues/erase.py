@@ -189,7 +189,7 @@ class Eraser:
 
     def _has_work(self, queue: ControlMixin) -> bool:
         batches = Batches(queue)
-        unfinished = batches.own.filter(partition_key=self._key, finished_at=None)
+        unfinished = batches.own_open.filter(partition_key=self._key)
         return _has_jobs(queue.engine, self._key) or batches.store.with_retries(unfinished.exists)
 
 

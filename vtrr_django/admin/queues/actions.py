@@ -21,6 +21,7 @@ from vtrr_django.admin.markup import capped_count, number
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.rendering import report_unchanged
+from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.conf.rates import comma_spellings
 from vtrr_django.db.store import Store
@@ -38,7 +39,7 @@ from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.by_task.names import find_task, is_paused
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.requeue import Requeue, failed_jobs, pages_to_requeue
-from vtrr_django.reports.activity import count_history
+from vtrr_django.reports.activity import MAX_HISTORY_COUNT
 
 T = TypeVar("T")
 
@@ -269,7 +270,7 @@ class ActionView(ButtonView):
         )
         if requeued:
             with suppress(*OUTAGE_ERRORS):  # They are requeued even if the rest can't be counted.
-                if (n := count_failed(self.queue) - skipped) > 0:
+                if n := count_failed(self.queue):
                     detail = ngettext("%s failed job remains.", "%s failed jobs remain.", n)
                     detail %= capped_count(n)
             self.changed(ACTIONS["requeue"].result(requeued), detail)
@@ -342,8 +343,9 @@ class ActionView(ButtonView):
 
 
 def count_failed(queue: Queue) -> int:
-    """Count a queue's failed jobs, up to a limit."""
-    return count_history(Store(queue.config.database), [queue.name])[queue.name].failed
+    """Count the failed jobs that a bulk requeue would take, up to a limit."""
+    rows = failed_jobs(queue).exclude(is_cancelled()).values("seq")[: MAX_HISTORY_COUNT + 1]
+    return Store(queue.config.database).with_retries(rows.count)
 
 
 def _parse(text: str, kind: type[Number], name: str) -> Number:

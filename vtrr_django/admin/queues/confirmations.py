@@ -18,7 +18,6 @@ from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import QueueState
 from vtrr_django.queues.by_task.names import find_task
 from vtrr_django.queues.requeue import failed_jobs
-from vtrr_django.reports.activity import MAX_HISTORY_COUNT
 from vtrr_django.tasks.discovery import load_tasks
 
 
@@ -41,9 +40,7 @@ class RequeueAllView(QueueView):
         except OUTAGE_ERRORS as error:
             return self.render("confirm.html", context | {"error": str(error)})
         notice = f" {cancelled_notice(cancelled)}" if cancelled else ""
-        if count <= MAX_HISTORY_COUNT:  # Otherwise, counting has stopped early.
-            count -= cancelled
-        if count <= 0:
+        if not count:
             context["text"] = gettext("There are no failed jobs to requeue.") + notice
             return self.render("confirm.html", context)
         text = gettext(

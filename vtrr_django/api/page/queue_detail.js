@@ -29,13 +29,13 @@ const requeueOne = async (name, id) => {
 const requeueAll = async (name, wanted) => {
   const batches = new Set();
   let done = 0, skipped = 0;
-  for (let more = true; more && done + skipped < wanted;) {
-    const limit = Math.min(REQUEUE_BATCH, wanted - done - skipped);
+  for (let more = true; more && done < wanted;) {
+    const limit = Math.min(REQUEUE_BATCH, wanted - done);
     const reply = await api.send(name, "requeue", { limit });
     done += reply.ids.length;
     skipped = reply.skipped; // Each request passes the earlier ones again.
     reply.without_callback.forEach((id) => batches.add(id));
-    more = reply.ids.length > 0;
+    more = reply.ids.length === limit;
     if (more) notify(`Requeued ${number(done)} of ${number(wanted)} in queue ${name}…`);
   }
   const rest = skipped ? ` Skipped ${count(skipped, "stopped or cancelled job")}.` : "";

@@ -16,10 +16,10 @@ from vtrr_django.management.commands._options import (
     Repeatable,
     add_queue_argument,
     add_tenant_argument,
-    select_some_queues,
     select_tenants,
     values_of,
 )
+from vtrr_django.management.commands._tasks import add_task_argument, select_task_queues
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.requeue import Requeue
@@ -45,11 +45,9 @@ class Command(QueueCommand):
             'Requeue the failed jobs of this tenant. Use "" for jobs without a tenant. Can be '
             "repeated.",
         )
-        parser.add_argument(
-            "--task",
-            action=Repeatable,
-            metavar="NAME",
-            help="Requeue the failed jobs of this task. You can omit its module. Can be repeated.",
+        add_task_argument(
+            parser,
+            "Requeue the failed jobs of this task. You can omit its module. Can be repeated.",
         )
         parser.add_argument(
             "--error",
@@ -82,7 +80,7 @@ class Command(QueueCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         _clean_options(options)
-        queues, done = select_some_queues(options["queue"]), list[str]()
+        queues, done = select_task_queues(options), list[str]()
 
         def requeue(queue: Queue) -> None:
             left = options["limit"] and options["limit"] - len(done)
