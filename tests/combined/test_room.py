@@ -384,3 +384,21 @@ def test_a_waiting_job_expires(site, clock):
 def test_an_invalid_reason_is_an_ordinary_snooze(text):
     outcome = Outcome(kind=OutcomeKind.SNOOZE, job_id="1", token="", reason=room._PREFIX + text)
     assert room.request_of(outcome) is None
+
+
+@both_engines
+@pytest.mark.parametrize("has_new_arguments", [False, True])
+def test_a_member_that_extends_its_batch_file_by_file_never_waits_forever(site, has_new_arguments):
+    def body(task, name):
+        for number in range(14):
+            with site.queue.extend_batch():
+                site.work.enqueue(str(uuid.uuid4()) if has_new_arguments else number)
+
+    with site.queue.batch(partition_key="a"):
+        job_id = site.unpack(body).enqueue("x")
+    run_jobs(site.queue)
+    job = site.queue.find(job_id)
+    if has_new_arguments:
+        assert (job.status, site.runs["x"], "cannot wait" in job.reason) == ("failed", 2, True)
+    else:
+        assert (job.status, site.ran) == ("completed", list(range(14)))

@@ -155,9 +155,18 @@ def repair(site):
 
 
 def overfill_and_deploy(site, worker):
-    """Two uploads fit the backlog, but not together. The worker is stopped in a paid call."""
+    """Two uploads wait for room in the backlog. The worker is then stopped in a paid call."""
     held = site.hold("paid first-0")
-    site.run("queue.pause(3); upload(3, 'first', 8); upload(3, 'second', 8); queue.resume(3)")
+    site.run("""
+from tests.races.waiting import until
+others = process_upload.queue(3, [{"args": ["later"], "delay": 3600}] * 5)
+upload(3, "first", 8), upload(3, "second", 8)
+def count_waiting():
+    reasons = [queue.explain(job.id) for job in queue.for_tenant(3).jobs().jobs]
+    return sum(one is not None and "backlog_full" in one.codes for one in reasons)
+until(lambda: count_waiting() == 2, "both uploads to wait")
+queue.cancel(others)
+""")
     site.wait_for("paid first-0")
     worker.terminate()
     held.unlink()
