@@ -108,8 +108,9 @@ step_compat() {
 }
 
 # The checker reads the metrics view without credentials, passes an ambiguous option while it checks
-# unsent jobs, and has a loop with an else block. Accepting those breaks also accepts whatever it
-# would have compared next, so this runs a copy that has followed the upgrade steps.
+# unsent jobs, has a loop with an else block, and requeues a stopped job in bulk. Accepting those
+# breaks also accepts whatever it would have compared next, so this runs a copy that has followed the
+# upgrade steps.
 step_compat-metrics() {
     local copy=$scratch/compat
     prepare_compat
@@ -119,7 +120,8 @@ step_compat-metrics() {
     sed -i 's/prometheus\.metrics)/prometheus.public_metrics)/' "$copy/compat/kit/urls.py"
     sed -i 's/commit", msg_id="once"/&, kwargs={}/' "$copy/compat/kit/features/unsent.py"
     sed -i '/^def search/,/footer/ { s/^    for /    _ran = []\n&/; s/_call(str(number))/_ran.append(&)/
-        s/^    else:/    if not _ran:/ }' "$copy/compat/kit/features/steps.py"
+        s/^    else:/    if not _ran:/ }
+        s/^    queue.requeue()$/&; queue.requeue(ids["stopped"])/' "$copy/compat/kit/features/steps.py"
     sed '/^# The step "compat-metrics"/,$d' .ci/accepted-breaks.txt >"$copy/.ci/accepted-breaks.txt"
     (cd "$copy" && run_compat compat)
 }

@@ -12,7 +12,7 @@ from tests.contract.stores import every_store, one_sql_store
 from tests.management.manage import call
 from tests.management.output import numbers
 from tests.races.waiting import until
-from vtrr_django import JobStopped, StoreUnavailable, get_queue
+from vtrr_django import Discard, JobStopped, StoreUnavailable, get_queue
 from vtrr_django.batches.callback import without_payload
 from vtrr_django.db.store import Store
 from vtrr_django.engines.shared.history import History
@@ -315,10 +315,14 @@ def test_a_batch_without_its_callbacks_arguments_reopens_and_says_so(tasks):
 
 @one_sql_store
 def test_results_are_kept_while_a_repair_can_need_them(tasks):
+    def refuse(self):
+        raise Discard("This file needs a password.")
+
     queue, double = tasks.queue, doubler(tasks.queue)
     with queue.batch(then=tasks.then, partition_key="a") as batch:
         double.enqueue(1)
         failed = double.enqueue(None)
+        queue.task(refuse).enqueue()
     run_jobs(queue)
     wait_two_days(queue)
     queue.prune()

@@ -17,7 +17,7 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.batch_status import BatchStage, BatchStatus, callback_id
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.enqueuing.base import BaseQueue
-from vtrr_django.exceptions import UnknownQueueError
+from vtrr_django.exceptions import Discard, UnknownQueueError
 from vtrr_django.models import FailedJob
 from vtrr_django.models import batches as states
 from vtrr_django.models.batches import REOPENED, Batch, BatchMember
@@ -130,8 +130,9 @@ class BatchReader:
         return self.failed_jobs.filter(queue=OuterRef("queue"), id=OuterRef("job_id"))
 
     def _can_reopen(self, batch_id: str) -> bool:
-        """Return whether a bulk requeue would find one of the batch's members."""
-        has_job = Exists(self._job_of_member().exclude(IS_MARKED))
+        """Return whether a member could be repaired. A ``Discard`` was meant to be final."""
+        discarded = f"{Discard.__module__}.{Discard.__name__}"
+        has_job = Exists(self._job_of_member().exclude(IS_MARKED | Q(error_class=discarded)))
         return bool(self.read(self.in_state(batch_id, states.FAILED).filter(has_job)[:1]))
 
     def were_failures_stops(self, batch_id: str) -> bool:
