@@ -80,15 +80,14 @@ def test_a_callback_waits_for_the_previous_one_whose_end_does_not_finish_the_bat
     assert tasks.calls == [summary(batch, completed=1, run=2)]
 
 
-def test_a_failed_callback_is_skipped_once_a_later_one_has_replaced_it(tasks):
+def test_a_failed_callback_is_deleted_once_a_later_one_replaces_it(tasks):
     queue, (batch, ids) = tasks.queue, tasks.batch("ok")
     fail_next(queue)
     queue.finish_batches()
     fail_next(queue)
     queue.requeue(ids)
     run_jobs(queue)
-    requeued = queue.requeue()
-    assert (requeued, requeued.skipped) == ([], 1)
+    assert queue.requeue(batch) == []
     assert tasks.calls == [summary(batch, completed=1, run=2)]
 
 
@@ -214,7 +213,8 @@ def test_a_cancellation_during_a_bulk_requeue_stops_it(tasks, monkeypatch):
     requeue = queue.engine.requeue
 
     def cancel_and_requeue(*args, **kwargs):
-        queue.cancel_batch(batch)  # It only has an effect once the batch has reopened.
+        if queue.find_batch(batch).pending:
+            queue.cancel_batch(batch)
         return requeue(*args, **kwargs)
 
     monkeypatch.setattr("vtrr_django.queues.requeue._CHUNK", 2)
@@ -233,6 +233,14 @@ def test_naming_a_cancelled_member_reopens_its_batch_but_the_others_stay_cancell
     run_jobs(queue)
     assert tasks.ran == ["first"]
     assert tasks.calls == [summary(batch, 1, 1, 1, outcome="cancelled", run=2)]
+
+
+def test_cancelling_a_batch_that_has_just_failed_prevents_its_repair(tasks):
+    queue, (batch, _) = tasks.queue, failed_batch(tasks)
+    assert queue.cancel_batch(batch).cancel_requested_at is not None
+    assert queue.requeue().skipped == 1
+    run_jobs(queue)
+    assert (tasks.ran, tasks.calls) == ([], [])
 
 
 def test_a_named_member_leaves_a_batch_that_is_still_being_cancelled(tasks):

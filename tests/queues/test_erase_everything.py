@@ -21,7 +21,7 @@ from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.enqueuing.insertion import Insertion
 from vtrr_django.enqueuing.unsent.saving import SavedCall
-from vtrr_django.models import JobKey, RuntimeAverage, UnsentJob
+from vtrr_django.models import BatchAddition, JobKey, RuntimeAverage, UnsentJob
 from vtrr_django.schedules.run import ScheduleRun
 from vtrr_django.steps.records import Saved
 
@@ -30,6 +30,7 @@ pytestmark = pytest.mark.extended
 TENANT, NEIGHBOR = "erased-tenant", "its-neighbor"
 
 WITHOUT_TENANT_DATA = {
+    "BatchHold",  # Ids and random tokens.
     "ImportedJob",  # Ids and hashes. They keep a repeated import from restoring erased jobs.
     "LeaseRecord",  # Ids and random tokens, for a few minutes after Redis has lost data.
     "Nonce",
@@ -142,8 +143,7 @@ def use_everything(store, queue, key, admin):
     assert queue.source.steps().save([(running, {key: Saved(json.dumps(key))})])
     assert queue.source.steps().claim(Standing(key, 1.0, 1.0, head_id=key))
     queue.stop(running.id)
-    with queue.batch(then=queue.task(name="then")(lambda self, batch: None), partition_key=key):
-        queue.publish(Note(), id=f"{key}-member")
+    add_batch(queue, key)
     add("scheduled", delay=3600, priority=5)
     add("ready")
     queue.publish_many([Note(), Note()], partition_key=key, lock=key)
@@ -152,6 +152,15 @@ def use_everything(store, queue, key, admin):
     if queue.config.database == "default":
         leave_unsent(queue, key, payload)
     return running
+
+
+def add_batch(queue, key):
+    then = queue.task(name="then")(lambda self, batch: None)
+    with queue.batch(then=then, partition_key=key) as batch:
+        member = queue.publish(Note(), id=f"{key}-member")
+    BatchAddition.objects.using(queue.config.database).create(
+        batch=batch.id, queue=queue.name, job_id=member, calls="[]"
+    )
 
 
 def leave_unsent(queue, key, payload):

@@ -24,7 +24,7 @@ from tests.unsent.helpers import (
     recover,
     snapshot,
 )
-from vtrr_django import DuplicateJobError, JobStopped, Snooze
+from vtrr_django import DuplicateJobError, JobStopped, Snooze, StoreUnavailable
 from vtrr_django.testing import run_jobs
 
 ORDERED = {"lock": "x", "ordered": True}
@@ -150,6 +150,20 @@ def test_a_batch_does_not_finish_before_its_members_are_restored(tasks, server, 
     recover(queue, clock)
     run_jobs(queue)
     assert tasks.calls == [summary(batch, completed=2)]
+
+
+def test_members_that_were_cancelled_during_the_outage_do_not_start(tasks, server, clock):
+    queue = tasks.queue
+    batch, _ = tasks.batch("cancelled", "cancelled")
+    tasks.batch("wanted")
+    queue.reclaim()
+    with down(server), pytest.raises(StoreUnavailable):
+        queue.cancel_batch(batch)
+    queue.source.sender.send_all()
+    clock.advance(61)
+    run_jobs(queue)
+    assert tasks.ran == ["wanted"]
+    assert [one["outcome"] for one in tasks.calls if one["id"] == batch] == ["cancelled"]
 
 
 def test_a_waiting_callback_returns(tasks, lose):

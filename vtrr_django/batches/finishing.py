@@ -146,12 +146,16 @@ class Batches(BatchDeleter):
         return True
 
     def cancel(self, batch_id: str) -> None:
-        """Cancel a batch. If this is interrupted, maintenance does the rest."""
+        """Cancel a batch, unless it has finished for good. Maintenance continues after an error."""
         self.store.lock_for_writing()
-        batch = self.own.filter(IS_OPEN, id=batch_id)
+        batch = self.own.filter(id=batch_id)
         now = Value(self.store.now(), output_field=InstantField())  # A plain int is bound as int4.
-        requested_at = Coalesce("cancel_requested_at", now)
-        if self.store.with_retries(lambda: batch.update(cancel_requested_at=requested_at)):
+        request = {"cancel_requested_at": Coalesce("cancel_requested_at", now)}
+        unfinished = self.members.filter(batch=batch_id, state__in=(PENDING, FAILED))
+        is_cancelled = self.store.with_retries(partial(batch.filter(IS_OPEN).update, **request))
+        if not is_cancelled and self.read(unfinished[:1]):  # A repair could reopen it.
+            is_cancelled = self.store.with_retries(partial(batch.update, **request))
+        if is_cancelled:
             self._cancel(batch_id, math.inf)
             self.finish_after_commit([batch_id])
 
@@ -206,9 +210,9 @@ class Batches(BatchDeleter):
                 return False
             now = from_microseconds(cursor.now())
             batch.update(finished_at=now, store=other.engine.store_id, callback_job=callback)
-            if jobs and status.run > 1:  # If that callback has failed, its counts are now outdated.
+            if jobs and status.run > 1:  # Requeuing a callback that has failed would now mislead.
                 earlier = callback_id(batch_id, status.run - 1)
-                self.failed_jobs.filter(queue=other.name, id=earlier).update(cancelled=True)
+                self.failed_jobs.filter(queue=other.name, id=earlier).delete()
             # On Redis, the job exists if an earlier attempt failed to commit.
             with suppress(DuplicateJobError):
                 if jobs and other.engine.known(jobs) == [None]:

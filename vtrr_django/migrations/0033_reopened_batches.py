@@ -1,4 +1,4 @@
-"""Let batches reopen, and count their members by task. Workers can go on."""
+"""Add columns for reopened batches, their stages and erased tenants. Workers can go on."""
 
 from django.db import migrations, models
 
@@ -32,6 +32,13 @@ class Migration(migrations.Migration):
         AddFieldBetweenTransactions(
             model_name="failedjob",
             name="cancelled",
-            field=models.BooleanField(help_text="Whether bulk requeues must skip it.", null=True),
+            field=models.BooleanField(help_text="Whether its batch was cancelled.", null=True),
+        ),
+        AddFieldBetweenTransactions(
+            model_name="queuetotals",
+            name="erased",
+            field=models.TextField(
+                help_text="When tenants were erased, by their checksums.", null=True
+            ),
         ),
     ]

@@ -133,7 +133,7 @@ class FailedJob(EndedJobFields):
     error_class = KeyField(max_length=255, blank=True)
     traceback = ExactTextField(blank=True)
     attempts = ExactTextField(null=True, blank=True, help_text="The log of earlier attempts.")
-    cancelled = models.BooleanField(null=True, help_text="Whether bulk requeues must skip it.")
+    cancelled = models.BooleanField(null=True, help_text="Whether its batch was cancelled.")
 
     class Meta:
         verbose_name = gettext_lazy("failed job")

@@ -34,6 +34,7 @@ class QueueTotals(models.Model):
     resumed_at = InstantField(null=True, help_text="When waiting jobs were last unblocked.")
     sampled_at = InstantField(null=True, help_text="The last minute that was sampled.")
     pruned_at = InstantField(null=True, help_text="When a worker last began to prune.")
+    erased = models.TextField(null=True, help_text="When tenants were erased, by their checksums.")
 
     class Meta:
         verbose_name_plural = "queue totals"

@@ -36,6 +36,7 @@ from vtrr_django.queues import left_behind
 from vtrr_django.queues.controls import ControlMixin
 from vtrr_django.queues.run_now import end_retry_messages, tokens_of_retry_messages
 from vtrr_django.stats.erase import erase_attempts, erase_samples
+from vtrr_django.stats.writer import Writer
 
 T = TypeVar("T")
 
@@ -248,7 +249,8 @@ def _chunks(queue: ControlMixin, key: str) -> Iterator[Mapping[str, int]]:
         engine.on_rebuilding(math.inf)  # An old snapshot may have brought back the tenant's data.
     yield from queue.locks.clear(key)
     yield from engine.erase(key)
-    queue.measure()  # Otherwise a later call would save the tenant's key again.
+    Writer(engine.name, store).record_erasure(key)
+    queue.measure()  # Otherwise, this process would drop the tenant's next counts too.
     yield from erase_samples(store, engine.name, key)
     yield from erase_attempts(store, engine)
     yield from RunningJobs(engine, store).erase(key)

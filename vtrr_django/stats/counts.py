@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from collections import deque
-from dataclasses import dataclass, field
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from vtrr_django.domain.values import MAX_TASK_NAME_LENGTH
@@ -78,6 +80,7 @@ class RetriedAttempt(NamedTuple):
     worker_id: str
     error_class: str
     reason: str
+    partition_key: str
 
 
 COUNTERS: Final = (
@@ -91,7 +94,8 @@ class Counts:
     """A queue's activity since the last save.
 
     ``workers`` counts leases by worker id. ``reclaim_ran`` and ``unknown_task`` record whether
-    reclaim ran and whether a worker leased a job of an unregistered task.
+    reclaim ran and whether a worker leased a job of an unregistered task. ``since`` is the
+    monotonic time at which counting began.
     """
 
     leases: int = 0
@@ -113,6 +117,7 @@ class Counts:
     )
     reclaim_ran: bool = False
     unknown_task: bool = False
+    since: float = field(default_factory=time.monotonic, compare=False)
 
     @property
     def is_idle(self) -> bool:
@@ -149,6 +154,17 @@ class Counts:
         for tenant in self.tenants.values():
             self.leases += tenant.leases
             self.waits.merge(tenant.waits)
+
+    def without(self, is_erased: Callable[[str], bool]) -> Counts:
+        """Return a copy that has nothing about some tenants, apart from the queue's totals."""
+        return replace(
+            self,
+            tenants={key: one for key, one in self.tenants.items() if not is_erased(key)},
+            attempts=deque(one for one in self.attempts if not is_erased(one.partition_key)),
+            message_retries=deque(
+                one for one in self.message_retries if not is_erased(one.partition_key)
+            ),
+        )
 
     def merge(self, other: Counts) -> None:
         for name in COUNTERS:

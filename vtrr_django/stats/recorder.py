@@ -205,8 +205,7 @@ class Recorder:
                     continue
                 _count_outcome(kind, counted, tenant, task_name, runtime)
                 if kind is not _ACK:
-                    worker_id = "" if held is None else held[1]
-                    _record_reason(outcome, counted, now, worker_id, keeps_lease=keep_leases)
+                    _record_reason(outcome, counted, now, held, keeps_lease=keep_leases)
         return ended
 
     def reclaimed(self, jobs: Sequence[Reclaimed]) -> None:
@@ -222,7 +221,8 @@ class Recorder:
                     tenant = counted.tenant(job.partition_key)
                     _count_outcome(OutcomeKind.FAIL, counted, tenant, job.task_name, None)
                 else:
-                    lost = RetriedAttempt(job.job_id, now, "", LEASE_TIMEOUT, "The lease expired.")
+                    error = LEASE_TIMEOUT, "The lease expired."
+                    lost = RetriedAttempt(job.job_id, now, "", *error, job.partition_key)
                     counted.attempts.append(lost)
 
     def failed(self, partition_key: str, task_name: str) -> None:
@@ -271,12 +271,13 @@ def _count_release(
 
 
 def _record_reason(
-    outcome: Outcome, counted: Counts, now: float, worker_id: str, *, keeps_lease: bool
+    outcome: Outcome, counted: Counts, now: float, held: _Held | None, *, keeps_lease: bool
 ) -> None:
     if outcome.kind is OutcomeKind.RETRY or outcome.retried:
         error = outcome.error_class, outcome.reason
         attempts = counted.message_retries if keeps_lease else counted.attempts
-        attempts.append(RetriedAttempt(outcome.job_id, now, worker_id, *error))
+        key, worker_id = ("", "") if held is None else held[:2]
+        attempts.append(RetriedAttempt(outcome.job_id, now, worker_id, *error, key))
     elif outcome.cause is Cause.UNKNOWN_TASK:
         counted.unknown_task = True
 

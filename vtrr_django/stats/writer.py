@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 import time
+import zlib
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -38,6 +39,9 @@ TOP_BACKLOGS: Final = 10
 RECLAIM_RESOLUTION: Final = timedelta(seconds=30)
 """How often the time of the last reclaim is updated on an idle queue."""
 
+ERASURE_MEMORY: Final = timedelta(minutes=10)
+"""How long the counts that a process has not saved yet are checked for an erased tenant."""
+
 _LOCK_TIMEOUT, _MAX_POLL_INTERVAL = 5.0, 0.02
 """The seconds to wait for another writer, in total and between attempts."""
 
@@ -49,6 +53,16 @@ def floor(timestamp: datetime, step: timedelta) -> datetime:
 
 def _floor(microseconds: int, step: timedelta) -> int:
     return microseconds - microseconds % (step // MICROSECOND)
+
+
+def _checksum(partition_key: str) -> str:
+    """Return a text that is too short to identify a tenant."""
+    return f"{zlib.crc32(partition_key.encode(errors='replace')):x}"
+
+
+def _recent_erasures(stored: str | None, now: int) -> dict[str, int]:
+    oldest = now - ERASURE_MEMORY // MICROSECOND
+    return {name: at for name, at in json.loads(stored or "{}").items() if at > oldest}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -124,6 +138,19 @@ class Writer:
         cursor.run(f"UPDATE {TOTALS} SET resumed_at = %s WHERE queue = %s", [row[0], self.name])
         return True
 
+    def record_erasure(self, partition_key: str) -> None:
+        """Keep all processes from saving what they have counted for a tenant until now."""
+
+        def save(cursor: Cursor) -> bool | None:
+            if (row := self._lock(cursor)) is None:
+                return None
+            now, *_, stored = row
+            erased = _recent_erasures(stored, now) | {_checksum(partition_key): now}
+            self._update_totals(cursor, Counts(), {"erased": json.dumps(erased)})
+            return True
+
+        self._transact_when_unlocked(save, _LOCK_TIMEOUT)
+
     def claim_pruning(self, seconds: float) -> bool:
         """Return True to one caller in each period of ``seconds``, which should then prune."""
 
@@ -163,8 +190,11 @@ class Writer:
         row = self._lock(cursor)
         if row is None:
             return None
-        now, sampled_at, waits, runs = row
+        now, sampled_at, waits, runs, stored_erasures = row
         counted, minute = report.counted, _floor(now, MINUTE)
+        if erased := _recent_erasures(stored_erasures, now):
+            since = now - round((local_now - counted.since) * 1_000_000)
+            counted = counted.without(lambda key: erased.get(_checksum(key), 0) >= since)
         needs_sample = is_unsampled(now, sampled_at)
         values: dict[str, Any] = {
             "waits": merged(waits, counted.waits) if counted.waits else None,
@@ -174,6 +204,7 @@ class Writer:
             "beat_at": now if report.beat else None,
             "unknown_at": now if counted.unknown_task else None,
             "sampled_at": minute if needs_sample else None,
+            "erased": "" if stored_erasures and not erased else None,
         }
         self._update_totals(cursor, counted, values)
         counters = (counted.leases, counted.completed, counted.failed, counted.reclaimed)
@@ -190,7 +221,8 @@ class Writer:
     def _lock(self, cursor: Cursor) -> Row | None:
         """Lock and return the queue's totals, or return None if another writer has them."""
         dialect = cursor.dialect
-        select = f"SELECT {dialect.clock}, sampled_at, waits, runs FROM {TOTALS} WHERE queue = %s"
+        columns = f"{dialect.clock}, sampled_at, waits, runs, erased"
+        select = f"SELECT {columns} FROM {TOTALS} WHERE queue = %s"
 
         def found(lock: str) -> list[Row]:
             return cursor.rows(select + lock, [*dialect.clock_params(), self.name])

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
 from datetime import datetime
 
+from django.db.models import Exists, OuterRef
+
 from vtrr_django.db.fields import from_microseconds
+from vtrr_django.db.store import Store
 from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job.batch_status import BATCH_MARK, owners
 from vtrr_django.domain.job.locks import stored_lock
+from vtrr_django.domain.job.progress import STOP_OPTION
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import draft_key, is_draft, is_unique, request_key
-from vtrr_django.domain.payloads.payload import load_options
+from vtrr_django.domain.payloads.payload import change_options, load_options
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared.record_format import Record, Row
 from vtrr_django.enqueuing.base import BaseQueue
@@ -20,6 +26,7 @@ from vtrr_django.enqueuing.unsent.failing import fail
 from vtrr_django.enqueuing.unsent.other_database import save_batches
 from vtrr_django.exceptions import DataRejected, DuplicateJobError
 from vtrr_django.limits.unsent import job_records
+from vtrr_django.models.batches import PENDING, Batch, BatchMember
 from vtrr_django.models.records import LOST, NEW
 
 
@@ -41,6 +48,7 @@ def _push(queue: BaseQueue, rows: Sequence[Row], is_rebuild: bool) -> None:
     lost = {row.id for row in rows if row.sender == LOST or (is_rebuild and row.sender == NEW)}
     records = _with_free_keys(engine, records, lost)
     records = [one._replace(job=_with_rest_of_delay(one.job, now)) for one in records]
+    records = _with_cancellations(engine, records, now)
     save_batches(queue, [one for one, row in zip(records, rows, strict=True) if row.sender == NEW])
 
     jobs = [one.job for one in records]
@@ -80,6 +88,26 @@ def _with_free_keys(engine: Engine, records: Sequence[Record], lost: set[str]) -
         taken.add(key)
         result.append(one._replace(job=one.job._replace(msg_id=key)))
     return result
+
+
+def _with_cancellations(engine: Engine, records: list[Record], now: datetime) -> list[Record]:
+    """Keep members from starting if their batches were cancelled while Redis was unavailable."""
+    members = {one.job.id: one.job for one in records if BATCH_MARK in one.job.payload}
+    if not members:
+        return records
+    store, cancelled = Store(engine.config.database), defaultdict(set)
+    batch = Batch.objects.filter(id=OuterRef("batch"), cancel_requested_at__isnull=False)
+    rows = BatchMember.objects.using(store.alias).filter(Exists(batch), state=PENDING)
+    rows = rows.filter(queue=engine.name, job_id__in=list(members))
+    for job_id, batch_id in store.with_retries(lambda: list(rows.values_list("job_id", "batch"))):
+        cancelled[job_id].add(batch_id)
+
+    def stopped(job: NewJob) -> NewJob:
+        if job.id not in cancelled or cancelled[job.id] != set(owners(load_options(job.payload))):
+            return job
+        return job._replace(payload=change_options(job.payload, {STOP_OPTION: now.isoformat()}))
+
+    return [one._replace(job=stopped(one.job)) for one in records]
 
 
 def _with_rest_of_delay(job: NewJob, now: datetime) -> NewJob:

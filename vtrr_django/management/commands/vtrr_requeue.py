@@ -121,7 +121,8 @@ class Command(QueueCommand):
         if done.skipped:
             verb = "Would skip" if options["dry_run"] else "Skipped"
             jobs = pluralize(done.skipped, "stopped or cancelled job")
-            self.info(f"{verb} {jobs}. To requeue one anyway, specify its id.", options)
+            advice = f"To requeue one anyway, specify its id and --queue {queue.name}."
+            self.info(f"{verb} {jobs}. {advice}", options)
         for batch_id in sorted(done.without_callback):
             self.warn(f"Warning: {no_callback_text(batch_id)}", options)
         return done
