@@ -12,6 +12,7 @@ from django.db.backends.signals import connection_created
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
+from tests.batches.helpers import Tasks, fail_next
 from tests.contract.jobs import put, take
 from tests.races.waiting import until
 from tests.starvation.workers import working
@@ -215,6 +216,17 @@ class TestMaintenance:
         assert expired.depth().ready == calls["repair"] == 1
         assert list(trackers[2].monitor.requests) == [job_id]
         assert batched.find_batch(batch.id).finished_at is not None
+
+    def test_a_queue_whose_batch_has_reopened_is_not_skipped(self, make_queues):
+        *_, queue = queues = make_queues(*[{}] * 3)
+        batch, _ = Tasks(queue).batch("ok")
+        fail_next(queue)
+        queue.finish_batches()
+        queue.requeue()
+        queue.engine.purge()
+        queue.engine.changed_batches.clear()
+        maintenance(queues)()
+        assert (queue.find_batch(batch).run, queue.batches(unfinished=True)) == (2, [])
 
     @pytest.mark.stores("redis")
     def test_only_the_queues_with_finished_jobs_are_archived(self, make_queues, calls):
