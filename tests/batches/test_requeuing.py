@@ -283,16 +283,39 @@ def test_a_job_that_another_batch_still_wants_is_requeued(tasks):
     assert queue.find_batch(first.id).run == 1
 
 
-def test_another_tenants_job_with_a_discarded_members_id_does_not_reopen_its_batch(tasks):
+@every_store
+@pytest.mark.parametrize("key", ["a", "b"])
+def test_a_job_with_a_discarded_members_id_does_not_reopen_its_batch(tasks, key):
     queue = tasks.queue
+
+    @queue.task
+    def report(self):
+        with queue.extend_batch():
+            tasks.work.enqueue()
+        raise ValueError
+
     with queue.batch(then=tasks.then, partition_key="a") as batch:
         tasks.work.enqueue("fail", id="report")
     run_jobs(queue)
     queue.discard("report")
-    tasks.work.enqueue("fail", id="report", partition_key="b")
+    with queue.batch(partition_key=key):
+        report.enqueue(id="report")
     run_jobs(queue)
     assert queue.requeue() == ["report"]
     assert counts(queue, batch.id) == summary(batch.id, failed=1)
+
+
+@every_store
+def test_a_failed_job_that_a_later_batch_has_duplicated_reopens_that(tasks):
+    queue = tasks.queue
+    tasks.work.enqueue(msg_id="file", partition_key="a")
+    fail_next(queue)
+    with queue.batch(then=tasks.then, partition_key="a") as batch:
+        tasks.work.enqueue(msg_id="file")
+    run_jobs(queue)
+    queue.requeue()
+    run_jobs(queue)
+    assert tasks.calls == [summary(batch.id, failed=1), summary(batch.id, completed=1, run=2)]
 
 
 def test_the_outcome_is_only_failed_for_an_error(tasks):

@@ -197,7 +197,7 @@ def _targets(queue: BaseQueue, store: Store, parent: LeasedJob) -> dict[str, _Ta
     columns = (Subquery(batch.values(name)) for name in ("partition_key", "cancel_requested_at"))
     found = members.values_list("batch", "state", *columns)
     rows = store.with_retries(lambda: list(found.all()))
-    if any(state == FAILED for _, state, *_ in rows):
+    if any(state == FAILED and name in owners(parent.options) for name, state, *_ in rows):
         store.transact(partial(_complete_requeue, queue.sibling(parent.queue), parent))
         rows = store.with_retries(lambda: list(found.all()))
     return {

@@ -9,6 +9,8 @@ from django.db.models.functions import Coalesce
 
 from vtrr_django.db.bulk_insert import Table
 from vtrr_django.db.cursor import MAX_KEYS, Cursor, Row
+from vtrr_django.db.fields import to_microseconds
+from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.batch_status import (
@@ -18,6 +20,7 @@ from vtrr_django.domain.job.batch_status import (
 )
 from vtrr_django.domain.job.merging import Change
 from vtrr_django.engines.shared.lookups import Lookup, list_seqs
+from vtrr_django.models import tables
 from vtrr_django.models.batches import (
     BATCH,
     BEING_DELETED,
@@ -105,8 +108,8 @@ class Members:
             batch, (key, names) = batches.get(batch_id), by_id[job_id]
             if batch is None or batch.run == BEING_DELETED:
                 continue
-            if batch_id not in names and key != batch.partition_key:
-                continue  # Another tenant's job has the id of a member that was discarded.
+            if batch_id not in names and self._reuses_the_id(cursor, job_id, key, batch):
+                continue
             if batch.cancel_requested_at:
                 cancelled.add(job_id)
             else:
@@ -122,6 +125,16 @@ class Members:
         finished = rows.filter(id__in=reopened).exclude(IS_OPEN)
         finished.update(finished_at=REOPENED, run=Coalesce("run", 1) + 1)
         return cancelled - kept
+
+    def _reuses_the_id(self, cursor: Cursor, job_id: str, key: str, batch: Batch) -> bool:
+        """Tell a job with a discarded member's id from a failed one that a call has duplicated."""
+        if key != batch.partition_key:
+            return True
+        if batch.finished_at is None:
+            return False
+        sql = f"SELECT 1 FROM {tables.FAILED} WHERE queue = %s AND id = %s AND created_at > %s"
+        ended = Store(self.alias).adapt_time(to_microseconds(batch.finished_at))
+        return bool(cursor.rows(sql, [self.queue, job_id, ended]))
 
     def move(self, cursor: Cursor, changes: Sequence[Change]) -> None:
         """Replace batch members that were deleted as duplicates with the jobs that absorb them."""
