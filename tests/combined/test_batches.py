@@ -112,7 +112,12 @@ def test_a_member_that_is_requeued_just_before_the_callback_delays_it(tasks):
     assert queue.fail(queue.lease()[0], "No")
     queue.archive()
     load = finishing.load_callback
-    with mock.patch.object(finishing, "load_callback", lambda *a: queue.requeue() and load(*a)):
+
+    def requeue_and_load(*args, **kwargs):
+        assert queue.requeue()
+        return load(*args, **kwargs)
+
+    with mock.patch.object(finishing, "load_callback", requeue_and_load):
         assert queue.finish_batches(changed_only=True) == 0
     run_jobs(queue)
     assert tasks.calls == [summary(batch_id, completed=1)]

@@ -14,6 +14,7 @@ from tests.contract.stores import STORES
 from tests.moving.shop import Shop
 from tests.queues.test_erase_everything import use_everything
 from vtrr_django.models import (
+    BatchHold,
     ImportedJob,
     LeaseRecord,
     Nonce,
@@ -93,6 +94,7 @@ def test_jobs_of_every_feature_have_the_same_effects_after_a_move_from_sqlite(
     fill(queue, shop := Shop(queue))
     use_everything(sqlite, other, "tenant", log_in(User.objects.create_superuser("root")))
     other.measure("worker")
+    BatchHold.objects.create(batch="batch", token="t", until=now)
     Nonce.objects.create(nonce="nonce", seen_at=now)
     ImportedJob.objects.create(queue=other.name, job_id="1", imported_at=now)
     StoreSighting.objects.create(queue=other.name, store="a", aliases=["a"], seen_at=now)

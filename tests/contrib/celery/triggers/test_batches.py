@@ -36,7 +36,9 @@ def test_a_cancelled_batch_stops_its_members_and_calls_back(open_site, store_nam
 
         queue.cancel_batch(batch.id)
 
-        site.heard("start", summary(batch.id, completed=1, failed=2, cancelled=1))
+        site.heard(
+            "start", summary(batch.id, completed=1, failed=2, cancelled=1, outcome="cancelled")
+        )
         assert site.end_of("always", reporting) == site.end_of("async", awaiting) == "JobStopped"
         assert (site.starts("reporting"), queue.find(reporting).progress.done) == ([(0, 0)], 2)
         site.heard("state", site.message_ids("reporting")[0], "FAILURE")
