@@ -2,7 +2,7 @@
 
 import itertools
 from datetime import UTC, datetime, timedelta
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urlsplit
 
 import pytest
 from django.contrib.admin.models import LogEntry
@@ -37,9 +37,7 @@ QUEUE_ACTIONS = {
     "pause_task": "steer_queues",
     "resume_task": "steer_queues",
     "reclaim": "steer_queues",
-    "share": "steer_queues",
-    "limit": "steer_queues",
-    "rate": "steer_queues",
+    "configure": "steer_queues",
     "requeue": "requeue_jobs",
     "cancel": "purge_queues",
     "stop": "purge_queues",
@@ -71,8 +69,11 @@ LIMITS = {
     "requeue_clock": "vtrr_django.admin.queues.actions.monotonic",
     "grouped": "vtrr_django.admin.queues.tasks.MAX_GROUPED",
     "groups": "vtrr_django.admin.queues.tasks.MAX_GROUPS",
-    "task_count_seconds": "vtrr_django.admin.queues.task_purge.COUNT_SECONDS",
-    "task_purge_seconds": "vtrr_django.admin.queues.task_purge.PURGE_SECONDS",
+    "purge_count_seconds": "vtrr_django.admin.queues.purge.COUNT_SECONDS",
+    "purge_seconds": "vtrr_django.admin.queues.purge.PURGE_SECONDS",
+    "purge_checksums": "vtrr_django.admin.queues.purge.MAX_CHECKSUMS",
+    "purge_clock": "vtrr_django.admin.queues.purge.monotonic",
+    "purge_page": "vtrr_django.queues.by_task.pages.PAGE_SIZE",
     "task_resume_seconds": "vtrr_django.admin.queues.actions.RESUME_SECONDS",
     "search_page": "vtrr_django.reports.job_search.PAGE_SIZE",
     "search_pages": "vtrr_django.reports.job_search.MAX_PAGES",
@@ -196,8 +197,26 @@ def post_forms(page):
 def submit(client, page, action="", within="#content", **fields):
     """Submit the one POST form whose URL ends with ``action``."""
     forms = page.select(f"{within} form", method="post")
-    [form] = [one for one in forms if one.attrs.get("action", "").rstrip("/").endswith(action)]
+    [form] = [one for one in forms if action_path(one).rstrip("/").endswith(action)]
     return client.post(form.attrs.get("action", page.url), form.fields | fields)
+
+
+def action_path(form):
+    return urlsplit(form.attrs.get("action", "")).path
+
+
+def form_data(client, queue, action, **data):
+    """Return the data that a button sends, including what its confirmation page adds."""
+    if action in ("purge", "purge_task") or (action == "requeue" and not data.get("id")):
+        url = action_url(queue, action, data.get("task", TASK)).replace("/do/", "/")
+        for form in post_forms(get_page(client, url)):
+            data |= form.fields
+    return data
+
+
+def open_and_confirm(client, queue, page, **query):
+    """Open a confirmation page, and click its button."""
+    return submit(client, get_page(client, queue_url(queue, page, **query)))
 
 
 def confirm_run(client, page, button=0):
@@ -234,7 +253,8 @@ def choose(client, action, query="", rows=None):
 
 def confirmation(client, action, query="", rows=None):
     """Return the form data that confirms a bulk action."""
-    return parse(choose(client, action, query, rows)).one("form", action=RUN, method="post").fields
+    [form] = post_forms(parse(choose(client, action, query, rows)))
+    return form.fields
 
 
 def start(client, action, query="", rows=None):

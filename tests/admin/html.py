@@ -1,6 +1,7 @@
 """A small HTML parser that also finds what a strict Content Security Policy would block."""
 
 import re
+from collections import defaultdict
 from html.parser import HTMLParser
 from urllib.parse import urlsplit
 
@@ -57,11 +58,11 @@ class Element:
     @property
     def fields(self):
         """The data that a form submits if the user changes nothing."""
-        return {
-            one["name"]: one.attrs.get("value", "")
-            for one in self.select("input")
-            if "name" in one.attrs and one["type"] != "checkbox"
-        }
+        found = defaultdict(list)
+        for one in self.select("input"):
+            if "name" in one.attrs and one["type"] != "checkbox":
+                found[one["name"]].append(one.attrs.get("value", ""))
+        return {name: values if values[1:] else values[0] for name, values in found.items()}
 
 
 class Page(Element):

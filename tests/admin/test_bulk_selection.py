@@ -46,20 +46,27 @@ def test_confirmation_counts_jobs_per_queue_and_changes_nothing(alias, root):
     assert total(page) == 5
     assert page.texts(".vtrr-pairs bdi") == ["one", "two"]
     assert page.texts(".vtrr-pairs td") == ["3", "2"]
-    assert page.one("form", action=RUN).urls == [f"{FAILED}?task=shop.tasks.upload"]
+    assert post_forms(page)[0].urls == [f"{FAILED}?task=shop.tasks.upload"]
     assert failed_ids(alias) == ids(rows)
     assert logged() == []
 
 
-def test_confirmation_lists_the_first_twenty_selected_jobs(alias, root):
-    rows = add_failed(alias, "one", 23)
+@pytest.mark.stores("sqlite", "redis")
+def test_confirmation_describes_the_selected_jobs(queue, root, staff):
+    payload = '{"args": ["a.pdf"], "kwargs": {}}'
+    rows = add_failed("default", queue.name, 23, payload=payload)
 
     page = parse(choose(root, "discard", rows=rows[:22]))
 
     assert total(page) == 22
-    assert [row for row in rows if row.id in page.text] == rows[:20]
+    assert page.texts(".vtrr-jobs tbody th") == [row.id for row in reversed(rows[:22])]
+    cells = page.texts(".vtrr-jobs td")[:3]
+    assert cells == ['shop.tasks.upload "a.pdf"', "acme", "shop.Broken it broke"]
+    other = parse(choose(staff("view_failedjob", "requeue_jobs"), "discard", rows=rows[:1]))
+    assert other.texts(".vtrr-jobs td") == ["shop.tasks.upload", "acme", "shop.Broken"]
     submit(root, page)
     assert failed_ids() == {rows[22].id}
+    assert [row for row in rows if row.id in logged()[0]] == rows[:20]
 
 
 @on_databases()
@@ -193,7 +200,7 @@ def test_buttons_on_a_failed_jobs_page_select_only_that_job(alias, root):
     assert tuple(one["value"] for one in page.select("button", name="action")) == BULK_ACTIONS
 
     [form] = post_forms(page)
-    submit(root, parse(root.post(form["action"], form.fields | {"action": "requeue"})))
+    submit(root, parse(root.post(page.url, form.fields | {"action": "requeue"})))
 
     assert (failed_ids(), live_ids()) == ({other.id}, {row.id})
 

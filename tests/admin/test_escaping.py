@@ -58,7 +58,9 @@ def test_untrusted_text_is_escaped_on_every_page(queue, root, small_chunks, text
         assert text[:20] in page.one(part).text
     assert sum(text[:20] in chart for chart in page.texts("figure")) == 3
 
-    parse(root.post(action_url(queue, "share"), {"partition": text, "share": text}, follow=True))
+    parse(
+        root.post(action_url(queue, "configure"), {"partition": text, "share": text}, follow=True)
+    )
     parse(root.post(action_url(queue, "pause_task"), {"task": text}, follow=True))
     get_page(root, start(root, "copy", query).url)
     start(root, "copy", rows=rows)

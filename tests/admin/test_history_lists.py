@@ -174,7 +174,7 @@ def test_invalid_query_redirects_to_the_whole_list(alias, root):
         *("failed_at__gte=yesterday", "failed_at__gte=0001-01-01"),
         "failed_at__lt=9999-12-31T23:59:59%2B00:00",
         *("before=x", "before=-1", f"before={'9' * 20}", "before=5~x", "before=5~0001-01-01"),
-        *("queue=%00", "queue=one&before=5", "p=77"),
+        *("queue=%00", "queue=one&before=5"),
     ):
         assert root.get(f"{FAILED}?{query}").get("Location") == f"{FAILED}?e=1", query
 

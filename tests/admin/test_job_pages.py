@@ -9,6 +9,7 @@ from tests.admin.helpers import (
     COMPLETED,
     FAILED,
     QUEUES,
+    action_path,
     action_url,
     add,
     add_failed,
@@ -89,7 +90,7 @@ def test_job_page_follows_a_job_through_its_states(queue, root):
     leased = get_page(root, url)
     assert "worker-7" in values(leased)
     assert len(leased.select("time")) == len(ready.select("time")) + 2
-    assert [form.attrs["action"] for form in post_forms(leased)] == [action_url(queue, "stop")]
+    assert list(map(action_path, post_forms(leased))) == [action_url(queue, "stop")]
 
     assert queue.fail(job, OSError("no such file"))
     queue.archive()

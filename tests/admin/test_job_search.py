@@ -98,7 +98,8 @@ def test_waiting_jobs_can_be_run_and_cancelled(queue, root):
     run_url = form.select("button")[0]["formaction"]
     confirmation = parse(root.post(run_url, form.fields | {"id": scheduled}))
     assert confirm_run(root, confirmation).url == page.url
-    assert submit(root, page, "cancel", id=[ready, scheduled]).url == page.url
+    confirmation = parse(submit(root, page, "cancel", id=[ready, scheduled]))
+    assert submit(root, confirmation).url == page.url
 
     assert [message.split(".")[0] for message in logged()] == [
         *("Ended the delay of 1 job", "Cancelled 2 jobs")
@@ -111,7 +112,7 @@ def test_actions_need_their_permissions(queue, staff):
     for permissions, buttons in [
         ([], []),
         (["steer_queues"], ["Run selected jobs now"]),
-        (["purge_queues"], ["Cancel selected jobs"]),
+        (["purge_queues"], ["Cancel selected jobs…"]),
     ]:
         page = search(staff("view_queuestate", *permissions), queue, "")
         assert page.texts(".vtrr-buttons button") == buttons

@@ -19,6 +19,7 @@ from tests.admin.helpers import (
     error_message,
     fill,
     finish,
+    form_data,
     get_page,
     job_url,
     messages,
@@ -115,7 +116,7 @@ def test_share_is_read_in_the_users_number_format(queue, root, settings, languag
     settings.LANGUAGE_CODE, settings.USE_THOUSAND_SEPARATOR = language, True
 
     def post(share):
-        return root.post(action_url(queue, "share"), {"partition": "acme", "share": share})
+        return root.post(action_url(queue, "configure"), {"partition": "acme", "share": share})
 
     with translation.override(language):
         assert "Write 1500" in error_message(post(ambiguous))
@@ -124,7 +125,7 @@ def test_share_is_read_in_the_users_number_format(queue, root, settings, languag
         post("1,1250")
         page = get_page(root, queue_url(queue, "partition", key="acme"))
         post("2")
-        submit(root, page, "share")
+        post(page.one("#vtrr-share")["value"])
         assert tenant_stats(queue).share == 1.125
 
 
@@ -144,7 +145,7 @@ def test_an_ambiguous_rate_is_rejected(
     settings.LANGUAGE_CODE = language
 
     def post(rate):
-        return root.post(action_url(queue, "rate"), {"partition": "acme", "rate": rate})
+        return root.post(action_url(queue, "configure"), {"partition": "acme", "rate": rate})
 
     with translation.override(language):
         assert set(spellings) <= set(error_message(post(ambiguous)).rstrip(".").split())
@@ -154,7 +155,7 @@ def test_an_ambiguous_rate_is_rejected(
 
 
 def test_a_rate_can_have_a_thousand_separator_in_english(queue, root):
-    root.post(action_url(queue, "rate"), {"partition": "acme", "rate": "10,000/d"})
+    root.post(action_url(queue, "configure"), {"partition": "acme", "rate": "10,000/d"})
     assert tenant_stats(queue).rate == "10000/d"
 
 
@@ -181,12 +182,15 @@ def test_pages_are_translated(queue, root, small_chunks, monkeypatch):
     pages += [parse(choose(root, "discard")), get_page(root, started.url)]
     pages.append(get_page(root, finish(root, started).url))
     WorkerSighting.objects.all().delete()
-    data = {"partition": "acme", "share": 2, "limit": 1, "seen": 99, "id": "x", "task": "T"}
+    data = {"partition": "acme", "share": 2, "limit": 1, "id": "x", "task": "T"}
     pages += [
         get_page(root, queue_url(queue, one, task="T")) for one in ("pause_task", "purge_task")
     ]
+    waiting = {"id": queue.jobs().jobs[0].id}
+    pages.append(parse(root.post(queue_url(queue, "cancel"), waiting)))
     for action in QUEUE_ACTIONS:
-        pages.append(parse(root.post(action_url(queue, action, "T"), data, follow=True)))
+        sent = form_data(root, queue, action, **data)
+        pages.append(parse(root.post(action_url(queue, action, "T"), sent, follow=True)))
     pages.append(get_page(root, queue_url(queue, "history")))
 
     for page in pages:

@@ -131,13 +131,24 @@ def test_a_long_error_is_shown_in_full(queue, root, monkeypatch):
 
 def test_queue_actions_report_the_outage(offline, root):
     add_failed("default", offline.name, id="x")
-    Batch.objects.create(id="x", queue=offline.name, created_at=0)
-    BatchMember.objects.create(queue=offline.name, job_id="x", batch="x")
     data = {"partition": "acme", "share": 1, "limit": 1, "id": "x", "task": "x"}
 
-    for action in QUEUE_ACTIONS:
-        assert "Redis" in error_message(root.post(action_url(offline, action), data)), action
+    for action in QUEUE_ACTIONS.keys() - {"cancel_batch", "purge"}:
+        message = error_message(root.post(action_url(offline, action), data))
+        assert message.startswith("Nothing was changed. Redis"), action
     assert logged() == []
+
+
+def test_a_batch_is_cancelled_although_redis_is_down(offline, root):
+    Batch.objects.create(id="x", queue=offline.name, created_at=0)
+    BatchMember.objects.create(queue=offline.name, job_id="x", batch="x")
+
+    message = error_message(root.post(action_url(offline, "cancel_batch"), {"id": "x"}))
+
+    assert Batch.objects.get().cancel_requested_at is not None
+    assert "Cancelled batch x." in message
+    assert "Redis" in message
+    assert logged() == ["Cancelled batch x. An error then interrupted the action."]
 
 
 def test_history_does_not_need_the_store(offline, root):
@@ -176,7 +187,7 @@ def test_redis_queue_is_usable_without_its_database(make_queue, broken, root, mo
         assert not page.select(".vtrr-is-bad")
     assert detail.texts(".vtrr-facts dd")[-1].startswith("–"), "The workers are unknown."
     submit(root, overview, "pause")
-    submit(root, tenant, "share", share=3)
+    submit(root, tenant, "configure", share=3)
     assert (queue.depth().paused, tenant_stats(queue).share) == (True, 3)
 
     fail_method(monkeypatch, queue, "depth")

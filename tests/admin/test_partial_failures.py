@@ -1,5 +1,7 @@
 """What an action reports and logs when the store fails after part of the work."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from tests.admin.helpers import (
@@ -8,9 +10,11 @@ from tests.admin.helpers import (
     error_message,
     fail_jobs,
     failed_ids,
+    form_data,
     intercept,
     logged,
     messages,
+    open_and_confirm,
     tenant_stats,
 )
 from tests.admin.html import numbers
@@ -76,7 +80,8 @@ def test_interrupted_requeue(queue, root, in_twos, by_id):
     job_ids = fail_jobs(queue, 3)
     in_twos("requeue")
 
-    assert_interrupted(root.post(action_url(queue, "requeue"), {"id": job_ids if by_id else []}), 2)
+    data = form_data(root, queue, "requeue", id=job_ids if by_id else [])
+    assert_interrupted(root.post(action_url(queue, "requeue"), data), 2)
     assert queue.depth().ready == 2
 
 
@@ -93,18 +98,19 @@ def test_interrupted_requeue_adds_up_all_batches(queue, root, limits, monkeypatc
     limits(requeue_chunk=2, requeue_seconds=120)
     intercept(monkeypatch, "requeue", fail_second_call)
 
-    assert_interrupted(root.post(action_url(queue, "requeue")), 4)
+    assert_interrupted(open_and_confirm(root, queue, "requeue"), 4)
 
 
 @both_engines
 @pytest.mark.parametrize(
-    ("action", "data"), [("cancel", {}), ("purge", {}), ("purge", {"partition": "acme"})]
+    ("action", "since", "removal"),
+    [("cancel", "", "cancel"), ("purge", "", "cancel"), ("purge", "1", "purge")],
 )
-def test_interrupted_removal(queue, root, in_twos, action, data):
-    job_ids = put(queue.engine, *["acme"] * 5)
-    in_twos(action)
+def test_interrupted_removal(queue, root, in_twos, action, since, removal):
+    data = form_data(root, queue, action, id=put(queue.engine, *["acme"] * 5), since=since)
+    in_twos(removal)
 
-    assert_interrupted(root.post(action_url(queue, action), {"id": job_ids, "seen": 5, **data}), 2)
+    assert_interrupted(root.post(action_url(queue, action), data), 2)
     assert queue.depth().ready == 3
 
 
@@ -134,7 +140,7 @@ def test_interrupted_reclaim(store, queue, root, monkeypatch):
 
 @pytest.mark.parametrize(
     ("action", "field", "value"),
-    [("pause", "paused", True), ("share", "share", 3), ("limit", "limit", 4)],
+    [("pause", "paused", True), ("configure", "share", 3), ("configure", "limit", 4)],
 )
 def test_saved_setting_is_logged_despite_an_error(queue, root, monkeypatch, action, field, value):
     put(queue.engine, "acme")
@@ -149,16 +155,18 @@ def test_saved_setting_is_logged_despite_an_error(queue, root, monkeypatch, acti
 
 def test_requeue_succeeds_even_if_counting_the_rest_fails(queue, root, monkeypatch):
     fail_jobs(queue, 3)
-    fail_at(monkeypatch, actions, "count_failed", 2)
+    monkeypatch.setattr(actions, "count_failed", Mock(side_effect=StoreUnavailable(WHY)))
 
-    assert messages(root.post(action_url(queue, "requeue"))) == [("success", 3)]
+    assert messages(open_and_confirm(root, queue, "requeue")) == [("success", 3)]
     assert numbers(*logged()) == [3]
 
 
-def test_setting_succeeds_even_if_reading_it_back_fails(queue, root, monkeypatch):
-    fail_at(monkeypatch, Queue, "partitions", 2)
+def test_a_stop_is_logged_even_if_reading_the_job_back_fails(queue, root, monkeypatch):
+    [job_id] = put(queue.engine, "acme")
+    queue.lease()
+    fail_at(monkeypatch, Queue, "find", 1)
 
-    response = root.post(action_url(queue, "share"), {"partition": "acme", "share": 3})
+    response = root.post(action_url(queue, "stop"), {"id": job_id})
 
-    assert messages(response) == [("success", 3)]
-    assert (tenant_stats(queue).share, numbers(*logged())) == (3, [3])
+    assert "The result is unknown." in error_message(response)
+    assert job_id in logged()[0]

@@ -27,6 +27,7 @@ from tests.admin.helpers import (
     fail_jobs,
     failed_ids,
     fill,
+    form_data,
     get_page,
     history_url,
     ids,
@@ -109,7 +110,13 @@ def test_even_superusers_cannot_add_change_or_delete_rows(alias, root):
 
 
 def test_every_queue_action_is_tested():
-    assert set(QUEUE_ACTIONS) == {*ACTION_PERMISSIONS, "purge", "purge_task", "run_now"}
+    assert set(QUEUE_ACTIONS) == {
+        *ACTION_PERMISSIONS,
+        "configure",
+        "purge",
+        "purge_task",
+        "run_now",
+    }
 
 
 @pytest.mark.extended
@@ -130,8 +137,8 @@ def test_queue_action_needs_permission_post_and_csrf_token(store, queue, staff, 
     if action == "cancel_batch":
         job_ids = Tasks(queue).batch("ok")[0]
     job_ids = retries or job_ids
-    data = {"partition": "acme", "share": 5, "limit": 5, "rate": "5/s", "id": job_ids, "seen": 1}
-    data["task"] = TASK
+    data = {"partition": "acme", "share": 5, "limit": 5, "rate": "5/s", "id": job_ids}
+    data = form_data(staff(*PERMISSIONS), queue, action, task=TASK, **data)
     url, before = action_url(queue, action), state()
 
     for missing in (permission, "view_queuestate"):
@@ -160,14 +167,15 @@ def test_each_permission_shows_its_own_buttons(queue, staff, permission):
     for url, actions in {
         QUEUES: {"pause", "reclaim", "requeue", "purge"},
         queue_url(queue): {"pause", "resume", "reclaim", "requeue", "purge"},
-        queue_url(queue, "partition", key="acme"): {"pause", "share", "limit", "rate", "purge"},
+        queue_url(queue, "partition", key="acme"): {"pause", "configure", "purge"},
         queue_url(queue, "jobs", "ready"): {"cancel"},
         job_url(queue, ready): {"cancel"},
         job_url(queue, failed): {"requeue"},
     }.items():
         page = get_page(client, url)
         targets = " ".join([*page.urls, *(form["action"] for form in post_forms(page))])
-        targets = targets.replace(queue_url(queue, "requeue"), action_url(queue, "requeue"))
+        for confirmed in ("requeue", "cancel"):
+            targets = targets.replace(queue_url(queue, confirmed), action_url(queue, confirmed))
         shown = {one for one in QUEUE_ACTIONS if action_url(queue, one) in targets}
         assert shown == {one for one in actions if QUEUE_ACTIONS[one] == permission}, url
 
@@ -183,7 +191,9 @@ def test_every_step_of_a_bulk_action_needs_permission(alias, staff, small_chunks
     for action in BULK_ACTIONS:
         assert choose(client, action).status_code == 403
         for form in ({"action": action}, {"action": ["", action], "index": 1}):
-            assert client.post(FAILED, form | {"_selected_action": rows[0].pk}).status_code == 403
+            for target in (FAILED, history_url(rows[0])):
+                response = client.post(target, form | {"_selected_action": rows[0].pk})
+                assert response.status_code == 403
     for stop in ({}, {"stop": "1"}):
         assert client.post(RUN, data | stop).status_code == 403
         assert client.post(url, stop).status_code == 403
@@ -202,8 +212,10 @@ def test_every_step_of_a_bulk_action_needs_a_csrf_token(alias, root, small_chunk
         assert client.post(url, data | {"csrfmiddlewaretoken": ""}).status_code == 403
         return client.post(url, data)
 
-    [form] = post_forms(get_page(client, history_url(row)))
-    [form] = post_forms(parse(post(form, action="discard", select_across=1)))
+    data = get_page(client, history_url(row)).one("#content form").fields | {"action": "discard"}
+    for url in (history_url(row), FAILED):
+        assert client.post(url, data | {"csrfmiddlewaretoken": ""}).status_code == 403
+    [form] = post_forms(parse(client.post(FAILED, data | {"select_across": 1})))
     [form] = post_forms(get_page(client, post(form).url))
     assert client.post(form["action"], headers=JSON).status_code == 403
     assert messages(post(form)) == [("success", 3)]
@@ -211,7 +223,9 @@ def test_every_step_of_a_bulk_action_needs_a_csrf_token(alias, root, small_chunk
 
 def test_action_does_not_redirect_to_another_site(queue, root):
     for target in ("https://evil.example/", "//evil.example", "javascript:alert(1)", "x" * 3000):
-        assert root.post(action_url(queue, "pause"), {"next": target}).url == queue_url(queue)
+        url, query = action_url(queue, "pause"), {"from": target}
+        assert root.post(url, {"next": target}, query_params=query).url == queue_url(queue)
+        assert root.get(url, query).url == QUEUES
 
 
 def test_arguments_and_error_messages_need_permission(queue, staff, caplog):

@@ -9,6 +9,7 @@ from tests.admin.helpers import (
     PERMISSIONS,
     QUEUES,
     action_url,
+    both_engines,
     error_message,
     fail_jobs,
     failed_ids,
@@ -18,6 +19,7 @@ from tests.admin.helpers import (
     job_url,
     logged,
     messages,
+    open_and_confirm,
     parse,
     post_forms,
     queue_url,
@@ -55,13 +57,10 @@ def test_action_without_effect_is_not_logged(queue, root):
     for data in ({}, {"partition": "acme"}):
         levels = [post(action, **data) for action in ("resume", "pause", "pause")]
         assert levels == ["info", "success", "info"]
-    for action, value in (("share", "2.5"), ("limit", "3"), ("share", ""), ("limit", "")):
-        data = {"partition": "acme", action: value}
-        assert [post(action, **data), post(action, **data)] == ["success", "info"]
-    assert post("reclaim") == post("requeue") == post("purge") == "info"
+    assert post("configure", partition="acme") == post("reclaim") == "info"
     assert post("requeue", id="unknown") == post("cancel", id="unknown") == "info"
-    assert post("cancel") == "warning"
-    assert len(logged()) == 6
+    assert post("requeue") == "warning"
+    assert len(logged()) == 2
 
 
 def test_log_shows_who_did_what_and_outlives_the_queue(queue, root, settings):
@@ -107,7 +106,7 @@ def test_requeue_all_stops_at_its_time_limit(queue, root, limits):
     fail_jobs(queue, 5)
     limits(requeue_chunk=2, requeue_clock=iter([0, 1, 60]).__next__)
 
-    assert messages(root.post(action_url(queue, "requeue"))) == [("success", 4, 1)]
+    assert messages(open_and_confirm(root, queue, "requeue")) == [("success", 4, 1)]
     assert len(failed_ids()) == 1
 
 
@@ -122,19 +121,43 @@ def test_requeue_all_skips_jobs_that_fail_again(queue, root, limits, monkeypatch
     limits(requeue_chunk=2, requeue_seconds=30)
     intercept(monkeypatch, "requeue", requeue_and_fail)
 
-    assert messages(root.post(action_url(queue, "requeue"))) == [("success", 3, 3)]
+    assert messages(open_and_confirm(root, queue, "requeue")) == [("success", 3, 3)]
 
 
-def test_cancel_selected_jobs(queue, root):
-    leased, selected, kept = job_ids = put(queue.engine, "acme", "acme", "acme")
-    page = get_page(root, queue_url(queue, "jobs", "ready"))
+@pytest.mark.stores("sqlite", "redis", "postgres", "mariadb")
+def test_requeue_all_leaves_jobs_that_failed_after_its_confirmation(queue, root):
+    confirmed = fail_jobs(queue, 2)
+    page = get_page(root, queue_url(queue, "requeue"))
+    later = fail_jobs(queue, 3)
+
+    assert messages(submit(root, page)) == [("success", 2, 3)]
+    assert ids(queue.jobs().jobs) == set(confirmed)
+    assert failed_ids(queue.config.database) == set(later)
+
+
+@both_engines
+def test_selected_jobs_are_cancelled_after_a_confirmation(queue, root):
+    payload = '{"args": ["a.pdf"], "kwargs": {}}'
+    job_ids = put(queue.engine, *["acme"] * 4, payload=payload)
+    leased, late, selected, kept = job_ids
+    page = get_page(root, queue_url(queue, "jobs", "ready", partition="acme"))
     assert [box["value"] for box in page.select("input", name="id")] == job_ids
+    assert messages(submit(root, page, "cancel")) == [("warning",)]
     queue.lease()
 
-    response = submit(root, page, "cancel", id=[leased, selected, "unknown", selected])
+    confirmation = parse(submit(root, page, "cancel", id=[leased, late, selected, "x", selected]))
 
-    assert messages(response) == [("success", 1, 2)]
-    assert (ids(queue.jobs("ready").jobs), queue.depth().leased) == ({kept}, 1)
+    assert (queue.depth().ready, logged()) == (3, [])
+    assert confirmation.texts(".vtrr-jobs tbody th") == [late, selected]
+    assert confirmation.texts(".vtrr-jobs td") == ['tests.task "a.pdf"', "acme"] * 2
+    assert numbers(confirmation.one(".vtrr-note").text) == [2]
+    assert confirmation.texts("#content button") == ["Cancel 2 jobs"]
+    queue.lease()
+
+    response = submit(root, confirmation)
+
+    assert (response.url, messages(response)) == (page.url, [("success", 1, 1)])
+    assert (ids(queue.jobs("ready").jobs), queue.depth().leased) == ({kept}, 2)
     assert selected in logged()[0]
 
 
@@ -165,21 +188,18 @@ def test_tenant_page_works_for_any_key(queue, root, key):
     assert get_page(root, page.links["2"]).texts(".vtrr-id") == job_ids
 
     submit(root, page, "pause")
-    submit(root, page, "share", share="2.5")
-    submit(root, page, "limit", limit="7")
+    submit(root, page, "configure", share="2.5", limit="7")
     assert (tenant_settings(key), tenant_settings("other")) == ((True, 2.5, 7), (False, 1, None))
 
     page = get_page(root, url)
-    assert len(page.select("button", name="default")) == 3
     submit(root, page, "resume")
-    submit(root, page, "share", default="1")
-    submit(root, page, "limit", default="1")
+    submit(root, page, "configure", share="", limit=" ")
     assert tenant_settings(key) == (False, 1, None)
 
     response = submit(root, get_page(root, page.select(".vtrr-danger")[0]["href"]))
     assert (response.url, messages(response)) == (url, [("success", 2)])
     assert ids(queue.jobs().jobs) == {other}
-    assert len(logged()) == 7
+    assert len(logged()) == 5
 
 
 def test_tenant_can_be_paused_when_the_shares_function_fails(make_queue, root):
@@ -193,65 +213,33 @@ def test_tenant_can_be_paused_when_the_shares_function_fails(make_queue, root):
     assert tenant_stats(queue).paused
 
 
-def test_unchanged_form_keeps_the_exact_share(queue, root):
-    for share in (123456.75, 0.1234567, 1_000_000, 0.000001):
-        queue.set_partition("acme", share=share)
-        page = get_page(root, queue_url(queue, "partition", key="acme"))
-        assert messages(submit(root, page, "share"))[0][0] == "info"
-        assert tenant_stats(queue).share == share
+@both_engines
+def test_every_edited_setting_is_saved_and_no_other(make_queue, root):
+    shares = {"acme": 0.1234567}
+    queue = make_queue(SHARES=lambda key: shares[key])
+    put(queue.engine, "acme")
+    page = get_page(root, queue_url(queue, "partition", key="acme"))
+    [form] = [one for one in post_forms(page) if one.select("#vtrr-limit")]
+    assert form.select("#vtrr-share")
+    assert (messages(submit(root, page, "configure")), logged()) == ([("info",)], [])
+
+    assert messages(submit(root, page, "configure", limit="3", rate="9/m")) == [("success", 3, 9)]
+    shares["acme"] = 2
+    queue.set_partition("acme")
+
+    stats = tenant_stats(queue)
+    assert (stats.share, stats.limit, stats.rate) == (2, 3, "9/m")
 
 
 @pytest.mark.parametrize(("field", "invalid"), [("share", "1.5.1"), ("limit", "1.5")])
 def test_invalid_tenant_setting_is_rejected(queue, root, field, invalid):
     queue.set_partition("acme", share=3, limit=4)
-    url, before = action_url(queue, field), queue.partitions()
+    url, before = action_url(queue, "configure"), queue.partitions()
 
     for value in (invalid, "0", "nan", "1,500", "0x1", "\0", "9" * 400, "9" * 5000):
-        assert field in error_message(root.post(url, {"partition": "acme", field: value})).lower()
+        data = {"partition": "acme", "rate": "5/s", field: value}
+        assert field in error_message(root.post(url, data)).lower()
     for tenant in ({}, {"partition": "\n"}):
         assert error_message(root.post(url, {field: 2, **tenant}))
 
     assert (queue.partitions(), logged()) == (before, [])
-
-
-def test_purge_asks_for_confirmation(queue, root):
-    put(queue.engine, "acme", "acme", "globex")
-    put(queue.engine, "acme", delay=3600)
-    queue.lease()
-
-    page = get_page(root, queue_url(queue, "purge"))
-    assert numbers(page.one("#content-main").text)[:3] == [3, 2, 1]
-    assert queue.depth().ready == 2
-
-    assert messages(submit(root, page)) == [("success", 3)]
-    depth = queue.depth()
-    assert (depth.ready, depth.scheduled, depth.leased) == (0, 0, 1)
-    assert numbers(*logged()) == [3]
-    assert not post_forms(get_page(root, page.url))
-
-
-def test_purge_needs_the_confirmed_count(queue, root):
-    put(queue.engine, "acme", "acme")
-
-    for data in ({}, {"since": "1"}, *({"seen": seen} for seen in ("", "x", "-1", "²", "1"))):
-        response = root.post(queue_url(queue, "purge"), data)
-        assert messages(response) == [("warning",)]
-
-    assert (queue.depth().ready, logged()) == (2, [])
-    assert messages(submit(root, parse(response))) == [("success", 2)]
-
-
-@pytest.mark.parametrize("query", [{}, {"key": "acme"}])
-def test_growing_backlog_is_purged_only_with_the_checkbox(queue, root, query):
-    put(queue.engine, "acme")
-    page = get_page(root, queue_url(queue, "purge", **query))
-    assert not page.select("input", type="checkbox")
-    put(queue.engine, "acme")
-    page = parse(submit(root, page))
-    box = page.one("input", type="checkbox")
-    assert "checked" not in box.attrs
-    assert page.one("label")["for"] == box["id"]
-    put(queue.engine, "acme")
-
-    assert messages(submit(root, page, **{box["name"]: box["value"]})) == [("success", 3, 1)]
-    assert queue.depth().ready == 0

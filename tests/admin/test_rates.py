@@ -30,21 +30,21 @@ def test_set_and_reset_a_rate(make_queue, root):
     url = queue_url(queue, "partition", key="acme")
     assert facts(get_page(root, url))["Rate"] == "1/m"
 
-    submit(root, get_page(root, url), "share", share="2")
+    submit(root, get_page(root, url), "configure", share="2")
     plans["acme"] = "2/m"
-    submit(root, get_page(root, url), "share", share="3")
+    submit(root, get_page(root, url), "configure", share="3")
     assert tenant_stats(queue).rate == "2/m"
 
-    submit(root, get_page(root, url), "rate", rate=" 100 per Minute ")
+    submit(root, get_page(root, url), "configure", rate=" 100 per Minute ")
     assert "100/m" in get_page(root, queue_url(queue, tab="fairness")).texts("#partitions td")
     assert "100/m" in logged()[-1]
 
-    response = submit(root, get_page(root, url), "rate", rate="<b>fast</b>")
+    response = submit(root, get_page(root, url), "configure", rate="<b>fast</b>")
     assert "<b>fast</b>" in error_message(response)
     assert "<b>fast" not in get_page(root, url).html
     assert (tenant_stats(queue).rate, len(logged())) == ("100/m", 3)
 
-    submit(root, get_page(root, url), "rate", rate="")
+    submit(root, get_page(root, url), "configure", rate="")
     assert (tenant_stats(queue).rate, len(logged())) == ("2/m", 4)
 
 

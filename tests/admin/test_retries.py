@@ -294,3 +294,21 @@ def test_a_request_does_the_same_work_for_any_number_of_scheduled_jobs(
     assert counts[0] == counts[1]
     assert messages(confirm_run(root, find_all(root, queue))) == [("success", len(retries))]
     assert queue.depth().scheduled == 100_000
+
+
+@pytest.mark.stores("sqlite", "redis")
+@pytest.mark.parametrize(("paused", "count"), [("task", 2), ("tenant", 1), ("queue", 3)])
+def test_running_paused_retries_says_that_they_will_not_start(queue, root, paused, count):
+    add_retries(queue, "acme", "globex", task_name="shop.broken")
+    add_retries(queue, "globex", task_name="shop.other")
+    if paused == "task":
+        queue.pause_task("shop.broken")
+    else:
+        queue.pause(*["acme"] if paused == "tenant" else [])
+
+    assert messages(confirm_run(root, find_all(root, queue))) == [("warning", 3, count)]
+    assert len(queue.lease(3)) == 3 - count
+    queue.resume_task("shop.broken")
+    queue.resume("acme")
+    queue.resume()
+    assert len(queue.lease(3)) == count

@@ -93,7 +93,10 @@ def test_actions_on_a_custom_site_need_their_permissions(queue, staff):
 
     for action in QUEUE_ACTIONS:
         url = on(open_site, action_url(queue, action))
-        assert allowed.post(url).url == on(open_site, queue_url(queue))
+        if action == "purge":  # It shows its confirmation again.
+            assert on(open_site, queue_url(queue)) in parse(allowed.post(url)).urls
+        else:
+            assert allowed.post(url).url.startswith(on(open_site, queue_url(queue)))
         assert denied.post(url).status_code == 403
         assert Client().post(url).url.startswith("/open/login/")
 

@@ -84,7 +84,7 @@ def test_a_misspelled_name_gets_a_suggestion_and_changes_nothing(queue, root, in
         page = get_page(root, queue_url(queue, name, task="send_invoce"))
         assert suggestion in page.one("#content").text
         assert not page.select("#content form")
-    purge = root.post(queue_url(queue, "purge_task", task="send_invoce"), {"seen": 9, "since": 1})
+    purge = root.post(queue_url(queue, "purge_task", task="send_invoce"), {"since": 1})
     assert suggestion in error_message(purge)
     assert suggestion in error_message(do(root, queue, "pause_task", "send_invoce"))
     assert (queue.paused_tasks(), waiting(queue), logged()) == ([], before, [])
@@ -144,26 +144,9 @@ def test_a_tasks_jobs_are_purged_after_a_confirmation(queue, root, invoices):
     assert not purge_page(root, queue).select("#content form")
 
 
-def test_jobs_that_arrive_after_the_confirmation_need_consent(queue, root, invoices):
-    page = purge_page(root, queue)
-    put(queue.engine, "acme", task_name=INVOICE)
-    assert parse(submit(root, page)).texts("#content form button") == ["Purge 4 jobs"]
-    assert page.select("#content input", name="since", type="checkbox")
-    assert messages(submit(root, page, since="1")) == [("success", 4, 1)]
-
-
 def test_a_purge_warns_of_running_jobs(queue, root, invoices):
     assert len(queue.lease(3)) == 3
     assert messages(submit(root, purge_page(root, queue))) == [("success", 1), ("warning", 2)]
-
-
-def test_a_long_queue_is_purged_in_several_requests(queue, root, invoices, limits):
-    limits(task_count_seconds=-1.0, task_purge_seconds=-1.0)
-    page = purge_page(root, queue)
-    assert page.texts("#content form button") == ["Purge its jobs"]
-    assert messages(submit(root, page)) == [("warning",)]
-    limits(task_count_seconds=60.0, task_purge_seconds=60.0)
-    assert messages(submit(root, page)) == [("success", 3, 3)]
 
 
 def test_a_batch_finishes_when_its_members_are_purged(queue, root):

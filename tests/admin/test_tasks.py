@@ -4,7 +4,6 @@ import pytest
 from django.urls import reverse
 
 from tests.admin.helpers import (
-    RUN,
     add_failed,
     failed_ids,
     finish,
@@ -15,6 +14,7 @@ from tests.admin.helpers import (
     parse,
     post_forms,
     queue_url,
+    submit,
 )
 from tests.admin.html import numbers
 from tests.contract.jobs import put
@@ -65,8 +65,7 @@ def test_a_group_of_failed_jobs_is_requeued_alone(queue, root, error):
     assert len(get_page(root, first.links["3"]).select("#result_list tbody tr")) == 3
 
     form = first.one("form")
-    confirmation = parse(root.post(form["action"], form.fields)).one("form", action=RUN)
-    finish(root, root.post(RUN, confirmation.fields))
+    finish(root, submit(root, parse(root.post(form["action"], form.fields))))
 
     assert ids(queue.jobs().jobs) == ids(group)
     assert failed_ids(queue.config.database) == ids(others)

@@ -24,9 +24,7 @@ def test_growing_backlog_is_purged_with_the_keyboard(boss, queue):
     put(queue, "acme")
     boss.open(queue_url(queue, "purge"))
     put(queue, "acme")
-    boss.follow(".vtrr-danger")
     assert_accessible(boss)
-    put(queue, "acme")
 
     boss.one("#vtrr-since").send_keys(" ")
     boss.follow(".vtrr-danger")

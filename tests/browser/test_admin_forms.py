@@ -1,8 +1,9 @@
 """Admin forms that depend on JavaScript, its absence, or the browser's history."""
 
 import pytest
+from django.contrib.auth.models import User
 
-from tests.admin.helpers import FAILED, queue_url
+from tests.admin.helpers import FAILED, add_retries, queue_url
 from tests.browser.data import fail, put, waiting
 from tests.browser.site.choices import CHUNK
 from vtrr_django.models import FailedJob
@@ -13,6 +14,7 @@ def test_one_checkbox_selects_all_jobs(boss, queue):
     boss.open(queue_url(queue, "jobs", "ready"))
 
     boss.click("[data-vtrr-all]")
+    boss.follow(".vtrr-danger")
     boss.follow(".vtrr-danger")
 
     assert waiting(queue) == []
@@ -26,11 +28,44 @@ def test_back_button_clears_selected_jobs(boss, queue, scripts):
     boss.open(queue_url(queue, "jobs", "ready"))
     boss.click(f"[value='{selected}']")
     boss.follow(".vtrr-danger")
+    queue.cancel(selected)
 
     boss.leave(boss.driver.back)
 
     assert boss.texts(".vtrr-id") == [first, last]
     assert boss.all("#content-main input:checked") == []
+
+
+@pytest.mark.parametrize("scripts", [True, False])
+@pytest.mark.parametrize("page", [("jobs", "scheduled"), ("retries",), ("purge",)])
+def test_enter_on_a_checkbox_sends_nothing(boss, queue, scripts, page):
+    add_retries(queue, "acme")
+    boss.run_scripts(scripts)
+    boss.open(url := queue_url(queue, *page))
+
+    boss.all("#content-main input[type=checkbox]")[-1].send_keys(" \n")
+
+    assert boss.path == url
+    assert boss.all("#content-main input:checked")
+    assert queue.depth().scheduled == 1
+    boss.follow("button.vtrr-danger")
+    assert boss.path != url
+
+
+def test_a_tenants_pause_is_offered_again_after_logging_in(boss, queue):
+    put(queue, "acme")
+    user = User.objects.create_superuser("root", password="secret")
+    boss.open(url := queue_url(queue, "partition", key="acme"))
+    boss.driver.delete_cookie("sessionid")
+
+    boss.follow(".vtrr-bar button")
+    boss.fill("#id_username", user.username)
+    boss.fill("#id_password", "secret")
+    boss.follow("#login-form [type=submit]")
+    assert boss.driver.current_url.endswith(url)
+    boss.follow(".vtrr-bar button")
+
+    assert (queue.depth().paused, queue.partitions("acme")[0].paused) == (False, True)
 
 
 def test_back_button_clears_selected_failed_jobs(boss, queue):
@@ -55,7 +90,7 @@ def test_search_and_settings_forms(boss, queue):
 
     for field, value in (("share", "2.5"), ("limit", "3")):
         boss.fill(f"#vtrr-{field}", value)
-        boss.follow(f"#vtrr-{field} + button")
+    boss.leave(lambda: boss.one("#vtrr-limit").send_keys("\n"))
     assert [(one.share, one.limit) for one in queue.partitions("globex")] == [(2.5, 3)]
 
     boss.open(queue_url(queue, "jobs", "ready"))
@@ -105,7 +140,7 @@ def test_commas_in_numbers_reach_the_server(boss, queue):
         ("limit", "1,5", "error"),
     ):
         boss.fill(f"#vtrr-{field}", typed)
-        boss.follow(f"#vtrr-{field} + button")
+        boss.follow("form[action*='/configure/'] button")
         assert [(one.share, one.limit) for one in queue.partitions("acme")] == [(1.5, 4)]
         assert boss.all(f".messagelist .{level}")
 

@@ -19,6 +19,7 @@ from django.utils.translation import gettext
 from django.views import View
 
 from vtrr_django.admin.history_queries import history_database
+from vtrr_django.admin.returning import return_query
 from vtrr_django.db.store import is_missing_table
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 
@@ -46,14 +47,9 @@ def render(
     """Render a template with the admin site's context."""
     site = model_admin.admin_site
     request.current_app = site.name
-    defaults = {"opts": model_admin.opts, "request": request, **auth(request)}
-    context = site.each_context(request) | defaults | context
+    defaults = {"opts": model_admin.opts, "request": request, "return_query": return_query(request)}
+    context = site.each_context(request) | defaults | auth(request) | context
     return TemplateResponse(request, template, context, status=status)
-
-
-def report_unchanged(request: HttpRequest, error: object) -> None:
-    """Show the error that prevented an action."""
-    messages.error(request, gettext("Nothing was changed. %(error)s") % {"error": error})
 
 
 @contextmanager

@@ -38,6 +38,7 @@ from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,
     ValidationError,
+    count_progress,
 )
 from vtrr_django.limits.availability import unless_down
 from vtrr_django.models import tables
@@ -156,8 +157,9 @@ class Batches(BatchDeleter):
         if not is_cancelled and self.read(unfinished[:1]):  # A repair could reopen it.
             is_cancelled = self.store.with_retries(partial(batch.update, **request))
         if is_cancelled:
-            self._cancel(batch_id, math.inf)
-            self.finish_after_commit([batch_id])
+            with count_progress(lambda: 1):
+                self._cancel(batch_id, math.inf)
+                self.finish_after_commit([batch_id])
 
     def _cancel(self, batch_id: str, deadline: float) -> bool:
         """Cancel the pending members. Return False if the monotonic ``deadline`` interrupts that.

@@ -30,7 +30,7 @@ from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import JobStopped, StoreUnavailable, ValidationError, count_progress
 from vtrr_django.execution import error_text
 from vtrr_django.limits.throttles import check_throttle
-from vtrr_django.queues import task_purging, unsent
+from vtrr_django.queues import purging, unsent
 from vtrr_django.queues.all_tenants import ALL_TENANTS, changed_tenant
 from vtrr_django.queues.batches import BatchMixin
 from vtrr_django.queues.by_task.names import find_task
@@ -184,7 +184,7 @@ class ControlMixin(BatchMixin):
         key = changed_tenant(partition_key)
         name, count = find_task(self, task), 0
         with count_progress(lambda: count):
-            for deleted in task_purging.purge(self, name, key):
+            for deleted in purging.purge(self, name, key):
                 count += deleted
         self._finish_changed_batches()
         return count

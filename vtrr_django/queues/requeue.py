@@ -31,6 +31,12 @@ def failed_jobs(queue: BaseQueue) -> QuerySet[FailedJob]:
     return FailedJob.objects.using(queue.config.database).filter(queue=queue.name)
 
 
+def newest_failure(store: Store) -> int:
+    """Return the ``seq`` of a database's newest failed job, or 0. Later ones have a higher one."""
+    seqs = FailedJob.objects.using(store.alias).order_by("seq").values_list("seq", flat=True)
+    return store.with_retries(seqs.last) or 0
+
+
 class Requeue:
     """One requeue, in any number of chunks and queues. Its batches don't end until it does.
 
@@ -120,8 +126,7 @@ def pages_to_requeue(
     This counts the cancelled jobs there. Jobs that fail during the loop are left out.
     """
     store = Store(rows.db)
-    newest = FailedJob.objects.using(rows.db).order_by("seq").values_list("seq", flat=True)
-    rows = rows.filter(seq__lte=store.with_retries(newest.last) or 0).order_by("failed_at", "seq")
+    rows = rows.filter(seq__lte=newest_failure(store)).order_by("failed_at", "seq")
     rest = rows = rows.annotate(is_skipped=is_cancelled())
     while (wanted := limit - len(result)) > 0:
         page = rest.values_list("failed_at", "seq", "id", "is_skipped")[:_CHUNK]

@@ -5,12 +5,15 @@ They only have a record, or wait in this thread for a transaction on another dat
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
+from datetime import datetime
 from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from vtrr_django.db.cursor import MAX_KEYS
 from vtrr_django.db.fields import from_microseconds
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.receipts import Fate, RecordName
 from vtrr_django.domain.job.status import JobStatus, new_job_status
@@ -31,6 +34,14 @@ OVERDUE_SECONDS: Final = 30
 
 _MAX_CHECKED: Final = 5000
 """How many records a count compares with Redis. Maintenance settles them within seconds."""
+
+Covers = Callable[[str, datetime], bool]
+"""Takes a job's id and the time of its enqueue, and returns whether to purge the job."""
+
+
+def any_job(job_id: str, enqueued_at: datetime) -> bool:
+    """Accept every job."""
+    return True
 
 
 class Overdue(NamedTuple):
@@ -101,12 +112,23 @@ def task_names(queue: BaseQueue) -> list[str]:
     return rows.read(possible.values_list("task_name", flat=True).distinct())
 
 
-def count(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()) -> int:
-    """Count the unsent jobs of a tenant, or of all tenants, optionally only of some tasks."""
+def pages(
+    queue: BaseQueue, partition_key: str | None, tasks: Collection[str]
+) -> Iterator[list[Row]]:
+    """Yield the unsent jobs of a tenant, or of all tenants, optionally only of some tasks."""
+    if queue.engine.config.reliable_enqueue:
+        rows, has_lost = job_records(queue.engine), _may_have_lost_jobs(queue)
+        possible = rows.possibly_unsent(partition_key, tasks, with_confirmed=has_lost)
+        for ids in chunked(rows.read(possible.values_list("id", flat=True)), MAX_KEYS):
+            yield unsent_rows(queue, ids)
+
+
+def count(queue: BaseQueue, partition_key: str | None) -> int:
+    """Count the unsent jobs of a tenant, or of all tenants."""
     if not queue.engine.config.reliable_enqueue:
         return 0
     rows, has_lost = job_records(queue.engine), _may_have_lost_jobs(queue)
-    return _measure(queue, rows.possibly_unsent(partition_key, tasks, with_confirmed=has_lost))[0]
+    return _measure(queue, rows.possibly_unsent(partition_key, with_confirmed=has_lost))[0]
 
 
 def overdue(queue: BaseQueue, *, is_up: bool) -> Overdue:
@@ -156,15 +178,24 @@ def cancel(queue: BaseQueue, ids: Sequence[str]) -> set[str]:
     return cancelled
 
 
-def purge(queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()) -> int:
+def purge(
+    queue: BaseQueue,
+    partition_key: str | None,
+    tasks: Collection[str] = (),
+    covers: Covers = any_job,
+) -> int:
     """Delete the unsent jobs of a tenant or of all, or only of some tasks. Return their number."""
+    waiting = waiting_jobs(queue.name)
 
     def matches(job_id: str, job: NewJob) -> bool:
-        return partition_key in (None, job.partition_key) and (not tasks or job.task_name in tasks)
+        is_task = not tasks or job.task_name in tasks
+        return (
+            partition_key in (None, job.partition_key) and is_task and covers(job_id, waiting.since)
+        )
 
-    removed = len(waiting_jobs(queue.name).remove(matches))
+    removed = len(waiting.remove(matches))
     if not queue.engine.config.reliable_enqueue:
         return removed
     from vtrr_django.enqueuing.unsent.removing import remove_all  # noqa: PLC0415 - it imports models
 
-    return removed + sum(map(len, remove_all(queue, partition_key, tasks)))
+    return removed + sum(map(len, remove_all(queue, partition_key, tasks, covers)))

@@ -28,6 +28,7 @@ from vtrr_django.admin.markup import number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.rendering import render
 from vtrr_django.admin.search import Selection
+from vtrr_django.admin.selected_jobs import describe_jobs
 from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.models import BulkAction, FailedJob
 
@@ -37,9 +38,12 @@ MAX_LISTED_IDS: Final = 20
 
 
 def confirm(
-    model_admin: Any, request: HttpRequest, action: Action, selection: Selection
+    model_admin: Any, request: HttpRequest, action: Action, selection: Selection, list_query: str
 ) -> HttpResponse:
-    """Count the selected jobs and ask for confirmation. Nothing is saved yet."""
+    """Count the selected jobs and ask for confirmation. Nothing is saved yet.
+
+    ``list_query`` has the search and filters of the list to show afterwards.
+    """
     alias, queues = selection.database, None
     names: list[str] = []
     if selection.term:
@@ -75,7 +79,7 @@ def confirm(
         "user": str(request.user.pk),
         "selection": selection.to_json(),
         "description": descriptions[public],
-        "list_query": request.GET.urlencode(),
+        "list_query": list_query,
         "selected": selected,
         "excluded": excluded,
         "last_seq": max(seq for queue, _, seq in groups if queue in selected),
@@ -85,6 +89,8 @@ def confirm(
         "action": action,
         "confirm": action.confirm(total),
         "description": descriptions[selection],
+        "jobs": describe_jobs(request, _ticked(selection, rows, excluded)),
+        "list_query": list_query,
         "counts": [(queue, number(n)) for queue, n in selected.items()],
         "excluded": [(n, number(n), skip_reason(queue, alias)) for queue, n in excluded.items()],
         "cancelled": selection.cancelled and cancelled_notice(selection.cancelled),
@@ -96,6 +102,13 @@ def confirm(
 def read(request: HttpRequest) -> BulkAction:
     """Return the unsaved action that a form confirms, or raise BadSignature."""
     return BulkAction(**signing.loads(request.POST.get("run", ""), salt=SALT, max_age=MAX_AGE))
+
+
+def _ticked(selection: Selection, rows: Any, excluded: Mapping[str, int]) -> list[FailedJob]:
+    """Return the jobs that were selected one by one, in the list's order."""
+    if selection.seqs is None:
+        return []
+    return list(rows.exclude(queue__in=excluded).defer("traceback").order_by("-seq"))
 
 
 def _without_messages(selection: Selection, names: list[str]) -> Selection:

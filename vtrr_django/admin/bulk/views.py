@@ -31,7 +31,9 @@ from vtrr_django.admin.bulk.actions import (
     skipped_message,
 )
 from vtrr_django.admin.links import admin_url
-from vtrr_django.admin.rendering import AdminView, outage_page, render, report_unchanged
+from vtrr_django.admin.outcomes import may_have_been_applied, report_unchanged
+from vtrr_django.admin.rendering import AdminView, outage_page, render
+from vtrr_django.admin.returning import page_to_return_to, return_after_login
 from vtrr_django.admin.search import Selection
 from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
 from vtrr_django.models import BulkAction
@@ -59,7 +61,7 @@ class BulkActionView(AdminView):
             )
             logged = legacy.strip_progress(audit_log.read(kwargs.get("number", 0)))
             messages.error(request, f"{text} {logged}".strip())
-            return self._redirect_to_list()
+            return self._redirect(self._list_url())
         except OUTAGE_ERRORS as error:
             if request.accepts("text/html"):
                 return outage_page(self.model_admin, request, error)
@@ -67,7 +69,7 @@ class BulkActionView(AdminView):
 
     def get(self, request: HttpRequest, number: int | None = None) -> HttpResponse:
         if number is None:
-            return self._redirect_to_list()
+            return return_after_login(request, self._list_url())
         run = progress.find(number)
         users = get_user_model()._base_manager.using(router.db_for_read(LogEntry))
         clicked, clicked_at = request.session.get(_AUTOSTART_KEY, (None, 0.0))
@@ -104,7 +106,7 @@ class BulkActionView(AdminView):
                 messages.info(request, gettext("This action had already ended. %s") % text)
             else:
                 messages.add_message(request, level, text)
-        return self._redirect_to_list(run.list_query)
+        return self._redirect(self._list_url(run.list_query))
 
     def _process(self, run: BulkAction) -> str:
         """Continue or stop the action. Return an error message if that was interrupted."""
@@ -117,7 +119,9 @@ class BulkActionView(AdminView):
             finally:
                 progress.log(run)
         except VTRRError as error:
-            return _retry_message(error)
+            unknown = gettext("The result for the next jobs is unknown.")
+            text = _retry_message(error)
+            return f"{unknown} {text}" if may_have_been_applied(error) else text
         return ""
 
     def _report_progress(self, run: BulkAction, error: str) -> HttpResponse:
@@ -131,11 +135,13 @@ class BulkActionView(AdminView):
 
     def _reject(self, error: str) -> HttpResponse:
         report_unchanged(self.request, error)
-        return self._redirect_to_list()
+        return self._redirect(page_to_return_to(self.request) or self._list_url())
 
-    def _redirect_to_list(self, query: str = "") -> HttpResponse:
+    def _list_url(self, query: str = "") -> str:
         url = admin_url(self.model_admin.admin_site, "failedjob_changelist")
-        url += f"?{query}" if query else ""
+        return f"{url}?{query}" if query else url
+
+    def _redirect(self, url: str) -> HttpResponse:
         if self.request.accepts("text/html"):
             return HttpResponseRedirect(url)
         return JsonResponse({"location": url})  # Following a redirect would consume the messages.

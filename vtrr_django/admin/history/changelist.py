@@ -10,7 +10,7 @@ from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.utils import quote
 from django.contrib.admin.views.main import ERROR_FLAG, PAGE_VAR, SEARCH_VAR, ChangeList
 from django.core.exceptions import PermissionDenied
-from django.core.paginator import InvalidPage, Paginator
+from django.core.paginator import Paginator
 from django.db.models.functions import Left
 from django.http import HttpRequest
 from django.utils.translation import gettext_lazy
@@ -114,10 +114,8 @@ class HistoryChangeList(ChangeList):
         rows = self.queryset.order_by()
         seqs, older, scanned = newest_window(self.selection, rows, self.before, list(self.spans))
         self.paginator = Paginator(seqs, self.list_per_page)
-        try:
-            self.result_list = self._load_rows(list(self.paginator.page(self.page_num)))
-        except InvalidPage as error:
-            raise IncorrectLookupParameters(str(error)) from error
+        page = self.paginator.get_page(self.page_num)  # An action may have emptied the last page.
+        self.page_num, self.result_list = page.number, self._load_rows(list(page))
         # Equal counts hide the search form's total, which would be incomplete.
         self.result_count = self.full_result_count = len(seqs)
         self.show_full_result_count = self.show_all = self.can_show_all = False

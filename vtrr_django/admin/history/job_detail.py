@@ -161,7 +161,7 @@ def outcome_fields(job: FinishedJob, now: datetime | None = None) -> list[tuple[
 
 
 def redirect_missing(
-    request: HttpRequest, links: Links, model: HistoryModel, key: str
+    request: HttpRequest, links: Links, model: HistoryModel, key: str, list_url: str
 ) -> HttpResponse:
     """Redirect to the current page of a job that is not in this table, or to the list."""
     queue, _, job_id = key.partition(":")
@@ -178,7 +178,7 @@ def redirect_missing(
             "Job {id} was not found. It may have been discarded or removed from the history."
         )
     messages.info(request, text.format(id=markup.plain_name(job_id or key)))
-    return HttpResponseRedirect(url or links.url(model, "changelist"))
+    return HttpResponseRedirect(url or list_url)
 
 
 def _is_unfinished(queue: str, job_id: str) -> bool:

@@ -13,7 +13,7 @@ from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.utils import quote, unquote
 from django.contrib.admin.views.main import ERROR_FLAG, IGNORED_PARAMS, PAGE_VAR, SEARCH_VAR
 from django.core.exceptions import BadRequest, PermissionDenied
-from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect, QueryDict
 from django.urls import URLPattern, path
 from django.utils.html import format_html
 from django.utils.module_loading import import_string
@@ -34,9 +34,10 @@ from vtrr_django.admin.history.changelist import (
 )
 from vtrr_django.admin.history.pagination import Position
 from vtrr_django.admin.links import Links, admin_url
+from vtrr_django.admin.outcomes import report_unchanged
 from vtrr_django.admin.permissions import REQUEUE, SEE_PAYLOADS, ReadOnlyMixin, has_perm
-from vtrr_django.admin.rendering import catch_outage, render, report_unchanged
-from vtrr_django.admin.search import allowed_lookups
+from vtrr_django.admin.rendering import catch_outage, render
+from vtrr_django.admin.search import Selection, allowed_lookups
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.connections import outside_transactions
 from vtrr_django.models import CompletedJob, FailedJob
@@ -117,19 +118,17 @@ class HistoryAdmin(ReadOnlyMixin, _ModelAdmin):
     ) -> HttpResponse:
         if not self.has_view_permission(request) or request.method not in ("GET", "HEAD"):
             raise PermissionDenied
-        if self.model is FailedJob and (run := re.fullmatch(r":([0-9]{1,18})", unquote(object_id))):
-            # This is the link of a bulk action's log entry.
-            return HttpResponseRedirect(admin_url(self.admin_site, "failedjob_progress", run[1]))
         view = partial(self._job_page, request, unquote(object_id), extra_context or {})
         return catch_outage(self, request, unquote(object_id).partition(":")[0], view)
 
     def _job_page(self, request: HttpRequest, key: str, extra: dict[str, Any]) -> HttpResponse:
         job, links = self.get_object(request, key), Links(request, self.admin_site)
+        list_url = f"{links.url(self.model, 'changelist')}?{_list_query(request)}".rstrip("?")
         if job is None:
-            return job_detail.redirect_missing(request, links, self.model, key)
+            return job_detail.redirect_missing(request, links, self.model, key, list_url)
         context = {
             **job_detail.job_context(request, links, job),
-            "list_url": links.url(self.model, "changelist"),
+            "list_url": list_url,
             "log_url": links.url(self.model, "history", quote(key)),
             "actions": [ACTIONS[name] for name in self.get_actions(request) if name in ACTIONS],
         }
@@ -239,6 +238,33 @@ class FailedJobAdmin(HistoryAdmin):
             return catch_outage(self, request, request.GET.get("queue"), view)
         return super().changelist_view(request, extra_context)
 
+    def change_view(
+        self,
+        request: HttpRequest,
+        object_id: str,
+        form_url: str = "",
+        extra_context: dict[str, Any] | None = None,
+    ) -> HttpResponse:
+        """Show a job, or confirm an action on it."""
+        if request.method == "POST" and (action := ACTIONS.get(_submitted_action(request))):
+            queue = unquote(object_id).partition(":")[0]
+            view = partial(self._confirm_one, request, action, queue)
+            return catch_outage(self, request, queue, view)
+        if run := re.fullmatch(r":([0-9]{1,18})", unquote(object_id)):
+            # This is the link of a bulk action's log entry.
+            return HttpResponseRedirect(admin_url(self.admin_site, "failedjob_progress", run[1]))
+        return super().change_view(request, object_id, form_url, extra_context)
+
+    def _confirm_one(self, request: HttpRequest, action: Action, queue: str) -> HttpResponse:
+        if not self.has_requeue_permission(request):
+            raise PermissionDenied
+        try:
+            selection = Selection.from_params(FailedJob, {"queue": queue})
+            selection = replace(selection, seqs=_selected_seqs(request))
+        except ValueError as error:
+            raise BadRequest(str(error)) from error
+        return confirmation.confirm(self, request, action, selection, _list_query(request))
+
     def _confirm(self, request: HttpRequest, action: Action) -> HttpResponse:
         if not self.has_requeue_permission(request):
             raise PermissionDenied
@@ -251,14 +277,13 @@ class FailedJobAdmin(HistoryAdmin):
         try:
             selection, _ = parse_query(FailedJob, request)
             if request.POST.get("select_across") != "1":
-                seqs = {Position.parse(pk).seq for pk in request.POST.getlist(ACTION_CHECKBOX_NAME)}
-                selection = replace(selection, seqs=tuple(sorted(seqs)))
+                selection = replace(selection, seqs=_selected_seqs(request))
             elif ERROR_FLAG in request.GET:
                 report_unchanged(request, INVALID_FILTER)
                 return HttpResponseRedirect(request.path)
         except ValueError as error:
             raise BadRequest(str(error)) from error
-        return confirmation.confirm(self, request, action, selection)
+        return confirmation.confirm(self, request, action, selection, request.GET.urlencode())
 
     def get_urls(self) -> list[URLPattern]:
         view = self.admin_site.admin_view(BulkActionView.as_view(model_admin=self))
@@ -268,6 +293,18 @@ class FailedJobAdmin(HistoryAdmin):
             path("run/<int:number>/", view, name="vtrr_django_failedjob_progress"),
             *super().get_urls(),
         ]
+
+
+def _list_query(request: HttpRequest) -> str:
+    """Return the search and filters of the list from which a job's page was opened."""
+    return QueryDict(request.GET.get("_changelist_filters", "")).urlencode()
+
+
+def _selected_seqs(request: HttpRequest) -> tuple[int, ...]:
+    """Return the rows that a form has selected, or raise ValueError."""
+    return tuple(
+        sorted({Position.parse(pk).seq for pk in request.POST.getlist(ACTION_CHECKBOX_NAME)})
+    )
 
 
 def _submitted_action(request: HttpRequest) -> str:

@@ -2,46 +2,32 @@
 
 from __future__ import annotations
 
+import re
 import sys
-from collections.abc import Callable
 from contextlib import suppress
 from time import monotonic
-from typing import Any, Final, TypeVar
+from typing import Final
 
 from django.contrib import messages
-from django.http import Http404, HttpRequest, HttpResponse, HttpResponseRedirect
-from django.utils.formats import get_format
-from django.utils.http import url_has_allowed_host_and_scheme
-from django.utils.text import get_text_list
-from django.utils.translation import gettext, gettext_lazy, ngettext
+from django.db.models import QuerySet
+from django.http import Http404, HttpRequest, HttpResponse
+from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.bulk.actions import ACTIONS, cancelled_message, no_callback_message
 from vtrr_django.admin.markup import capped_count, number
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
-from vtrr_django.admin.queues.base import QueueView
-from vtrr_django.admin.rendering import report_unchanged
+from vtrr_django.admin.queues.changes import ButtonView
 from vtrr_django.batches.cancelled_jobs import is_cancelled
-from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
-from vtrr_django.conf.rates import comma_spellings
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.requeued import Requeued
-from vtrr_django.domain.settings.rates import check_rate
-from vtrr_django.exceptions import (
-    OUTAGE_ERRORS,
-    ValidationError,
-    VTRRError,
-    count_progress,
-)
-from vtrr_django.models import QueueState
+from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError, count_progress
+from vtrr_django.models import FailedJob
 from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.by_task.names import find_task, is_paused
-from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.requeue import Requeue, failed_jobs, pages_to_requeue
 from vtrr_django.reports.activity import MAX_HISTORY_COUNT
-
-T = TypeVar("T")
 
 ACTION_PERMISSIONS: Final = {
     "pause": STEER,
@@ -49,9 +35,6 @@ ACTION_PERMISSIONS: Final = {
     "pause_task": STEER,
     "resume_task": STEER,
     "reclaim": STEER,
-    "share": STEER,
-    "limit": STEER,
-    "rate": STEER,
     "requeue": REQUEUE,
     "cancel": PURGE,
     "stop": PURGE,
@@ -62,80 +45,6 @@ ACTION_PERMISSIONS: Final = {
 
 RESUME_SECONDS: Final = 5.0
 REQUEUE_SECONDS: Final = 5.0
-MAX_LOGGED_IDS: Final = 20
-MAX_URL_LENGTH: Final = 2000
-
-_INTERRUPTED: Final = gettext_lazy("An error then interrupted the action.")
-
-
-class BaseActionView(QueueView):
-    """A view that changes a queue or tenant, then reports and logs the change."""
-
-    interrupted_by: VTRRError | None = None
-
-    @property
-    def key(self) -> str | None:
-        """The tenant in the form, or None for the whole queue."""
-        return self.request.POST.get("partition")
-
-    def attempt(self, operation: Callable[[], T]) -> T | int:
-        """Return an operation's result or, if it fails partway, the number of changes it made."""
-        try:
-            return operation()
-        except (*OUTAGE_ERRORS, ValidationError) as error:
-            if not error.done:
-                raise
-            self.interrupted_by = error
-            return error.done
-
-    def changed(self, message: str, detail: str = "", ids: list[str] | int = 0) -> None:
-        """Report and log a change. ``detail`` is only displayed, and ``ids`` are only logged."""
-        self.log(message, ids)
-        self.report(f"{message} {detail}".strip())
-
-    def log(self, message: str, ids: list[str] | int) -> None:
-        if isinstance(ids, list):
-            text = ngettext("Job ID: %s.", "Job IDs: %s.", len(ids))
-            message += " " + text % markup.listing(ids[:MAX_LOGGED_IDS], len(ids))
-        if self.interrupted_by is not None:
-            message += f" {_INTERRUPTED}"
-        message = message if self.key is None else self._with_subject(message)
-        self.model_admin.log_change(self.request, QueueState(queue=self.queue.name), message)
-
-    def report(self, message: str) -> None:
-        if self.interrupted_by is None:
-            self.notify(message, messages.SUCCESS)
-        else:
-            self.notify(f"{message} {_INTERRUPTED} {self.interrupted_by}", messages.ERROR)
-
-    def notify(self, message: str, level: int = messages.INFO) -> None:
-        messages.add_message(self.request, level, self._with_subject(message))
-
-    def _with_subject(self, message: str) -> str:
-        if self.key is None:
-            return gettext("Queue {name}: {message}").format(name=self.queue.name, message=message)
-        self.names.load([self.key])
-        name = self.names.text(self.key)
-        return gettext("Tenant {name}: {message}").format(name=name, message=message)
-
-    @property
-    def back_url(self) -> str:
-        """The page that has the form, or else the queue's page."""
-        request, url = self.request, self.request.POST.get("next", "")
-        safe = url_has_allowed_host_and_scheme(url, request.get_host(), request.is_secure())
-        return url if safe and len(url) <= MAX_URL_LENGTH else self.links.queue(self.queue.name)
-
-    def redirect_back(self) -> HttpResponse:
-        return HttpResponseRedirect(self.back_url)
-
-
-class ButtonView(BaseActionView):
-    """A view that handles a button and has no page of its own."""
-
-    def get(self, request: HttpRequest, **kwargs: str) -> HttpResponse:
-        # The login page redirects here if the session had expired.
-        messages.info(request, gettext("Nothing was changed. Click the button again."))
-        return self.redirect_back()
 
 
 class ActionView(ButtonView):
@@ -151,14 +60,14 @@ class ActionView(ButtonView):
         try:
             getattr(self, verb)()
         except (*OUTAGE_ERRORS, ValidationError) as error:
-            report_unchanged(request, error)
+            self.report_error(error)
         return self.redirect_back()
 
     def pause(self) -> None:
         if self._stats().paused:
             self.notify(gettext("Already paused."))
             return
-        self.attempt(lambda: self.queue.pause(or_all(self.key)))
+        self.attempt(gettext("Tried to pause."), lambda: self.queue.pause(or_all(self.key)))
         detail = gettext("Running jobs will finish. No new jobs will start.")
         self.changed(gettext("Paused."), detail)
 
@@ -168,7 +77,7 @@ class ActionView(ButtonView):
         if not (stats.paused or stats.is_throttled or (limiter and limiter.has_debt())):
             self.notify(gettext("Not paused, so there is nothing to resume."))
             return
-        self.attempt(lambda: self.queue.resume(or_all(self.key)))
+        self.attempt(gettext("Tried to resume."), lambda: self.queue.resume(or_all(self.key)))
         done = [gettext("Resumed.")] if stats.paused else []
         if stats.is_throttled:
             done.append(gettext("Ended the throttle."))
@@ -186,7 +95,8 @@ class ActionView(ButtonView):
         if was_paused:
             self.notify(gettext("Task %(task)s is already paused.") % shown)
             return
-        self.attempt(lambda: self.queue.pause_task(name))
+        tried = gettext("Tried to pause task %(task)s.") % shown
+        self.attempt(tried, lambda: self.queue.pause_task(name))
         detail = gettext("Its running jobs will finish, and no others will start.")
         self.changed(gettext("Paused task %(task)s.") % shown, detail)
 
@@ -196,7 +106,8 @@ class ActionView(ButtonView):
         if not was_paused:
             self.notify(gettext("Task %(task)s is not paused.") % shown)
             return
-        self.attempt(lambda: self.queue.source.pauser.resume(name, RESUME_SECONDS))
+        tried = gettext("Tried to resume task %(task)s.") % shown
+        self.attempt(tried, lambda: self.queue.source.pauser.resume(name, RESUME_SECONDS))
         detail = ""
         if self.queue.engine.last_pauses.resume_id:
             detail = gettext("Workers will make the rest of its jobs ready.")
@@ -208,7 +119,7 @@ class ActionView(ButtonView):
         return name, is_paused(self.queue, self.queue.engine.task_pauses(), name)
 
     def reclaim(self) -> None:
-        n = self.attempt(self.queue.reclaim_and_dispatch)
+        n = self.attempt(gettext("Tried to reclaim leases."), self.queue.reclaim_and_dispatch)
         with suppress(*OUTAGE_ERRORS):  # Unsaved statistics are kept for the next call.
             self.queue.measure()
         if n:
@@ -217,73 +128,46 @@ class ActionView(ButtonView):
         else:
             self.notify(gettext("There are no expired leases to reclaim."))
 
-    def share(self) -> None:
-        reset = gettext("Reset the share to the default.")
-        self._configure("share", float, gettext("Set the share to {value}."), reset)
-
-    def limit(self) -> None:
-        reset = gettext("Reset the concurrency limit to the default.")
-        self._configure("limit", int, gettext("Set the concurrency limit to {value}."), reset)
-
-    def rate(self) -> None:
-        key, text = self._read_setting("rate")
-        rate = check_rate(text, "rate")
-        if text and get_format("DECIMAL_SEPARATOR") == "," and (spellings := comma_spellings(text)):
-            raise _ambiguous("rate", text, spellings)
-        self.attempt(lambda: self.queue.set_partition(key, rate=text))
-        reset = gettext("Reset the rate to the default.")
-        self.changed(gettext("Set the rate to {value}.").format(value=rate) if rate else reset)
-
-    def _read_setting(self, name: str) -> tuple[str, str | None]:
-        """Return the tenant's key and a field's text, which is None to restore the default."""
-        key, text = self.key, self.request.POST.get(name, "").strip()
-        if key is None:
-            raise ValidationError("partition", gettext("A tenant key is required."))
-        return key, text if text and "default" not in self.request.POST else None
-
-    def _configure(self, name: str, kind: type[Any], changed: str, reset: str) -> None:
-        key, text = self._read_setting(name)
-        value = None if text is None else _parse(text, kind, name)
-        before = [(tenant.share, tenant.limit) for tenant in self.queue.partitions(key)]
-        self.attempt(lambda: self.queue.set_partition(key, **{name: value}))
-        with suppress(*OUTAGE_ERRORS):  # The value is saved even if it can't be read back.
-            if before == [(tenant.share, tenant.limit) for tenant in self.queue.partitions(key)]:
-                self.notify(gettext("The setting already has this value."))
-                return
-        self.changed(reset if value is None else changed.format(value=number(value)))
-
     def requeue(self) -> None:
-        ids = self.request.POST.getlist("id")
+        ids, tried = self.request.POST.getlist("id"), gettext("Tried to requeue failed jobs.")
         if not ids:
-            self._requeue_all()
-        elif result := self.attempt(lambda: self.queue.requeue(ids)):
+            self._requeue_all(tried)
+        elif result := self.attempt(tried, lambda: self.queue.requeue(ids), ids):
             n = result if isinstance(result, int) else len(result)
             self.changed(ACTIONS["requeue"].result(n), ids=result)
             self._warn_about(result)
         else:
             self.notify(gettext("The job has already been requeued or discarded."))
 
-    def _requeue_all(self) -> None:
-        result, detail = self.attempt(self._requeue_until_timeout), ""
+    def _requeue_all(self, tried: str) -> None:
+        """Requeue the failed jobs up to the last one that the confirmation has counted."""
+        last_seq = self.request.POST.get("last_seq", "")
+        if not re.fullmatch(r"[0-9]{1,18}", last_seq):
+            self.notify(
+                gettext("Nothing was requeued. Confirm the requeue again."), messages.WARNING
+            )
+            return
+        confirmed, detail = failed_jobs(self.queue).filter(seq__lte=int(last_seq)), ""
+        result = self.attempt(tried, lambda: self._requeue_until_timeout(confirmed))
         requeued, skipped = (
             (result, 0) if isinstance(result, int) else (len(result), result.skipped)
         )
         if requeued:
             with suppress(*OUTAGE_ERRORS):  # They are requeued even if the rest can't be counted.
-                if n := count_failed(self.queue):
+                if n := count_failed(failed_jobs(self.queue)):
                     detail = ngettext("%s failed job remains.", "%s failed jobs remain.", n)
                     detail %= capped_count(n)
             self.changed(ACTIONS["requeue"].result(requeued), detail)
         elif not skipped:
-            self.notify(gettext("There are no failed jobs to requeue."))
+            self.notify(gettext("The jobs have already been requeued or discarded."))
         self._warn_about(result)
 
-    def _requeue_until_timeout(self) -> Requeued:
+    def _requeue_until_timeout(self, rows: QuerySet[FailedJob]) -> Requeued:
         """If time runs out, the batches wait a minute for the user's next click."""
         operation, result = Requeue.paged(self.queue), Requeued()
         deadline = monotonic() + REQUEUE_SECONDS
         with count_progress(lambda: len(result)):
-            for ids in pages_to_requeue(failed_jobs(self.queue), sys.maxsize, result):
+            for ids in pages_to_requeue(rows, sys.maxsize, result):
                 if result and monotonic() >= deadline:
                     return result
                 result.add(operation.selected(self.queue, ids))
@@ -299,17 +183,11 @@ class ActionView(ButtonView):
 
     def cancel(self) -> None:
         ids, detail = self.request.POST.getlist("id"), ""
-        if not ids:
-            self.notify(gettext("Select the jobs to cancel first."), messages.WARNING)
-            return
-        result = self.attempt(lambda: self.queue.cancel(ids))
+        tried = ngettext("Tried to cancel %s job.", "Tried to cancel %s jobs.", len(ids))
+        result = self.attempt(tried % number(len(ids)), lambda: self.queue.cancel(ids), ids)
         n = result if isinstance(result, int) else len(result)
         if not self.interrupted_by and (missed := len(set(ids)) - n):
-            detail = ngettext(
-                "%s job was already running, finished or cancelled.",
-                "%s jobs were already running, finished or cancelled.",
-                missed,
-            ) % number(missed)
+            detail = missed_message(missed)
         if n:
             text = ngettext("Cancelled %s job.", "Cancelled %s jobs.", n)
             self.changed(text % number(n), detail, result)
@@ -321,9 +199,11 @@ class ActionView(ButtonView):
 
     def stop(self, *, force: bool = False) -> None:
         job_id = self.request.POST.get("id", "")
-        if (result := self.queue.stop(job_id, force=force)) is None:
+        tried = gettext("Tried to stop a job.")
+        result = self.attempt(tried, lambda: self.queue.stop(job_id, force=force), [job_id])
+        if result is None:
             self.notify(gettext("The job had already ended."))
-        elif result == "cancelled":
+        elif result != "requested":
             self.changed(gettext("Cancelled 1 job."), ids=[job_id])
         elif (job := self.queue.find(job_id)) and job.stopped:
             self.changed(gettext("Stopped 1 job."), ids=[job_id])
@@ -338,31 +218,21 @@ class ActionView(ButtonView):
         if batch is None or batch.finished_at is not None:
             self.notify(gettext("The batch had already finished."))
             return
-        self.attempt(lambda: self.queue.cancel_batch(batch.id))
+        tried = gettext("Tried to cancel batch {id}.").format(id=batch.id)
+        self.attempt(tried, lambda: self.queue.cancel_batch(batch.id))
         self.changed(gettext("Cancelled batch {id}.").format(id=batch.id))
 
 
-def count_failed(queue: Queue) -> int:
-    """Count the failed jobs that a bulk requeue would take, up to a limit."""
-    rows = failed_jobs(queue).exclude(is_cancelled()).values("seq")[: MAX_HISTORY_COUNT + 1]
-    return Store(queue.config.database).with_retries(rows.count)
+def missed_message(n: int) -> str:
+    """Return the message for selected jobs that can no longer be cancelled."""
+    return ngettext(
+        "%s job was already running, finished or cancelled.",
+        "%s jobs were already running, finished or cancelled.",
+        n,
+    ) % number(n)
 
 
-def _parse(text: str, kind: type[Number], name: str) -> Number:
-    """Parse a number from a form. The queue checks its range."""
-    try:
-        return parse_number(text, kind, thousand_separator=get_format("THOUSAND_SEPARATOR"))
-    except AmbiguousNumberError as error:
-        raise _ambiguous(name, text, error.spellings) from error
-    except ValueError as error:
-        if kind is int:
-            message = gettext("Must be an integer, not {value}.")
-        else:
-            message = gettext("Must be a number, not {value}.")
-        raise ValidationError(name, message.format(value=markup.plain_name(text))) from error
-
-
-def _ambiguous(name: str, text: str, spellings: list[Any]) -> ValidationError:
-    message = gettext("{value} is ambiguous. Write {spellings}.")
-    message = message.format(value=markup.plain_name(text), spellings=get_text_list(spellings))
-    return ValidationError(name, message)
+def count_failed(rows: QuerySet[FailedJob]) -> int:
+    """Count those failed jobs that a bulk requeue would take, up to a limit."""
+    taken = rows.exclude(is_cancelled()).values("seq")[: MAX_HISTORY_COUNT + 1]
+    return Store(rows.db).with_retries(taken.count)

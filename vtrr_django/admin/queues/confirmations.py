@@ -1,7 +1,8 @@
-"""The pages that confirm an action on many tenants. Their forms are sent to the action's view."""
+"""The pages that confirm an action on many jobs. Their forms are sent to the action's view."""
 
 from __future__ import annotations
 
+from django.contrib import messages
 from django.http import Http404, HttpRequest, HttpResponse
 from django.utils.html import format_html
 from django.utils.translation import gettext, ngettext
@@ -10,14 +11,17 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.bulk.actions import cancelled_notice
 from vtrr_django.admin.links import unquote_job_id
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER
-from vtrr_django.admin.queues.actions import count_failed
+from vtrr_django.admin.queues.actions import count_failed, missed_message
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.changes import ButtonView
+from vtrr_django.admin.selected_jobs import describe_jobs
 from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.db.store import Store
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import QueueState
 from vtrr_django.queues.by_task.names import find_task
-from vtrr_django.queues.requeue import failed_jobs
+from vtrr_django.queues.inspect import checked_ids
+from vtrr_django.queues.requeue import failed_jobs, newest_failure
 from vtrr_django.tasks.discovery import load_tasks
 
 
@@ -34,9 +38,11 @@ class RequeueAllView(QueueView):
             "back_url": self.links.queue(name),
         }
         try:
-            rows = failed_jobs(self.queue).filter(is_cancelled())
-            cancelled = Store(self.queue.config.database).with_retries(rows.count)
-            count = count_failed(self.queue)
+            rows, store = failed_jobs(self.queue), Store(self.queue.config.database)
+            last_seq = newest_failure(store)
+            counted = rows.filter(seq__lte=last_seq)
+            cancelled = store.with_retries(counted.filter(is_cancelled()).count)
+            count = count_failed(counted)
         except OUTAGE_ERRORS as error:
             return self.render("confirm.html", context | {"error": str(error)})
         notice = f" {cancelled_notice(cancelled)}" if cancelled else ""
@@ -49,7 +55,44 @@ class RequeueAllView(QueueView):
         )
         text += notice
         button = ngettext("Requeue %s job", "Requeue %s jobs", count) % markup.capped_count(count)
-        return self.render("confirm.html", context | {"text": text, "button": button})
+        fields = {"last_seq": str(last_seq)}
+        return self.render(
+            "confirm.html", context | {"text": text, "button": button, "fields": fields}
+        )
+
+
+class CancelView(ButtonView):
+    """Confirm "Cancel selected jobs"."""
+
+    permissions = (PURGE,)
+
+    def post(self, request: HttpRequest) -> HttpResponse:
+        try:
+            ids = checked_ids(request.POST.getlist("id"))
+            jobs = [job for job in map(self.queue.find, ids) if job and job.status == "waiting"]
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            self.report_error(error)
+            return self.redirect_back()
+        if not ids:
+            self.notify(gettext("Select the jobs to cancel first."), messages.WARNING)
+            return self.redirect_back()
+        notes = [missed_message(len(ids) - len(jobs))] if len(jobs) < len(ids) else []
+        text = ngettext(
+            "This job will be deleted. It cannot be undone.",
+            "These jobs will be deleted. It cannot be undone.",
+            len(jobs),
+        )
+        button = ngettext("Cancel %s job", "Cancel %s jobs", len(jobs)) % markup.number(len(jobs))
+        context = {
+            "title": gettext("Cancel jobs"),
+            "notes": notes,
+            "text": jobs and text,
+            "jobs": describe_jobs(request, jobs),
+            "button": jobs and button,
+            "action": self.links.url(QueueState, "do", self.queue.name, "cancel"),
+            "back_url": self.back_url,
+        }
+        return self.render("confirm.html", context)
 
 
 class RunScheduleView(QueueView):

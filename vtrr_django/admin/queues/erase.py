@@ -11,7 +11,7 @@ from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin.markup import number
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER
-from vtrr_django.admin.queues.actions import BaseActionView
+from vtrr_django.admin.queues.changes import BaseActionView
 from vtrr_django.domain.job.erasure import Erasure
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
@@ -56,8 +56,7 @@ class EraseView(BaseActionView):
             if erasure.done:
                 url = self.links.queue(self.queue.name)
         # The entry outlives the tenant, so it has the key but no display name, job ID or error.
-        logged = gettext("Tenant {name}: {message}").format(name=key, message=text)
-        self.model_admin.log_change(request, QueueState(queue=self.queue.name), logged)
+        self.write_log(gettext("Tenant {name}: {message}").format(name=key, message=text))
         return HttpResponseRedirect(url)
 
 

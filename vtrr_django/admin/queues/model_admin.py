@@ -20,6 +20,7 @@ from vtrr_django.admin.queues.actions import ActionView
 from vtrr_django.admin.queues.base import configured_queue
 from vtrr_django.admin.queues.batches import BatchDetailView, BatchListView
 from vtrr_django.admin.queues.confirmations import (
+    CancelView,
     ForceStopView,
     PauseTaskView,
     RequeueAllView,
@@ -30,16 +31,16 @@ from vtrr_django.admin.queues.job_detail import JobDetailView
 from vtrr_django.admin.queues.job_list import JobListView
 from vtrr_django.admin.queues.job_search import JobSearchView
 from vtrr_django.admin.queues.lookup import LookupView
-from vtrr_django.admin.queues.purge import PurgeView
+from vtrr_django.admin.queues.purge import PurgeView, TaskPurgeView
 from vtrr_django.admin.queues.queue_detail import QueueDetailView
 from vtrr_django.admin.queues.queue_list import queue_list_context
 from vtrr_django.admin.queues.retries import RetryListView, RunRetriesView
 from vtrr_django.admin.queues.run_now import RunNowView
 from vtrr_django.admin.queues.schedules import ScheduleActionView
-from vtrr_django.admin.queues.task_purge import TaskPurgeView
 from vtrr_django.admin.queues.tasks import TaskListView
 from vtrr_django.admin.queues.tenant_detail import TenantDetailView
 from vtrr_django.admin.queues.tenant_overview import TenantOverviewView
+from vtrr_django.admin.queues.tenant_settings import TenantSettingsView
 from vtrr_django.admin.rendering import render
 from vtrr_django.connections import outside_transactions
 from vtrr_django.domain.formats import Formats, use_formats
@@ -98,6 +99,8 @@ class QueueStateAdmin(ReadOnlyMixin, _ModelAdmin):
             url("<slug:name>/schedule/", ScheduleActionView, "schedule"),
             url("<slug:name>/schedule/run/", RunScheduleView, "run_schedule"),
             url("<slug:name>/requeue/", RequeueAllView, "requeue"),
+            url("<slug:name>/cancel/", CancelView, "cancel"),
+            url("<slug:name>/do/configure/", TenantSettingsView, "configure"),
             url("<slug:name>/do/run_now/", RunNowView, "run_now"),
             url("<slug:name>/do/<slug:verb>/", ActionView, "do"),
             url("<slug:object_id>/history/", self.history_view, "history"),

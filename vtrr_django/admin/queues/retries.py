@@ -10,12 +10,12 @@ from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.markup import number
+from vtrr_django.admin.outcomes import report_unchanged
 from vtrr_django.admin.permissions import SEE_PAYLOADS, STEER, has_perm
 from vtrr_django.admin.queues.job_list import BaseJobListView
 from vtrr_django.admin.queues.locks import held_ids
 from vtrr_django.admin.queues.run_now import confirm, show_progress
 from vtrr_django.admin.queues.run_plan import PlannedJob, RunPlan
-from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.states import State
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError

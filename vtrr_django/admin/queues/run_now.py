@@ -15,13 +15,13 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.bulk import chunks
 from vtrr_django.admin.markup import number
 from vtrr_django.admin.permissions import STEER
-from vtrr_django.admin.queues.actions import ButtonView
 from vtrr_django.admin.queues.base import QueueView
+from vtrr_django.admin.queues.changes import ButtonView
 from vtrr_django.admin.queues.run_plan import PlannedJob, RunPlan
-from vtrr_django.admin.rendering import report_unchanged
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.states import State
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
+from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.explain import job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.inspect import checked_ids
@@ -44,7 +44,7 @@ class RunNowView(ButtonView):
                 return confirm(self, plan, {"back_url": self.back_url})
             self.notify(gettext("Select the jobs to run first."), messages.WARNING)
         except (*OUTAGE_ERRORS, ValidationError) as error:
-            report_unchanged(request, error)
+            self.report_error(error)
         return self.redirect_back()
 
     def _plan_selected(self) -> RunPlan:
@@ -59,20 +59,25 @@ class RunNowView(ButtonView):
 
     def _run_chunk(self, plan: RunPlan) -> HttpResponse:
         ids = list(islice(plan.jobs, chunks.CHUNK_SIZE))
-        try:
-            result = self.attempt(lambda: run_all_now(self.queue, ids, plan.is_unchanged))
-        except OUTAGE_ERRORS as error:
-            if not plan.done:
-                raise
-            result, self.interrupted_by = 0, error
+        self.earlier_result = _ended(plan.done) if plan.done else ""
+        snapshot, paused = Snapshot(self.queue), set[str]()
+
+        def should_run(job: JobInfo) -> bool:
+            if _is_paused(snapshot, job):
+                paused.add(job.id)
+            return plan.is_unchanged(job)
+
+        tried = gettext("Tried to end the delays of jobs.")
+        result = self.attempt(tried, lambda: run_all_now(self.queue, ids, should_run), ids)
         n = result if isinstance(result, int) else len(result)
         if n:
             self.log(_ended(n), result)
         plan.done += n
-        if self.interrupted_by:
+        if isinstance(result, int):
             self.report(_ended(plan.done))
             return self.redirect_back()
         plan.skipped += len(ids) - n
+        plan.paused += len(paused.intersection(result))
         for job_id in ids:
             del plan.jobs[job_id]
         if plan.jobs:
@@ -88,8 +93,15 @@ class RunNowView(ButtonView):
             "Skipped %s jobs that are waiting for their locks, or whose delays had already ended.",
             plan.skipped,
         ) % number(plan.skipped)
+        paused = ngettext(
+            "%s job will not start until its task, tenant or queue is resumed.",
+            "%s jobs will not start until their task, tenant or queue is resumed.",
+            plan.paused,
+        ) % number(plan.paused)
         if plan.done:
-            self.report(f"{_ended(plan.done)} {skipped}" if plan.skipped else _ended(plan.done))
+            counted = [text for text, n in ((paused, plan.paused), (skipped, plan.skipped)) if n]
+            level = messages.WARNING if plan.paused else messages.SUCCESS
+            self.notify(" ".join([_ended(plan.done), *counted]), level)
         else:
             self.notify(skipped)
         if plan.cursors:
@@ -102,6 +114,14 @@ def _has_delay(snapshot: Snapshot, job: JobInfo) -> bool:
     return has_delay(reasons(snapshot, job))
 
 
+def _is_paused(snapshot: Snapshot, job: JobInfo) -> bool:
+    return (
+        snapshot.depth.paused
+        or is_paused(snapshot.queue, snapshot.depth.task_pauses, job.task_name)
+        or snapshot.tenant(job.partition_key).paused
+    )
+
+
 def _ended(n: int) -> str:
     return ngettext("Ended the delay of %s job.", "Ended the delays of %s jobs.", n) % number(n)
 
@@ -111,7 +131,7 @@ def show_progress(view: QueueView, plan: RunPlan, text: str, back_url: str) -> H
     context = {
         "title": gettext("Run jobs now"),
         "text": text,
-        "plan": plan.to_token(view.queue.name),
+        "fields": {"plan": plan.to_token(view.queue.name)},
         "back_url": back_url,
     }
     return view.render("continue.html", context)

@@ -40,6 +40,7 @@ class RunPlan:
         cursors: Where the search for retries continues, if it has not reached the end.
         scanned: The number of jobs that the search has read.
         unrecognized: The number of Celery retries that it has found, but that cannot be run.
+        paused: How many of the jobs that are ``done`` a pause keeps from starting.
     """
 
     jobs: dict[str, PlannedJob] = field(default_factory=dict)
@@ -48,6 +49,7 @@ class RunPlan:
     unrecognized: int = 0
     done: int = 0
     skipped: int = 0
+    paused: int = 0
 
     def is_unchanged(self, job: JobInfo) -> bool:
         """Return whether a job still has the delay that the user has confirmed."""

@@ -10,8 +10,7 @@ from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.permissions import SEE_PAYLOADS, STEER, has_perm
-from vtrr_django.admin.queues.actions import ButtonView
-from vtrr_django.admin.rendering import report_unchanged
+from vtrr_django.admin.queues.changes import ButtonView
 from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.health.schedules import ScheduleStatus
 from vtrr_django.tasks.discovery import load_tasks
@@ -47,9 +46,18 @@ class ScheduleActionView(ButtonView):
         load_tasks(strict=False)
         name, verb = request.POST.get("schedule", ""), request.POST.get("action", "")
         texts = {
-            "pause": gettext("Paused schedule {name}."),
-            "resume": gettext("Resumed schedule {name}."),
-            "run_now": gettext("Requested a run of schedule {name}."),
+            "pause": (
+                gettext("Tried to pause schedule {name}."),
+                gettext("Paused schedule {name}."),
+            ),
+            "resume": (
+                gettext("Tried to resume schedule {name}."),
+                gettext("Resumed schedule {name}."),
+            ),
+            "run_now": (
+                gettext("Tried to request a run of schedule {name}."),
+                gettext("Requested a run of schedule {name}."),
+            ),
         }
         if name not in self.queue.schedules or verb not in texts:
             raise Http404(gettext("Unknown schedule or action."))
@@ -59,10 +67,11 @@ class ScheduleActionView(ButtonView):
             if schedule.spread:
                 text = gettext("They are spread over %s.")
                 detail += " " + text % markup.duration(schedule.spread)
+        tried, done = (text.format(name=name) for text in texts[verb])
         try:
-            getattr(schedule, verb)()
+            self.attempt(tried, getattr(schedule, verb))
         except OUTAGE_ERRORS as error:
-            report_unchanged(request, error)
+            self.report_error(error)
         else:
-            self.changed(texts[verb].format(name=name), detail)
+            self.changed(done, detail)
         return self.redirect_back()

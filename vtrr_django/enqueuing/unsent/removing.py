@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from datetime import datetime
 from functools import partial
 
 from vtrr_django.db.cursor import MAX_KEYS
@@ -33,12 +34,16 @@ def remove_ids(queue: BaseQueue, ids: Sequence[str]) -> Iterator[list[str]]:
 
 
 def remove_all(
-    queue: BaseQueue, partition_key: str | None, tasks: Collection[str] = ()
+    queue: BaseQueue,
+    partition_key: str | None,
+    tasks: Collection[str] = (),
+    covers: Callable[[str, datetime], bool] = lambda job_id, enqueued_at: True,
 ) -> Iterator[list[str]]:
     """Like :func:`remove_ids`, for a tenant's jobs or for all, optionally only of some tasks."""
     records = job_records(queue.engine)
     records.store.lock_for_writing()
-    seqs = records.read(records.of(partition_key, tasks).values_list("seq", flat=True))
+    found = records.read(records.of(partition_key, tasks).values_list("seq", "id", "created_at"))
+    seqs = [seq for seq, job_id, at in found if covers(job_id, at)]
     for chunk in chunked(sorted(seqs), MAX_KEYS):
         yield _remove(queue, records.at(chunk, with_payloads=False))
 

@@ -12,7 +12,7 @@ from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import count_waiting, describe_scope
 from vtrr_django.management.commands._options import add_noinput_argument, only_value, select_queue
 from vtrr_django.management.commands._tasks import add_task_argument, for_each_task
-from vtrr_django.queues import left_behind, task_purging, unsent
+from vtrr_django.queues import left_behind, purging, unsent
 from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports import orphans
@@ -75,7 +75,7 @@ class Command(TenantCommand):
     ) -> None:
         self.warn_if_unknown(queue, key, options)
         self._purge_waiting(queue, name, key, options)
-        if running := task_purging.count_running(queue, name, key):
+        if running := purging.count_running(queue, name, key):
             self.info(f"Still running, and may be retried: {pluralize(running, 'job')}.", options)
 
     def _purge_waiting(
@@ -83,7 +83,7 @@ class Command(TenantCommand):
     ) -> None:
         scope = describe_scope(key, queue)
         if options["interactive"]:
-            if not (count := sum(task_purging.count(queue, name, key))):
+            if not (count := purging.count(queue, name, key)):
                 self.info(f"Task {name} has no waiting jobs for {scope}.", options)
                 return
             self.confirm(

@@ -12,6 +12,7 @@ for (const form of document.querySelectorAll(".vtrr form[method=post], #changeli
 document.addEventListener("submit", (event) => {
   const form = event.target;
   if (!form.matches(".vtrr form[method=post]:not(#vtrr-run)")) return;
+  if (event.submitter?.formMethod === "dialog") return; // Nothing is sent.
   if (form.dataset.vtrrSent) event.preventDefault();
   form.dataset.vtrrSent = "1";
 });

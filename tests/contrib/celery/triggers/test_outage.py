@@ -7,7 +7,7 @@ from tests.admin.test_retries import find_all
 from tests.api.signing import staff_user
 from tests.contract.jobs import put
 from tests.races.waiting import until
-from vtrr_django.queues import task_purging
+from vtrr_django.queues import purging
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
@@ -39,6 +39,6 @@ def test_purging_a_task_deletes_its_retry_messages_but_no_running_job(open_site,
         [running] = put(queue.engine, "a", task_name=task.name)
         queue.lease(1)
 
-        assert sum(task_purging.count(queue, task.name, None)) == 3
+        assert purging.count(queue, task.name, None) == 3
         assert (queue.purge_task(task, "b"), queue.purge_task(task)) == (0, 3)
         assert set(queue.engine.live_ids([*ids, running])) == {running}
