@@ -27,6 +27,7 @@ class Upload(models.Model):
         WAITING = "waiting"
         PROCESSING = "processing"
         DONE = "done"
+        UNCHECKED = "unchecked"
         FAILED = "failed"
         CANCELLED = "cancelled"
 

@@ -150,7 +150,7 @@ def facts_of(upload: Upload, ahead: int = 0) -> list[str]:
         facts.append(TYPE_LABELS.get(upload.content_type, upload.content_type))
     if upload.width and upload.height:
         facts.append(f"{intcomma(upload.width)} × {intcomma(upload.height)} pixels")
-    if upload.lines is not None and upload.content_type != processing.EMPTY:
+    if upload.lines is not None:
         facts.append(_number(upload.lines, "line"))
         facts.append(_number(upload.words or 0, "word"))
     facts.append(filesizeformat(upload.size))

@@ -17,14 +17,19 @@ import struct
 import zlib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import Any, BinaryIO, NamedTuple
 
-from PIL import Image, ImageOps
+from PIL import Image, ImageOps, ImageSequence
+
+from example_project.uploads import filetypes, integrity
+from example_project.uploads.integrity import UnusableFile
 
 CHUNK_BYTES = 64 * 1024
 PART_BYTES = 16 * CHUNK_BYTES
 MAX_PIXELS = 40_000_000
+MAX_FRAMES = 1000
+MAX_PIXELS_OF_FRAMES = 10 * MAX_PIXELS
 THUMBNAIL_SIZES = (96, 192, 480)
 LIST_THUMBNAIL, LIST_THUMBNAIL_2X, LARGE_THUMBNAIL = THUMBNAIL_SIZES
 NOT_TEXT = re.compile(r"[\x00-\x06\x0e-\x1a\x1c-\x1f\x7f]")
@@ -41,6 +46,8 @@ BROKEN_IMAGE = (
     zlib.error,
 )
 
+NO_CONTENT = "This file is empty."
+WRONG_CONTENT = "This file is damaged, or it is not a {suffix} file."
 DAMAGED = "This image is damaged or in an unsupported format."
 TOO_LARGE = f"This image is too large. The limit is {MAX_PIXELS // 1_000_000} megapixels."
 
@@ -53,41 +60,14 @@ IMAGE_FORMATS = {
     "image/bmp": "BMP",
     "image/tiff": "TIFF",
 }
-# (offset, bytes) pairs that must all be there.
-SIGNATURES: list[tuple[str, list[tuple[int, bytes]]]] = [
-    ("image/png", [(0, b"\x89PNG\r\n\x1a\n")]),
-    ("image/jpeg", [(0, b"\xff\xd8\xff")]),
-    ("image/gif", [(0, b"GIF87a")]),
-    ("image/gif", [(0, b"GIF89a")]),
-    ("image/webp", [(0, b"RIFF"), (8, b"WEBP")]),
-    ("image/bmp", [(0, b"BM"), (6, b"\0\0\0\0")]),
-    ("image/tiff", [(0, b"II*\0")]),
-    ("image/tiff", [(0, b"MM\0*")]),
-    ("audio/wav", [(0, b"RIFF"), (8, b"WAVE")]),
-    ("audio/mpeg", [(0, b"ID3")]),
-    ("audio/ogg", [(0, b"OggS")]),
-    ("audio/flac", [(0, b"fLaC")]),
-    ("video/mp4", [(4, b"ftyp")]),
-    ("video/webm", [(0, b"\x1a\x45\xdf\xa3")]),
-    ("application/pdf", [(0, b"%PDF-")]),
-    ("application/zip", [(0, b"PK\x03\x04")]),
-    ("application/zip", [(0, b"PK\x05\x06")]),
-    ("application/gzip", [(0, b"\x1f\x8b\x08")]),
-    ("application/x-bzip2", [(0, b"BZh")]),
-    ("application/x-xz", [(0, b"\xfd7zXZ\0")]),
-    ("application/zstd", [(0, b"\x28\xb5\x2f\xfd")]),
-    ("application/x-7z-compressed", [(0, b"7z\xbc\xaf\x27\x1c")]),
-    ("application/vnd.sqlite3", [(0, b"SQLite format 3\0")]),
-    ("application/x-elf", [(0, b"\x7fELF")]),
-]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Findings:
     """What a file holds.
 
-    ``problem`` is a sentence for the user when the content is of a known type but
-    broken or refused; trying again would not help.
+    ``problem`` is a sentence for the user if the file is empty, damaged or refused, so that trying
+    again would not help. ``is_intact`` is True if the file passed a check for damage.
     """
 
     sha256: str
@@ -97,11 +77,8 @@ class Findings:
     width: int | None = None
     height: int | None = None
     has_thumbnails: bool = False
+    is_intact: bool = False
     problem: str = ""
-
-
-class UnusableImage(Exception):
-    """An image that cannot be shown; the message is for the user."""
 
 
 class TextCounter:
@@ -177,23 +154,17 @@ class TextCounter:
         return self._words
 
 
-def content_type_of(head: bytes) -> str | None:
-    """Return the type that the first bytes of a file tell, or None."""
-    for content_type, parts in SIGNATURES:
-        if all(head.startswith(magic, offset) for offset, magic in parts):
-            return content_type
-    return None
-
-
 def examine(
     path: str | os.PathLike[str],
     thumbnails: Mapping[int, str],
     on_read: Callable[[int], object] = lambda done: None,
+    name: str = "",
 ) -> Findings:
     """Read the file at ``path`` and tell what is in it. Only :func:`count_text` recognizes text.
 
     An image also gets the ``thumbnails``, ``{largest side in pixels: path to write}``.
     ``on_read`` is called after each chunk with the number of bytes read so far.
+    ``name`` is the user's name for the file, whose suffix tells what content to expect.
     Raises ``OSError`` when the disk fails, never because of what the file holds.
     """
     digest = hashlib.sha256()
@@ -208,11 +179,18 @@ def examine(
     sha256 = digest.hexdigest()
 
     if not head:
-        return Findings(sha256=sha256, content_type=EMPTY, lines=0, words=0)
-    content_type = content_type_of(head)
-    if content_type in IMAGE_FORMATS:
-        return _examine_image(path, thumbnails, Findings(sha256=sha256, content_type=content_type))
-    return Findings(sha256=sha256, content_type=content_type or UNKNOWN)
+        return Findings(sha256=sha256, content_type=EMPTY, problem=NO_CONTENT)
+    suffix = PurePath(name).suffix.lower()
+    content_type = filetypes.content_type_of(head, suffix) or UNKNOWN
+    findings = Findings(sha256=sha256, content_type=content_type)
+    if content_type == UNKNOWN and suffix in filetypes.TYPES_BY_SUFFIX:
+        return replace(findings, problem=WRONG_CONTENT.format(suffix=suffix))
+    try:
+        if content_type in IMAGE_FORMATS:
+            return _examine_image(path, thumbnails, findings)
+        return replace(findings, is_intact=integrity.check(path, content_type))
+    except UnusableFile as error:
+        return replace(findings, problem=str(error))
 
 
 class TextPart(NamedTuple):
@@ -244,34 +222,47 @@ def count_text(path: str | os.PathLike[str], cursor: Any) -> tuple[TextPart, Any
 def _examine_image(
     path: str | os.PathLike[str], thumbnails: Mapping[int, str], findings: Findings
 ) -> Findings:
-    try:
-        with open(path, "rb") as file:
-            image = _decode(file, IMAGE_FORMATS[findings.content_type])
-    except UnusableImage as error:
-        return replace(findings, problem=str(error))
+    with open(path, "rb") as file:
+        image, is_intact = _decode(file, IMAGE_FORMATS[findings.content_type])
     width, height = image.size
     for size, target in sorted(thumbnails.items(), reverse=True):
         image.thumbnail((size, size), Image.Resampling.LANCZOS)  # each from the one before
         _save_atomically(image, Path(target))
-    return replace(findings, width=width, height=height, has_thumbnails=bool(thumbnails))
+    return replace(
+        findings, width=width, height=height, has_thumbnails=bool(thumbnails), is_intact=is_intact
+    )
 
 
-def _decode(file: BinaryIO, image_format: str) -> Image.Image:
-    """Return the first frame, upright, in a mode that a PNG can hold."""
+def _decode(file: BinaryIO, image_format: str) -> tuple[Image.Image, bool]:
+    """Return the first frame, upright and in a mode for PNG, and whether all frames were read."""
     try:
+        Image.open(file, formats=[image_format]).verify()  # Decoding ignores a PNG's checksums.
         opened = Image.open(file, formats=[image_format])
         if opened.width * opened.height > MAX_PIXELS:
-            raise UnusableImage(TOO_LARGE)
+            raise UnusableFile(TOO_LARGE)
         image = ImageOps.exif_transpose(opened)
-        return image.convert("RGBA" if image.has_transparency_data else "RGB")
+        image = image.convert("RGBA" if image.has_transparency_data else "RGB")
+        # A JPEG's other frames are a camera's previews, which editors often list but leave out.
+        return image, image_format == "JPEG" or _read_frames(opened)
     except (Image.DecompressionBombError, Image.DecompressionBombWarning) as error:
-        raise UnusableImage(TOO_LARGE) from error
+        raise UnusableFile(TOO_LARGE) from error
     except OSError as error:
         if error.errno is not None:  # the disk's fault, not the image's
             raise
-        raise UnusableImage(DAMAGED) from error
+        raise UnusableFile(DAMAGED) from error
     except BROKEN_IMAGE as error:
-        raise UnusableImage(DAMAGED) from error
+        raise UnusableFile(DAMAGED) from error
+
+
+def _read_frames(image: Image.Image) -> bool:
+    """Decode each frame or page. Return False if that would take too long."""
+    pixels = 0
+    for number, frame in enumerate(ImageSequence.Iterator(image)):
+        pixels += frame.width * frame.height
+        if number == MAX_FRAMES or pixels > MAX_PIXELS_OF_FRAMES:
+            return False
+        frame.load()
+    return True
 
 
 def _save_atomically(image: Image.Image, target: Path) -> None:

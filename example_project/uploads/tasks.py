@@ -20,6 +20,7 @@ logger = logging.getLogger(__name__)
 queue = get_queue("uploads")
 
 GIVEN_UP = "This file could not be processed. Please ask an administrator to retry it."
+NOT_CHECKED = "This file was stored, but it could not be checked for damage."
 
 
 @queue.task(lock="upload/{upload_id}", soft_time_limit=60, time_limit=90)
@@ -44,7 +45,7 @@ def process_upload(self: Any, upload_id: int) -> None:
     )
     try:
         found = self.step("examine", _examine, upload, self.progress)
-        if found["content_type"] == processing.UNKNOWN:
+        if found["content_type"] == processing.UNKNOWN and not found["problem"]:
             for part in self.iterate("text", partial(processing.count_text, upload.file.path)):
                 self.progress(part.done, upload.size, "Counting words")
                 upload.set_state(Upload.State.PROCESSING, **part.results)
@@ -54,22 +55,33 @@ def process_upload(self: Any, upload_id: int) -> None:
     except Exception:  # Restore the row. The queue retries the job.
         upload.set_state(Upload.State(upload.state), reason=upload.reason)
         raise
-    state = Upload.State.FAILED if found["problem"] else Upload.State.DONE
-    if not upload.set_state(state, finished_at=timezone.now(), reason=found["problem"]):
+    state, reason = _outcome(upload, found)
+    if not upload.set_state(state, finished_at=timezone.now(), reason=reason):
         upload.delete_files()
 
 
-def _examine(upload: Upload, progress: Callable[..., None]) -> dict[str, str]:
+def _examine(upload: Upload, progress: Callable[..., None]) -> dict[str, Any]:
     """Save a file's checksum, type and thumbnails. Return what the rest of the job needs."""
     findings = processing.examine(
         upload.file.path,
         upload.thumbnail_paths(),
         on_read=lambda done: progress(done, upload.size, "Reading"),
+        name=upload.original_name,
     )
     results = asdict(findings)
-    problem = results.pop("problem")
+    problem, is_intact = results.pop("problem"), results.pop("is_intact")
     upload.set_state(Upload.State.PROCESSING, **results)
-    return {"content_type": findings.content_type, "problem": problem}
+    return {"content_type": findings.content_type, "problem": problem, "is_intact": is_intact}
+
+
+def _outcome(upload: Upload, found: dict[str, Any]) -> tuple[Upload.State, str]:
+    """Return a file's final state and the reason for it. Only a file that was checked is done."""
+    if found["problem"]:
+        return Upload.State.FAILED, found["problem"]
+    is_text = Upload.objects.filter(pk=upload.pk, content_type=processing.TEXT).exists()
+    if is_text or found["is_intact"]:
+        return Upload.State.DONE, ""
+    return Upload.State.UNCHECKED, NOT_CHECKED
 
 
 @queue.task

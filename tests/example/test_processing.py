@@ -138,7 +138,7 @@ def test_an_empty_file_has_its_own_type(write):
 def test_the_type_is_detected_from_the_content(write, content, content_type):
     findings = examine(write(content), {})
 
-    assert findings == Findings(
+    assert replace(findings, problem="") == Findings(
         sha256=hashlib.sha256(content).hexdigest(), content_type=content_type
     )
 
@@ -197,7 +197,7 @@ def test_a_damaged_image_is_a_finding_not_an_exception(write, thumbnails, image_
         findings = examine(write(content[:end]), thumbnails)
 
         assert findings.sha256 == hashlib.sha256(content[:end]).hexdigest()
-        assert findings.problem in ("", processing.DAMAGED), end
+        assert findings.problem == processing.DAMAGED, end
 
 
 @pytest.mark.parametrize("pixels", [(7000, 6000), (12_000, 9000), (60_000, 60_000)])

@@ -66,6 +66,7 @@ def test_the_state_is_that_of_ones_own_files_only(as_ann, as_bob, bob, add_uploa
         "waiting": 1,
         "processing": 0,
         "done": 0,
+        "unchecked": 0,
         "failed": 0,
         "cancelled": 0,
     }
