@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Sequence
 from typing import Any
 
@@ -72,3 +73,5 @@ class UploadForm(forms.Form):
         allow_empty_file=True,
         error_messages={"required": "Please choose at least one file."},
     )
+    # The page's script replaces this token with one for each file, separated by spaces.
+    tokens = forms.CharField(required=False, initial=secrets.token_hex, widget=forms.HiddenInput)

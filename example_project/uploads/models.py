@@ -32,6 +32,8 @@ class Upload(models.Model):
         CANCELLED = "cancelled"
 
     key = models.UUIDField(default=uuid.uuid4, unique=True, editable=False)
+    # This is the same for each attempt to send a file. See services.accept().
+    fingerprint = models.UUIDField(null=True, unique=True, editable=False)
     owner = models.ForeignKey(
         settings.AUTH_USER_MODEL, on_delete=models.CASCADE, related_name="uploads"
     )

@@ -42,10 +42,11 @@ def index(request: HttpRequest) -> HttpResponse:
         if wants_json:
             return JsonResponse({"errors": form.errors["files"]}, status=400)
         return _page(request, form, status=400)
-    uploads = services.accept(request.user, form.cleaned_data["files"])  # type: ignore[arg-type]
+    files, tokens = form.cleaned_data["files"], form.cleaned_data["tokens"].split()
+    uploads = services.accept(request.user, files, tokens)  # type: ignore[arg-type]
     if wants_json:
         return JsonResponse({"created": [upload.pk for upload in uploads]}, status=201)
-    count = "1 file was" if len(uploads) == 1 else f"{len(uploads)} files were"
+    count = "1 file was" if len(files) == 1 else f"{len(files)} files were"
     messages.success(request, f"{count} received.")
     return redirect("uploads:index")
 

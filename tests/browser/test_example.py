@@ -4,6 +4,7 @@ import contextlib
 import os
 import re
 import sqlite3
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -11,6 +12,7 @@ from example_project.demo.accounts import SMALL_TENANT
 from example_project.uploads.processing import CHUNK_BYTES
 from tests.example.test_demo import output_of, python
 from tests.races.waiting import until
+from tests.relay import Link, Relay
 
 CHUNK = b"x" * CHUNK_BYTES
 
@@ -64,6 +66,60 @@ def endless_file(data, name):
     os.mkfifo(path)
     with open(os.open(path, os.O_RDWR | os.O_NONBLOCK), "wb", buffering=0) as pipe:
         yield pipe
+
+
+def write_files(folder, count):
+    paths = [folder / f"{number:03}.txt" for number in range(count)]
+    for path in paths:
+        path.write_text(path.name)
+    return paths
+
+
+def upload(page, paths):
+    page.one("[type=file]").clear()
+    page.one("[type=file]").send_keys("\n".join(map(str, paths)))
+    page.click("#upload-submit")
+    until(page.one("#upload-submit").is_enabled, "the upload to end")
+
+
+def stored_files(data):
+    return len(list(data.glob("media/*/originals/*")))
+
+
+def test_repeating_an_interrupted_upload_stores_each_file_once(page, data, tmp_path):
+    *files, other = write_files(tmp_path, 6)
+    page.allow("net::ERR_")
+    with Relay("127.0.0.1", urlsplit(page.driver.current_url).port) as relay:
+        page.driver.get(f"http://127.0.0.1:{relay.port}/")
+        page.ask("limits.files = 2")
+        # The second of three requests succeeds, but its response is lost.
+        relay.trap(files[2].name, reply="201 Created", action=lambda _: relay.go_down(Link.cut))
+        with relay.down(fault=lambda link: None):
+            upload(page, files)
+            assert "The connection was lost" in page.wait_for("#upload-errors")
+        assert stored_files(data) == 4
+
+        page.driver.refresh()
+        upload(page, [other])
+        upload(page, files)
+        assert stored_files(data) == 6
+        assert page.texts("#upload-note") == ["Skipped 4 files that had already been received."]
+
+        upload(page, files)  # This time, the user wants a second copy.
+        assert stored_files(data) == 11
+        assert page.texts("#upload-note") == [""]
+
+
+def test_all_files_of_a_large_upload_are_reachable_without_a_reload(page, tmp_path):
+    files = write_files(tmp_path, 51)
+    upload(page, files)
+    until(lambda: len(page.all(".row")) == 50, "the first page")
+    assert [part.text for part in page.all(".pages > *")] == ["", "Page 1 of 2", "Older"]
+
+    page.follow("[rel=next]")
+
+    assert page.texts(".row .name") == [files[0].name]
+    assert [part.text for part in page.all(".pages > *")] == ["Newer", "Page 2 of 2", ""]
 
 
 def test_the_bar_moves_and_cancelling_stops_the_work(page, data, tmp_path):

@@ -63,6 +63,14 @@ function showCounts(counts) {
   }
 }
 
+function showPages({ page, pages }) {
+  const [newer, position, older] = byId("pages").children;
+  byId("pages").hidden = pages === 1;
+  position.textContent = `Page ${page} of ${pages}`;
+  Object.assign(newer, { href: `?page=${page - 1}`, hidden: page === 1 });
+  Object.assign(older, { href: `?page=${page + 1}`, hidden: page === pages });
+}
+
 function showConnection(text) {
   byId("connection").textContent = text;
   byId("connection").hidden = !text;
@@ -89,6 +97,7 @@ async function poll() {
     byId("recent").hidden = state.batches.length === 0;
     byId("nothing").hidden = state.uploads.length > 0;
     showCounts(state.counts);
+    showPages(state);
     showConnection("");
     if (state.batches.some((batch) => !batch.summary)) pause = BUSY_MS;
   } catch {
@@ -155,10 +164,20 @@ function batchesOf(files) {
   return batches;
 }
 
+/* A file keeps its token until its whole selection has been received, even across a reload.
+   The server skips a file that it already has with that token, so trying again is always safe. */
+const tokenKey = (file) => `upload-token:${file.name}`;
+
+function tokenOf(file) {
+  sessionStorage[tokenKey(file)] ??= crypto.getRandomValues(new Uint32Array(4)).join("-");
+  return sessionStorage[tokenKey(file)];
+}
+
 function post(batch, onProgress) {
   return new Promise((resolve, reject) => {
     const body = new FormData();
     body.append("csrfmiddlewaretoken", form.elements.csrfmiddlewaretoken.value);
+    body.append("tokens", batch.map(tokenOf).join(" "));
     for (const file of batch) body.append("files", file);
     const request = new XMLHttpRequest();
     sending = request;
@@ -167,7 +186,7 @@ function post(batch, onProgress) {
     request.responseType = "json";
     request.upload.onprogress = (event) => onProgress(event.loaded / (event.total || 1));
     request.onload = () => {
-      if (request.status === 201 && request.response) resolve();
+      if (request.status === 201 && request.response) resolve(request.response);
       else if (request.response?.errors) reject(new Error(request.response.errors.join("\n")));
       else reject(new Error("These files were not accepted. Reload this page and try again."));
     };
@@ -188,11 +207,13 @@ async function send(files) {
     (file) => `“${file.name}” was left out: a file may have at most ${megabytes(limits.fileBytes)}.`,
   );
   showErrors(errors);
+  byId("upload-note").textContent = "";
   if (!good.length) return;
 
   const total = good.reduce((sum, file) => sum + file.size, 0) || 1;
   let sentFiles = 0;
   let sentBytes = 0;
+  let skipped = 0;
   byId("upload-progress").hidden = false;
   byId("upload-submit").disabled = true;
   byId("upload-bar").value = 0;
@@ -201,12 +222,18 @@ async function send(files) {
       const size = batch.reduce((sum, file) => sum + file.size, 0);
       byId("upload-text").textContent =
         `Sending files ${sentFiles + 1} to ${sentFiles + batch.length} of ${good.length}`;
-      await post(batch, (part) => {
+      const { created } = await post(batch, (part) => {
         byId("upload-bar").value = (sentBytes + part * size) / total;
       });
       sentFiles += batch.length;
       sentBytes += size;
+      skipped += batch.length - created.length;
       poll();
+    }
+    for (const file of good) sessionStorage.removeItem(tokenKey(file));
+    if (skipped) {
+      const count = skipped === 1 ? "1 file" : `${skipped} files`;
+      byId("upload-note").textContent = `Skipped ${count} that had already been received.`;
     }
     form.reset();
   } catch (error) {

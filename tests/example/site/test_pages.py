@@ -120,7 +120,8 @@ def test_the_number_before_it_counts_what_is_on_other_pages(as_ann, add_upload, 
     assert "4" in numbers(first["uploads"][0]["facts"])
     assert len(last["uploads"]) == 1
     assert set(numbers(last["uploads"][0]["facts"])) <= {"8"}
-    assert 'rel="next"' in as_ann.get("/?page=2").text
+    assert 'rel="next" href="?page=3">' in as_ann.get("/?page=2").text
+    assert 'rel="next" href="?page=4" hidden>' in as_ann.get("/?page=3").text
 
 
 @pytest.mark.parametrize("page", ["0", "99", "x"])
