@@ -28,8 +28,8 @@ def accept(
     the same ``tokens``: one for each file, or one for all. A file is skipped if its owner has
     already sent the same name and content with the same token.
 
-    A failure leaves no rows or files. The jobs are saved in the same transaction as the rows, also
-    for Redis.
+    Either all rows are saved with their files, or none. The jobs are saved in the same transaction,
+    also for Redis.
     """
     uploads: list[Upload] = []
     try:
@@ -40,12 +40,8 @@ def accept(
             new = _not_yet_received(owner, uploads)
             if new:
                 _create_and_enqueue(owner, new)
-    except BaseException:
-        _undo(uploads)
-        raise
-    for upload in uploads:
-        if upload not in new:
-            default_storage.delete(upload.file.name)
+    finally:
+        _delete_unused_files(uploads)
     return new
 
 
@@ -95,9 +91,10 @@ def _as_text(name: str | None) -> str:
     return printable[:255] or "unnamed"
 
 
-def _undo(uploads: Sequence[Upload]) -> None:
+def _delete_unused_files(uploads: Sequence[Upload]) -> None:
+    """Delete the files that got no row. An error doesn't prove that the commit has failed."""
+    rows = Upload.objects.filter(key__in=[upload.key for upload in uploads])
+    saved = set(rows.values_list("key", flat=True))
     for upload in uploads:
-        default_storage.delete(upload.file.name)
-    if uploads and not transaction.get_connection().in_atomic_block:
-        # The error may have come after the commit. Any jobs do nothing without their rows.
-        Upload.objects.filter(key__in=[upload.key for upload in uploads]).delete()
+        if upload.key not in saved:
+            default_storage.delete(upload.file.name)

@@ -105,6 +105,34 @@ def test_the_checkbox_includes_new_jobs(queue, root, scope):
     assert waiting(queue) == set()
 
 
+def test_sending_the_form_again_deletes_nothing_more(queue, root):
+    add(queue, 2)
+    page = purge_page(root, queue, "tenant")
+    submit(root, page)
+    new = add(queue, 2)
+
+    assert messages(submit(root, page)) == [("info",)]
+    assert (waiting(queue), len(logged())) == (set(new), 1)
+
+
+@both_engines
+def test_a_new_job_gets_the_lock_and_the_unique_key_of_purged_ones(queue, root):
+    @queue.task(lock="report", unique="until_started")
+    def report(self, number):
+        pass
+
+    def enqueue(number):
+        return report.using(partition_key="acme").enqueue(number)
+
+    purged = [enqueue(1), enqueue(2)]
+    page = purge_page(root, queue, "tenant")
+    new = enqueue(3)
+
+    assert messages(submit(root, page)) == [("success", 2)]
+    assert enqueue(1) not in purged
+    assert [job.id for job in queue.lease(2)] == [new]
+
+
 @both_engines
 def test_a_job_that_was_running_or_has_a_counted_id_is_kept(queue, root):
     add(queue, 1)

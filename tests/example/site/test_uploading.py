@@ -9,13 +9,12 @@ from typing import Any
 
 import pytest
 from django.core.files.uploadedfile import SimpleUploadedFile
-from django.db import transaction
+from django.db import OperationalError, transaction
 
 from example_project.uploads import services
 from example_project.uploads.models import Upload
 from tests.admin.helpers import log_in
 from vtrr_django import get_queue
-from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import Job
 
 JSON = {"Accept": "application/json"}
@@ -161,19 +160,21 @@ def test_a_rollback_after_queueing_leaves_neither_rows_nor_jobs(as_ann, ann, med
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_store_that_refuses_after_the_commit_leaves_nothing(as_ann, media, monkeypatch):
-    def refuse() -> None:
-        assert Upload.objects.count() == 1
-        raise StoreUnavailable("no Redis today")
+def test_an_error_after_the_commit_keeps_the_upload(as_ann, media, monkeypatch):
+    def fail() -> None:
+        raise OperationalError("The connection was lost.")
 
-    monkeypatch.setattr(
-        services.process_upload, "queue", lambda **kwargs: transaction.on_commit(refuse)
-    )
-    with pytest.raises(StoreUnavailable):
-        as_ann.post("/", {"files": [a_file()]})
+    def enqueue_and_fail_later(**options):
+        enqueue(**options)
+        transaction.on_commit(fail)
 
-    assert not Upload.objects.exists()
-    assert not stored(media)
+    enqueue = services.process_upload.queue
+    monkeypatch.setattr(services.process_upload, "queue", enqueue_and_fail_later)
+    with pytest.raises(OperationalError):
+        as_ann.post("/", {"files": [a_file()], "tokens": "t"})
+
+    assert as_ann.post("/", {"files": [a_file()], "tokens": "t"}).status_code == 302
+    assert (Upload.objects.count(), len(stored(media)), services.queue.depth().ready) == (1, 1, 1)
 
 
 def test_a_disk_that_fails_half_way_leaves_nothing(as_ann, media, monkeypatch):
