@@ -80,6 +80,8 @@ LIMITS = {
     "search_characters": "vtrr_django.reports.job_search.MAX_CHARACTERS",
     "search_matches": "vtrr_django.reports.job_search.MAX_MATCHES",
     "planned": "vtrr_django.admin.queues.retries.MAX_PLANNED",
+    "task_page": "vtrr_django.queues.by_task.pages.PAGE_SIZE",
+    "paused_pages": "vtrr_django.reports.paused_jobs.MAX_PAGES",
     "running_searched": "vtrr_django.admin.queues.job_list.MAX_SEARCHED",
     "running_per_search": "vtrr_django.admin.queues.job_list.MAX_PER_PAGE",
     "tenants": "vtrr_django.admin.queues.queue_detail.MAX_TENANTS",

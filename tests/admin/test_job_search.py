@@ -265,3 +265,15 @@ def test_a_search_of_a_million_jobs_reads_few_rows(store, queue, root):
         assert found(page) == (["oldest"] if key == "quiet" else [])
         assert f" {scanned:,} job" in page.text
         assert sum(rows for rows, _ in statements) < 10 * scanned + 1000, key
+
+
+def test_the_box_on_a_queues_page_finds_jobs(queue, root, settings):
+    settings.TIME_ZONE = "Europe/Berlin"
+    ids = put(queue.engine, "acme", payload=payload(42))
+    form = get_page(root, queue_url(queue)).one("#partitions form", role="search")
+    [button] = [one for one in form.select("button") if one.text == "Find jobs"]
+
+    page = parse(root.get(button["formaction"], form.fields | {"q": "42"}))
+
+    assert found(page) == ids
+    assert "Times are in Europe/Berlin." in page.text

@@ -37,6 +37,7 @@ _STATES: Final = {
     "failed": gettext_lazy("Failed"),
     "completed": gettext_lazy("Completed"),
     "paused": gettext_lazy("Paused"),
+    "task_paused": gettext_lazy("Task paused"),
     "waiting": gettext_lazy("Waiting"),
     "at_limit": gettext_lazy("At limit"),
     "rate_limited": gettext_lazy("Rate limited"),
@@ -57,6 +58,7 @@ _STATES: Final = {
 _STATE_CLASSES: Final = {
     **dict.fromkeys(["unavailable", "no_workers", "failed", "overdue", "expired"], "vtrr-is-bad"),
     **dict.fromkeys(["paused", "blocked", "stop_requested", "cancelling"], "vtrr-is-paused"),
+    "task_paused": "vtrr-is-paused",
     "rate_limited": "vtrr-is-limited",
     **dict.fromkeys(["idle", "stopped", "cancelled"], "vtrr-is-idle"),
 }

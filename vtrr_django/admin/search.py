@@ -5,7 +5,7 @@ Django's ``search_fields`` would scan the whole table. This uses an index wherev
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any, Final
@@ -27,11 +27,16 @@ from vtrr_django.admin.history_queries import (
 )
 from vtrr_django.admin.markup import local
 from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.admin.tenant_search import find_named_tenant
 from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.domain.job.msg_ids import identity, key_range
+from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.execution.error_text import MAX_REASON
 from vtrr_django.models import FailedJob
-from vtrr_django.reports.errors import class_contains, message_contains
+from vtrr_django.queues.declared import declared_queues
+from vtrr_django.queues.queue import Queue
+from vtrr_django.reports.errors import class_contains, message_contains, unquote
+from vtrr_django.reports.task_terms import TaskTerm, read_history_term
 
 FILTERS: Final[Mapping[str, str]] = {
     "queue": "queue",
@@ -63,11 +68,13 @@ class Selection:
     Attributes:
         message: Part of the error's message.
         term: The search term.
-        tasks: The task names that contain ``term``.
+        tasks: The names of the task that ``term`` names, or else the names that contain it.
+        named_task: The full name of that task, if ``term`` matches nothing else.
         search_errors: Whether ``term`` is matched against error classes instead of keys.
         search_messages: True if it is also matched against their messages.
         seqs: The primary keys of individually selected rows.
         cancelled: If this is set, stopped and cancelled jobs are left out. It is their number.
+        problem: Why a name could not be resolved. Only the list shows this, so it is not saved.
     """
 
     queue: str | None = None
@@ -80,10 +87,12 @@ class Selection:
     until: datetime | None = None
     term: str = ""
     tasks: tuple[str, ...] = ()
+    named_task: str | None = None
     search_errors: bool = False
     search_messages: bool | None = None
     seqs: tuple[int, ...] | None = None
     cancelled: int | None = None
+    problem: str | None = None
 
     @classmethod
     def from_params(cls, model: HistoryModel, params: Mapping[str, str]) -> Selection:
@@ -91,7 +100,7 @@ class Selection:
         filters: dict[str, Any] = {name: params[name] for name in FILTERS if name in params}
         if model is not FailedJob:
             filters.pop("error_class", None)
-        elif message := params.get(MESSAGE_VAR, "").strip():
+        elif message := unquote(params.get(MESSAGE_VAR, "")):
             filters["message"] = message
         if any("\0" in value for value in filters.values()):
             raise ValueError("Filters must not contain null characters.")
@@ -101,29 +110,80 @@ class Selection:
             term = ""  # Django's search form reports this.
         return cls(**filters, since=since, until=until, term=term)
 
-    def resolve_search(
-        self, model: HistoryModel, tasks: Iterable[str], queues: Sequence[str], *, messages: bool
-    ) -> Selection:
-        """Decide which tasks the search term matches, and whether to search errors.
-
-        Errors need a scan, so they are skipped if the term is a job ID, msg_id or tenant key. Their
-        ``messages`` are only for users who may see them. Tenant "3" must not match s3_upload.
-        """
-        term = self.term.strip()
-        if not term or (term.isdecimal() and not messages):
+    def resolve_tenant(self, model: HistoryModel) -> Selection:
+        """Replace a name in the tenant filter with its key."""
+        if not self.partition:
             return self
-        tasks = () if term.isdecimal() else tasks
-        matches = tuple(sorted(task for task in tasks if term.lower() in task.lower()))
-        if model is not FailedJob or len(term) > MAX_REASON:
-            return replace(self, tasks=matches)
+        try:
+            key = find_named_tenant(self._queues(), self.partition)
+        except (*OUTAGE_ERRORS, ValidationError) as error:
+            return replace(self, problem=str(error))
+        # A queue that is no longer configured may have rows with this key.
+        if (
+            key is None
+            or Selection(queue=self.queue, partition=self.partition).rows(model).exists()
+        ):
+            return self
+        return replace(self, partition=key)
+
+    def resolve_search(
+        self, model: HistoryModel, tasks: Collection[str], queues: Sequence[str], *, messages: bool
+    ) -> Selection:
+        """Decide whether the search term is an ID or key, a task's or tenant's name, or an error.
+
+        Errors need a scan, so they come last. Their ``messages`` are only for users who may see
+        them. An ambiguous name selects nothing. Tenant "3" must not match s3_upload.
+        """
+        if not self.term.strip():
+            return self
+        is_key = self._is_key(model, queues)
+        if not is_key and (phrase := unquote(self.term)) != self.term.strip():
+            unquoted = replace(self, term=phrase)
+            return unquoted.resolve_search(model, tasks, queues, messages=messages)
+        term = self.term.strip()
+        found = self._resolve_names(() if term.isdecimal() else tasks, is_key=is_key)
+        if is_key or found.named_task or not found.term or model is not FailedJob:
+            return found
+        if len(term) > MAX_REASON or (term.isdecimal() and not messages):
+            return found
+        return replace(found, search_errors=True, search_messages=messages or None)
+
+    def _resolve_names(self, tasks: Collection[str], *, is_key: bool) -> Selection:
+        """Find the search term's tasks, or replace it with a filter if it is a tenant's name."""
+        task, problem = TaskTerm(self.term.strip()), self.problem
+        try:
+            task = read_history_term(self._queues(), task.text, tasks)
+            if not (is_key or task.names) and (key := self._named_tenant()) is not None:
+                return replace(self, partition=key, term="")
+        except ValidationError as error:
+            if not is_key:
+                return replace(self, seqs=self.seqs or (), problem=str(error))
+        except OUTAGE_ERRORS as error:
+            problem = gettext("Names could not be looked up. %(error)s") % {"error": error}
+        matches = task.names or tuple(sorted(filter(task.match, tasks)))
+        named_task = task.full_text if task.names and not is_key else None
+        return replace(self, tasks=matches, named_task=named_task, problem=problem)
+
+    def _is_key(self, model: HistoryModel, queues: Sequence[str]) -> bool:
+        """Return whether the search term is a row's job ID, msg_id or tenant key."""
         table = all_rows(model, self.database)
         rows = table.filter(_any_queue(queues if self.queue is None else [self.queue]))
-        terms = {self.term, term}
+        terms = {self.term, self.term.strip()}
         conditions = [*self._naming_jobs(terms), Q(partition_key__in=terms)]
         exact = [Exists(rows.filter(condition)) for condition in conditions]
-        if any(table.values_list(*exact).first() or ()):
-            return replace(self, tasks=matches)
-        return replace(self, tasks=matches, search_errors=True, search_messages=messages or None)
+        return any(table.values_list(*exact).first() or ())
+
+    def _named_tenant(self) -> str | None:
+        """Return the tenant that the search term names. It cannot replace the tenant filter."""
+        if (key := self.partition) is None:
+            return find_named_tenant(self._queues(), self.term.strip())
+        return key if TenantNames([key]).with_name([key], self.term) else None
+
+    def _queues(self) -> list[Queue]:
+        """Return the configured queues whose history this covers."""
+        queues = (one for one in declared_queues().values() if self.queue in (None, one.name))
+        alias = self.database
+        return [queue for queue in queues if queue.config.database == alias]
 
     @property
     def database(self) -> str:
@@ -194,6 +254,8 @@ class Selection:
 
         IDs are looked up first, because databases don't reliably use an index on each side of OR.
         """
+        if self.named_task:
+            return Q(task_name__in=self.tasks)
         if self.search_errors:
             found = class_contains(self.term) | Q(task_name__in=self.tasks)
             return found | message_contains(self.term) if self.search_messages else found
@@ -219,11 +281,15 @@ class Selection:
     def describe(self) -> list[str]:
         """Return a label for each filter."""
         key = self.partition
-        search = gettext("search term")
-        if self.search_messages:
+        search, term, other_tasks = gettext("search term"), self.term, None
+        if self.named_task:
+            search, term = gettext("task"), self.named_task
+        elif self.search_messages:
             search = gettext("error or task contains")
         elif self.search_errors:
             search = gettext("error class or task contains")
+        elif self.tasks:
+            other_tasks = ", ".join(self.tasks)
         filters = [
             (gettext("queue"), self.queue),
             (gettext("task"), self.task),
@@ -233,7 +299,8 @@ class Selection:
             (gettext("parent job"), self.parent),
             (gettext("failed since"), self.since and f"{local(self.since):%Y-%m-%d %H:%M}"),
             (gettext("failed before"), self.until and f"{local(self.until):%Y-%m-%d %H:%M}"),
-            (search, self.term or None),
+            (search, term or None),
+            (gettext("or task"), other_tasks),
         ]
         return [f"{label}: {value or repr('')}" for label, value in filters if value is not None]
 
@@ -241,7 +308,7 @@ class Selection:
         return {
             name: value.isoformat() if isinstance(value, datetime) else value
             for name, value in asdict(self).items()
-            if value is not None  # "" and () are filters too.
+            if value is not None and name != "problem"  # "" and () are filters too.
         }
 
     @classmethod

@@ -4,15 +4,29 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from django.utils.html import format_html
 from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
-from vtrr_django.reports.tenant_lookup import tenant_names
+from vtrr_django.reports.tenant_lookup import is_valid_key, tenant_names
 
 _UUID = re.compile(r"[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}")
+_ISOLATES = str.maketrans("", "", "\u2068\u2069")  # They are copied with a name in a sentence.
+
+
+def keys_in_label(text: str) -> list[str]:
+    """Return the keys that ``Name (key)`` may have. Both parts can contain parentheses."""
+    text = text.translate(_ISOLATES).strip()
+    if not text.endswith(")"):
+        return []
+    starts = [match.end() for match in re.finditer(r" \(", text)]
+    return [key for start in starts if is_valid_key(key := text[start:-1])]
+
+
+def _fold(name: str) -> str:
+    return " ".join(name.translate(_ISOLATES).casefold().split())
 
 
 class TenantNames:
@@ -38,13 +52,27 @@ class TenantNames:
         name = self._names.get(key, "") if key else gettext("No tenant")
         return "" if name == key else name
 
-    def search(self, keys: Iterable[str], query: str) -> list[str]:
-        """Return the keys that match by prefix or by part of the name, an exact key first."""
+    def with_name(self, keys: Iterable[str], text: str) -> list[str]:
+        """Return the key that is shown as ``Name (key)``, or else the keys that have this name."""
+        wanted, in_label = _fold(text), {*keys_in_label(text), ""}
+        named = [key for key in keys if self.name(key)]
+        labelled = [
+            key
+            for key in named
+            if key in in_label and wanted in (_fold(self.label(key)), _fold(self.text(key)))
+        ]
+        return labelled or [key for key in named if _fold(self.name(key)) == wanted]
+
+    def search(self, keys: Collection[str], query: str) -> list[str]:
+        """Return the keys that match by prefix, name or part of the name, an exact key first."""
         term = query.strip() or query
+        named = set(self.with_name(keys, term))
         matches = [
             key
             for key in keys
-            if key.startswith((query, term)) or term.casefold() in self.name(key).casefold()
+            if key in named
+            or key.startswith((query, term))
+            or term.casefold() in self.name(key).casefold()
         ]
         return sorted(matches, key=lambda key: (key != query, key != term))
 

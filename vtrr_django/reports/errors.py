@@ -2,9 +2,24 @@
 
 from __future__ import annotations
 
+import re
+from typing import Final
+
 from django.db.models import Q
 from django.db.models.functions import Lower
-from django.db.models.lookups import Contains
+from django.db.models.lookups import Contains, Regex
+
+_QUOTES: Final = ('""', "“”", "''", "\u2018\u2019")
+_WHITESPACE: Final = re.compile(r"\s+", re.ASCII)
+
+
+def unquote(term: str) -> str:
+    """Remove the quotes around a phrase. Single ones stay on a word, as in ``KeyError: 'id'``."""
+    term = term.strip()
+    quotes, phrase = term[:1] + term[-1:], term[1:-1].strip()
+    if quotes not in _QUOTES or not phrase or any(quote in phrase for quote in quotes):
+        return term
+    return term if quotes == "''" and not _WHITESPACE.search(phrase) else phrase
 
 
 def class_contains(term: str) -> Q:
@@ -21,11 +36,24 @@ def class_contains(term: str) -> Q:
 
 
 def message_contains(term: str) -> Q:
-    """Match part of an error's message, ignoring case. 503 doesn't match 15030 or a503f."""
+    """Match part of an error's message, ignoring case and the kind and amount of whitespace.
+
+    503 doesn't match 15030 or a503f.
+    """
     term = term.strip()
     if term.isdecimal():
         return Q(reason__contains=term, reason__regex=f"(^|[^0-9A-Za-z]){term}([^0-9A-Za-z]|$)")
-    return _contains("reason", term)
+    if len(words := _WHITESPACE.split(term)) == 1:
+        return _contains("reason", term)
+    return Q(Regex(Lower("reason"), r"\s+".join(map(_lowered_pattern, words))))
+
+
+def _lowered_pattern(word: str) -> str:
+    """Match a word in a lowercased column. Some databases only lowercase ASCII letters."""
+    return "".join(
+        re.escape(char.lower()) if char.isascii() else f"({char}|{char.lower()}|{char.upper()})"
+        for char in word
+    )
 
 
 def _contains(column: str, text: str) -> Q:

@@ -17,7 +17,9 @@ from vtrr_django.domain.job.status import JobStatus, StatusPage
 from vtrr_django.engines.shared.history_pages import HistoryPages
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue
+from vtrr_django.reports.retry_errors import RetryError, retry_errors
 from vtrr_django.reports.search_terms import SearchTerms
+from vtrr_django.reports.task_terms import TaskTerm
 
 LIVE_STATES: Final = ("scheduled", "ready", "leased")
 STATES: Final = (*LIVE_STATES, "failed", "completed")
@@ -39,6 +41,7 @@ class JobSearch:
         max_matches: Replaces ``MAX_MATCHES``.
         scanned: The number of jobs that were compared.
         remaining: A cursor for each state that has more jobs.
+        errors: The last errors of the retries that were compared, by job ID.
     """
 
     queue: Queue
@@ -47,6 +50,7 @@ class JobSearch:
     max_matches: int | None = None
     scanned: int = 0
     remaining: dict[str, str] = field(default_factory=dict)
+    errors: dict[str, RetryError] = field(default_factory=dict)
     _found: dict[tuple[str, datetime | None], JobInfo | JobStatus] = field(default_factory=dict)
 
     @property
@@ -87,6 +91,8 @@ class JobSearch:
         for _ in range(MAX_PAGES):
             page = self._page(state, after)
             self.scanned += len(page.jobs)
+            if isinstance(page, JobPage) and self.terms.has_errors:
+                self.errors |= retry_errors(self.queue, page.jobs)
             for job in page.jobs:
                 characters += len(job.payload)
                 if self._match(job):
@@ -98,7 +104,8 @@ class JobSearch:
         return after
 
     def _match(self, job: JobInfo | JobStatus) -> bool:
-        return self.terms.match(job)
+        error = job if isinstance(job, JobStatus) else self.errors.get(job.id)
+        return self.terms.match(job, error.reason if error else "")
 
     def _page(self, state: str, after: str | None) -> JobPage | StatusPage:
         if state in LIVE_STATES:
@@ -111,7 +118,7 @@ def find_celery_task(queue: Queue, task_id: str) -> JobStatus | None:
     """Return the newest job with this Celery task ID, if the queue is used by ``make_fair()``."""
     if not queue.holds_for:
         return None
-    search = JobSearch(queue, None, SearchTerms("", task_id, see_payloads=False))
+    search = JobSearch(queue, None, SearchTerms(TaskTerm(), task_id, see_payloads=False))
     for state in STATES:
         search.scan({state: None})
         if search.jobs:

@@ -14,10 +14,11 @@ from vtrr_django.queues.inspect import checked_key
 from vtrr_django.queues.queue import Queue
 from vtrr_django.reports.job_search import JobSearch
 from vtrr_django.reports.search_terms import SearchTerms
+from vtrr_django.reports.task_terms import TaskTerm
 
 
 class RetrySearch(JobSearch):
-    """A search by tenant and part of a task's name.
+    """A search by tenant and task.
 
     It includes jobs that have failed before, if the reason for their delay was not recorded.
 
@@ -27,7 +28,7 @@ class RetrySearch(JobSearch):
     """
 
     def __init__(
-        self, queue: Queue, key: str | None, task: str, max_matches: int | None = None
+        self, queue: Queue, key: str | None, task: TaskTerm, max_matches: int | None = None
     ) -> None:
         # On SQL, each page of one tenant's scheduled jobs would look up every possible priority.
         super().__init__(queue, None, SearchTerms(task, "", see_payloads=False), max_matches)

@@ -12,6 +12,7 @@ from vtrr_django.domain.job.celery_ids import celery_task_id, converted_job_id, 
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.redact import visible_arguments
+from vtrr_django.reports.task_terms import TaskTerm
 
 _NAMED = re.compile(r"(\w+)\s*=\s*(.+)", re.DOTALL)
 
@@ -21,17 +22,19 @@ _WORD_END = r"(?![^\W_])(?!(?<=\d)[.:]\d)"
 
 
 class SearchTerms:
-    """Part of a task's name, and an ID, value or error. Each matches every job if it is empty.
+    """A task, and an ID, value or error. Each matches every job if it is empty.
 
     Only what the admin would show is compared, so a search cannot confirm a hidden value.
 
     Attributes:
+        has_errors: Whether the text is compared with error messages.
         job_ids: The IDs that the text may stand for.
         hidden: The number of jobs whose arguments could not be compared, because ``REDACT`` failed.
     """
 
-    def __init__(self, task: str, text: str, *, see_payloads: bool) -> None:
-        self._task, self._text = task.strip().casefold(), text.strip()
+    def __init__(self, task: TaskTerm, text: str, *, see_payloads: bool) -> None:
+        self.task, self._text = task, text.strip()
+        self.has_errors = bool(see_payloads and self._text)
         self.job_ids = [self._text, converted_job_id(self._text)] if self._text else []
         self._msg_ids = (self._text, converted_msg_id(self._text))
         self._values = [_Value(None, self._text)] if see_payloads else []
@@ -39,17 +42,17 @@ class SearchTerms:
             self._values.append(_Value(*named.groups()))
         self.hidden = 0
 
-    def match(self, job: JobInfo | JobStatus) -> bool:
+    def match(self, job: JobInfo | JobStatus, reason: str) -> bool:
+        """Compare a job, and the message of its last error."""
         return self.match_task(job) and (
-            not self._text or self._has_id(job) or self.match_error(job) or self._has_value(job)
+            not self._text or self._has_id(job) or self.match_error(reason) or self._has_value(job)
         )
 
-    def match_error(self, job: JobInfo | JobStatus) -> bool:
-        reason = job.reason if isinstance(job, JobStatus) else ""
-        return bool(reason and self._text and self._values) and self._values[0].match("", reason)
+    def match_error(self, reason: str) -> bool:
+        return bool(reason and self.has_errors) and self._values[0].match("", reason)
 
     def match_task(self, job: JobInfo | JobStatus) -> bool:
-        return self._task in job.task_name.casefold()
+        return self.task.match(job.task_name)
 
     def _has_id(self, job: JobInfo | JobStatus) -> bool:
         if job.id in self.job_ids or job.msg_id in self._msg_ids:
@@ -71,10 +74,11 @@ class _Value:
 
     def __init__(self, name: str | None, text: str) -> None:
         self._name = name and name.casefold()
-        self._text = (text.strip("\"'“”").removeprefix("#") or text).casefold()
+        self._text = (text.strip("\"'“”\u2018\u2019").removeprefix("#").strip() or text).casefold()
         before = _WORD_START if _is_word(self._text[:1]) else ""
         after = _WORD_END if _is_word(self._text[-1:]) else ""
-        self._word = re.compile(before + re.escape(self._text) + after)
+        words = r"\s+".join(map(re.escape, self._text.split()))
+        self._word = re.compile(before + words + after)
 
     def match(self, name: str, value: object) -> bool:
         if self._name and name and self._name != name.casefold():  # A positional one may be it.

@@ -79,7 +79,7 @@ def check_tenant(queue: Queue, key: str) -> UnknownTenant | None:
         StoreUnavailable: The queue's store or history is unavailable.
         ValidationError: The key is invalid.
     """
-    if not key or any(map(_has_jobs, queue.partitions(key))) or unsent.count(queue, key):
+    if not key or any(map(has_jobs, queue.partitions(key))) or unsent.count(queue, key):
         return None
     return check_quiet_tenant(queue, key, queue.engine.depth())
 
@@ -92,13 +92,13 @@ def check_quiet_tenant(queue: Queue, key: str, depth: QueueStats) -> UnknownTena
     if not key or key in (known := known_keys(queue, keys)):
         return None
     tenants = _tenants(queue, keys, depth)
-    known |= {tenant.partition_key for tenant in tenants if _has_jobs(tenant)}
+    known |= {tenant.partition_key for tenant in tenants if has_jobs(tenant)}
     if key in known:
         return None
     has_settings = any(tenant.partition_key == key for tenant in tenants)
     suggestion = next((other for other in keys if other in known), None)
     if suggestion is None:
-        busiest = (one.partition_key for one in tenants if not has_settings or _has_jobs(one))
+        busiest = (one.partition_key for one in tenants if not has_settings or has_jobs(one))
         sources = busiest, chain(*_mappings(queue))
         sample = [other for source in sources for other in islice(source, SAMPLE_SIZE)]
         suggestion = closest_key(key, sample + _recent_keys(queue))
@@ -110,7 +110,7 @@ def strip_key(queue: Queue, text: str) -> str:
     stripped = text.strip()
     if stripped == text or not is_valid_key(text):
         return stripped
-    is_known = any(map(_has_jobs, queue.partitions(text))) or known_keys(queue, [text])
+    is_known = any(map(has_jobs, queue.partitions(text))) or known_keys(queue, [text])
     return text if is_known else stripped
 
 
@@ -160,7 +160,8 @@ def is_valid_key(key: str) -> bool:
     return True
 
 
-def _has_jobs(tenant: PartitionStats) -> bool:
+def has_jobs(tenant: PartitionStats) -> bool:
+    """Return whether a tenant has unfinished jobs, and not only settings."""
     return bool(tenant.ready or tenant.scheduled or tenant.leased)
 
 

@@ -42,7 +42,7 @@ def parse_query(model: HistoryModel, request: HttpRequest) -> tuple[Selection, P
     before = Position.parse(params[BEFORE_VAR]) if BEFORE_VAR in params else None
     if before is not None and before.at is None and selection.sorted_by_time:
         raise ValueError("The 'before' parameter must include a timestamp.")
-    return selection, before
+    return selection.resolve_tenant(model), before
 
 
 class HistoryChangeList(ChangeList):
@@ -65,10 +65,11 @@ class HistoryChangeList(ChangeList):
         self.selection = selection.resolve_search(
             model, tasks, list(self.spans), messages=self._see_payloads
         )
+        self.is_tenant_name = bool(selection.term and not self.selection.term)
         queues = {*configured, *self.spans}
         self.filter_choices = {"queue": queues, "task": tasks, "error_class": error_classes}
         # With a tenant filter, every row has this key and needs no second lookup.
-        self.tenant_names = TenantNames([selection.partition])
+        self.tenant_names = TenantNames([self.selection.partition])
         request.vtrr_changelist = self  # type: ignore[attr-defined]
         super().__init__(request, model, *args, **kwargs)
         self.search_urls = self._search_urls(Links(request, self.model_admin.admin_site))
@@ -81,16 +82,20 @@ class HistoryChangeList(ChangeList):
 
     @property
     def messages_url(self) -> str:
-        """A link that searches error messages, if the term was taken as an ID or a tenant's key."""
-        term = self.selection.term.strip()
+        """A link that searches error messages, if the term was taken as an ID, a key or a name."""
+        term = self.query.strip() if self.is_tenant_name else self.selection.term.strip()
         is_key = self.model is FailedJob and term and not self.selection.search_errors
         if not (is_key and self._see_payloads):
             return ""
-        return self.get_query_string({MESSAGE_VAR: term, SEARCH_VAR: None})
+        return super().get_query_string({MESSAGE_VAR: term, SEARCH_VAR: None}, [BEFORE_VAR])
+
+    @property
+    def tenant(self) -> str:
+        return self.tenant_names.html(self.selection.partition or "")
 
     @property
     def has_matches_to_requeue(self) -> bool:
-        is_search = self.selection.term.strip() or self.selection.message
+        is_search = self.selection.term.strip() or self.selection.message or self.is_tenant_name
         return bool(self.model is FailedJob and is_search and self.result_count)
 
     def get_filters_params(self, params: Any = None) -> Any:
@@ -101,10 +106,16 @@ class HistoryChangeList(ChangeList):
     def get_query_string(self, new_params: Any = None, remove: Any = None) -> str:
         if PAGE_VAR not in (new_params or ()):  # The position doesn't apply to other filters.
             remove = [*(remove or ()), BEFORE_VAR]
+        if self.is_tenant_name:
+            tenant = {"partition": self.selection.partition, SEARCH_VAR: None}
+            new_params = tenant | (new_params or {})
         return super().get_query_string(new_params, remove)
 
     def get_queryset(self, request: HttpRequest, exclude_parameters: Any = None) -> Any:
         self.params.pop(BEFORE_VAR, None)
+        if "partition" in self.params and (key := self.selection.partition) is not None:
+            # Links and forms get the key, even if the URL has a name.
+            self.params["partition"], self.filter_params["partition"] = key, [key]
         filters = self.get_filters(request)
         self.filter_specs, self.has_filters, _, _, self.has_active_filters = filters
         self.clear_all_filters_qs = self.get_query_string(remove=self.get_filters_params())

@@ -13,11 +13,12 @@ from vtrr_django.admin.links import Links
 from vtrr_django.admin.permissions import has_perm
 from vtrr_django.admin.rendering import AdminView, render
 from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.admin.tenant_search import find_named_tenant
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.tenant_lookup import check_quiet_tenant
+from vtrr_django.reports.tenant_lookup import check_quiet_tenant, strip_key
 
 
 def configured_queue(name: str) -> Queue:
@@ -51,6 +52,18 @@ class QueueView(AdminView):
         context |= {"queue": self.queue, "queue_url": self.links.queue(self.queue.name)}
         template = f"admin/vtrr_django/queuestate/{template}"
         return render(self.model_admin, self.request, template, context, status)
+
+    def filtered_key(self) -> str | None:
+        """Return the tenant that the query string has by key or name, or None for all tenants.
+
+        Raises:
+            ValidationError: Several tenants have that name.
+            StoreUnavailable: The store or the database is unavailable.
+        """
+        if not (text := strip_key(self.queue, self.request.GET.get("partition", ""))):
+            return "" if "none" in self.request.GET else None
+        key = find_named_tenant([self.queue], text)
+        return text if key is None else key
 
     def unknown_tenant_notes(self, key: str, depth: QueueStats) -> list[str]:
         """Return a warning if a tenant key seems to be mistyped."""

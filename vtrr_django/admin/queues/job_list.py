@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final
@@ -24,7 +24,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.queues.inspect import MAX_PER_PAGE
-from vtrr_django.reports.tenant_lookup import strip_key
+from vtrr_django.reports.paused_jobs import paused_ids
 
 PER_PAGE: Final = 50
 MAX_SEARCHED: Final = 2000
@@ -39,19 +39,24 @@ _TITLES: Final = {
 
 
 class BaseJobListView(QueueView):
-    """A list of live jobs. ``key`` is the tenant to list, or None for all tenants."""
+    """A list of live jobs.
+
+    Attributes:
+        key: The tenant to list, or None for all tenants.
+        paused: The IDs of the listed jobs whose queue, tenant or task is paused.
+    """
 
     key: str | None = None
+    paused: Collection[str] = ()
 
     def read_key(self) -> list[str]:
         """Set ``key`` from the query string, and return any notes about it."""
-        params = self.request.GET
-        self.key = typed = "" if "none" in params else params.get("partition") or None
-        if typed:
-            self.key = strip_key(self.queue, typed) or None
-        if self.key == typed:
-            return []
-        return [gettext("The spaces around the tenant key were ignored.")]
+        typed = self.request.GET.get("partition", "")
+        self.key = typed or None  # After an error, the filter keeps what was typed.
+        self.key = self.filtered_key()
+        if typed != typed.strip() == (self.key or ""):
+            return [gettext("The spaces around the tenant key were ignored.")]
+        return []
 
     def list_context(self, state: str, jobs: Sequence[JobInfo]) -> dict[str, Any]:
         """Load the tenants' names, and return the tabs, the filter and the allowed actions."""
@@ -79,6 +84,7 @@ class BaseJobListView(QueueView):
             "tenant": self.names.html(job.partition_key),
             "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
             "cells": cells,
+            "paused": job.id in self.paused and markup.state_badge("paused"),
         }
 
 
@@ -96,6 +102,7 @@ class JobListView(BaseJobListView):
                 page = self._jobs_of_worker(worker, self.key, after)
             else:
                 page = queue.jobs(state, partition_key=self.key, after=after, limit=PER_PAGE)
+            self.paused = paused_ids(queue, page.jobs)
             depth, message = queue.engine.depth(), ""
         except (*OUTAGE_ERRORS, ValidationError) as error:
             page, depth, message = JobPage(jobs=[]), None, str(error)
@@ -149,7 +156,7 @@ class JobListView(BaseJobListView):
             if now and job.lease_expires_at and job.lease_expires_at < now:
                 cells[gettext("Run time")] = markup.state_badge("expired")
         elif job.is_set_aside:
-            cells[gettext("Due")] = markup.state_badge("paused")
+            cells[gettext("Due")] = markup.EMPTY
         elif is_held:
             cells[gettext("Due")] = markup.state_badge("locked")
         elif job.state is State.SCHEDULED:

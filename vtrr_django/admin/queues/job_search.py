@@ -18,8 +18,10 @@ from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.inspect import checked_key
 from vtrr_django.reports.job_search import LIVE_STATES, STATES, JobSearch
+from vtrr_django.reports.paused_jobs import paused_ids
+from vtrr_django.reports.retry_errors import RetryError
 from vtrr_django.reports.search_terms import SearchTerms
-from vtrr_django.reports.tenant_lookup import strip_key
+from vtrr_django.reports.task_terms import TaskTerm, read_task_term
 
 
 class JobSearchView(QueueView):
@@ -29,21 +31,25 @@ class JobSearchView(QueueView):
         params, self.see_payloads = request.GET, has_perm(request, SEE_PAYLOADS)
         typed = {name: params.get(name, "") for name in ("partition", "task", "q", "state")}
         key = typed["partition"] or ("" if "none" in params else None)
-        terms = SearchTerms(typed["task"], typed["q"], see_payloads=self.see_payloads)
-        search, error = JobSearch(self.queue, key, terms), ""
+        terms = SearchTerms(TaskTerm(), typed["q"], see_payloads=self.see_payloads)
+        search, error, paused = JobSearch(self.queue, key, terms), "", set[str]()
         allowed, notes = self._states(), list[str]()
         states = [state for state in allowed if typed["state"] in ("", state)]
         cursors = {state: params[state] or None for state in states if state in params}
         has_searched = key is not None or any(typed.values())
         try:
-            search.key = key = checked_key(key and (strip_key(self.queue, key) or None))
+            search.key = key = checked_key(self.filtered_key())
+            terms.task = read_task_term(self.queue, typed["task"])
             if typed["state"] not in ("", *STATES):
                 error = gettext("Unknown job state: %(state)s")
                 error %= {"state": markup.plain_name(typed["state"])}
             elif has_searched and states:
                 if not cursors:
                     search.look_up(typed["state"])
-                search.scan(cursors or dict.fromkeys(states))
+                try:
+                    search.scan(cursors or dict.fromkeys(states))
+                finally:  # The waiting jobs that were found are listed without the history.
+                    paused = paused_ids(self.queue, search.jobs)
             if key and not (search.scanned or cursors):
                 notes += self.unknown_tenant_notes(key, self.queue.engine.depth())
         except (*OUTAGE_ERRORS, ValidationError) as raised:
@@ -52,12 +58,12 @@ class JobSearchView(QueueView):
         spared = self.queue.config.spared_completed
         self.names.load([key, *(job.partition_key for job in jobs)])
         query = {
-            "task": typed["task"],
+            "task": terms.task.full_text,
             "q": typed["q"],
             "state": typed["state"],
             **search.remaining,
         }
-        rows = [self._row(job) for job in jobs]
+        rows = [self._row(job, search.errors.get(job.id), job.id in paused) for job in jobs]
         context = {
             "title": gettext("Find jobs"),
             "key": key,
@@ -71,7 +77,7 @@ class JobSearchView(QueueView):
             "jobs": rows,
             "may_cancel": has_perm(request, PURGE) and any(row["is_waiting"] for row in rows),
             "may_run": has_perm(request, STEER) and any(row["may_have_delay"] for row in rows),
-            "failed_url": any(map(terms.match_error, jobs)) and self._failed_url(search, typed),
+            "failed_url": self._failed_url(search, typed["q"]),
             "scanned": search.scanned,
             "scanned_text": markup.number(search.scanned),
             "more_url": search.remaining and self.links.search(self.queue.name, key, **query),
@@ -80,14 +86,17 @@ class JobSearchView(QueueView):
         }
         return self.render("search.html", context)
 
-    def _failed_url(self, search: JobSearch, typed: dict[str, str]) -> str:
+    def _failed_url(self, search: JobSearch, message: str) -> str:
         """Return the list of failed jobs with this message, from which they can be requeued."""
-        query = {"queue": self.queue.name, MESSAGE_VAR: typed["q"]}
+        finished = (job for job in search.jobs if isinstance(job, JobStatus))
+        tasks = {job.task_name for job in finished if search.terms.match_error(job.reason)}
+        if not tasks:
+            return ""
+        query = {"queue": self.queue.name, MESSAGE_VAR: message}
         if search.key is not None:
             query["partition"] = search.key
-        tasks = {job.task_name for job in search.jobs if search.terms.match_error(job)}
-        if typed["task"].strip():  # The list's filter takes a whole name.
-            query |= {"task": tasks.pop()} if len(tasks) == 1 else {"q": typed["task"]}
+        if task := search.terms.task.full_text:  # The list's filter takes a whole name.
+            query |= {"task": tasks.pop()} if len(tasks) == 1 else {"q": task}
         return self.links.url(FailedJob, "changelist", **query)
 
     def _states(self) -> list[str]:
@@ -110,14 +119,18 @@ class JobSearchView(QueueView):
             notes.append(text % markup.number(hidden))
         return notes
 
-    def _row(self, job: JobInfo | JobStatus) -> dict[str, Any]:
+    def _row(
+        self, job: JobInfo | JobStatus, retry: RetryError | None, is_paused: bool
+    ) -> dict[str, Any]:
         if isinstance(job, JobInfo):
             state = "paused" if job.is_set_aside else job.state.name.lower()
-            finished_at, error = None, ""
+            finished_at, error = None, markup.error(*retry) if retry else ""
         else:
             state = "stopped" if job.stopped else job.status
             finished_at, reason = job.finished_at, job.reason if self.see_payloads else ""
             error = markup.error(job.error_class, reason) if job.error_class or reason else ""
+        if is_paused and state in ("ready", "waiting"):
+            state = "paused"
         return {
             "id": job.id,
             # A job that was only found by its ID is "waiting", whether it is ready or scheduled.
@@ -129,6 +142,7 @@ class JobSearchView(QueueView):
             "tenant": self.names.html(job.partition_key),
             "tenant_url": self.links.tenant(self.queue.name, job.partition_key),
             "state": markup.state_badge(state),
+            "paused": is_paused and state == "scheduled" and markup.state_badge("paused"),
             "error": error,
             "enqueued_at": markup.absolute_time(job.enqueued_at),
             "finished_at": markup.absolute_time(finished_at),

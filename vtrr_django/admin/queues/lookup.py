@@ -10,12 +10,15 @@ from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.queues.base import AllQueuesView
+from vtrr_django.admin.tenant_names import keys_in_label
+from vtrr_django.conf import get_settings
 from vtrr_django.domain.values import check_lookup_id
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession
 from vtrr_django.models import QueueState
 from vtrr_django.queues import unsent
 from vtrr_django.reports.job_search import find_celery_task
+from vtrr_django.reports.tenant_keys import recorded_keys
 from vtrr_django.reports.tenant_lookup import closest_key, is_valid_key, known_keys
 from vtrr_django.stats.counts import OTHER_TENANTS
 
@@ -31,6 +34,8 @@ class LookupView(AllQueuesView):
         session = ProbeSession(is_page=True)
         probes = [Probe(queue, session) for queue in self.queues]
         keys = dict.fromkeys(key for probe in probes for key in _tenant_keys(probe, query))
+        if get_settings().tenant_names is not None and query.strip() not in keys:
+            keys |= dict.fromkeys(key for probe in probes for key in _former_keys(probe))
         self.names.load(keys)
         matches = self.names.search(keys, query)
         tenants = {
@@ -59,7 +64,7 @@ class LookupView(AllQueuesView):
 
 def _tenant_keys(probe: Probe, query: str) -> list[str]:
     """Return a queue's busiest and recent tenants, and any other with exactly this key."""
-    exact = list(filter(is_valid_key, {query, query.strip()}))
+    exact = list(filter(is_valid_key, {query, query.strip(), *keys_in_label(query)}))
     tenants = probe.tenants(limit=MAX_TENANTS)
     if len(tenants) == MAX_TENANTS:
         tenants += [tenant for key in exact for tenant in probe.tenants(key, limit=1)]
@@ -68,6 +73,11 @@ def _tenant_keys(probe: Probe, query: str) -> list[str]:
     if exact:
         keys += probe.query_database(partial(known_keys, probe.queue, exact), "finding keys") or ()
     return [key for key in keys if key != OTHER_TENANTS]
+
+
+def _former_keys(probe: Probe) -> list[str]:
+    """Return the tenants in a queue's history, one of which may have the name that was typed."""
+    return sorted(probe.query_database(partial(recorded_keys, probe.queue), "listing keys") or ())
 
 
 def _find_job_id(probe: Probe, text: str, *, may_scan: bool) -> str | None:

@@ -22,6 +22,7 @@ from vtrr_django.admin.queues.queue_list import Stat, summarize
 from vtrr_django.admin.queues.schedules import schedule_row
 from vtrr_django.admin.queues.tenant_rows import tenant_rows
 from vtrr_django.admin.queues.tenant_table import TenantTable
+from vtrr_django.admin.tenant_names import keys_in_label
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import Due, PartitionStats
@@ -34,6 +35,7 @@ from vtrr_django.health.unsent import unsent_warning
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.reports.activity import count_history
 from vtrr_django.reports.losses import loss_warnings
+from vtrr_django.reports.paused_jobs import SetAsideJobs, count_set_aside
 from vtrr_django.stats.counts import TenantCounts
 from vtrr_django.stats.forecast import Forecast
 from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader, active_workers
@@ -58,6 +60,7 @@ class QueueDetailView(QueueView):
 
     tenants: Sequence[PartitionStats] = ()
     truncated = False
+    set_aside: SetAsideJobs | None = None
     minutes: Sequence[Minute] = ()
     last_hour: Mapping[str, TenantCounts] = {}
     forecast: Forecast | None = None
@@ -69,7 +72,8 @@ class QueueDetailView(QueueView):
         store = _FrozenClockStore(self.queue.config.database)
         probe = self._load(store)
         stats, activity = probe.stats, probe.activity
-        rows = tenant_rows(self.queue, self.tenants, self.last_hour, stats.now if stats else None)
+        now = stats.now if stats else None
+        rows = tenant_rows(self.queue, self.tenants, self.last_hour, now, self.set_aside)
         table = TenantTable(self, rows, self.forecast)
         paused = [tenant for tenant in self.tenants if tenant.paused and tenant.ready]
         named = [tenant.partition_key for tenant in paused[:MAX_PAUSED_NAMES]]
@@ -127,6 +131,8 @@ class QueueDetailView(QueueView):
             if stats.now and self.queue.engine.transaction_alias == store.alias:
                 store.frozen_at = to_microseconds(stats.now)
             probe.query_store(self._load_tenants, "listing tenants")
+            count = partial(count_set_aside, self.queue, stats)
+            self.set_aside = probe.query_store(count, "counting the jobs of paused tasks")
             probe.waiting = [tenant for tenant in self.tenants if tenant.ready]
         probe.query_database(partial(self._load_activity, probe, store), "reading statistics")
         query = partial(infer_due, probe, self.tenants, complete=not self.truncated)
@@ -137,7 +143,8 @@ class QueueDetailView(QueueView):
         tenants = self.queue.partitions(limit=MAX_TENANTS + 1)
         self.tenants, self.truncated = tenants[:MAX_TENANTS], len(tenants) > MAX_TENANTS
         if self.truncated and (term := self.request.GET.get("q")):
-            for key in {term, term.strip()} - {tenant.partition_key for tenant in self.tenants}:
+            keys = {term, term.strip(), *keys_in_label(term)}
+            for key in keys - {tenant.partition_key for tenant in self.tenants}:
                 with suppress(ValidationError):  # An invalid key matches no tenant.
                     self.tenants = [*self.tenants, *self.queue.partitions(key)]
 

@@ -69,7 +69,7 @@ def summarize(probe: Probe, links: Links) -> dict[str, Any]:
         "stats": stats,
         "state": markup.state_badge(queue_state(probe)),
         "notes": [
-            *_paused_task_notes(links, name, stats),
+            *paused_task_notes(links, name, stats),
             *(throttle_notes(stats, stats.now) if stats else []),
             *_rate_notes(probe.limits),
             *queue_notes(probe),
@@ -84,7 +84,7 @@ def summarize(probe: Probe, links: Links) -> dict[str, Any]:
     }
 
 
-def _paused_task_notes(links: Links, queue: str, stats: QueueStats | None) -> list[str]:
+def paused_task_notes(links: Links, queue: str, stats: QueueStats | None) -> list[str]:
     """Return a list of the paused tasks, if there are any."""
     if not (names := stats and stats.task_pauses.names):
         return []

@@ -21,7 +21,9 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.queues.explain import job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
+from vtrr_django.reports.paused_jobs import paused_ids
 from vtrr_django.reports.retry_search import RetrySearch
+from vtrr_django.reports.task_terms import TaskTerm, read_task_term
 
 MAX_PLANNED: Final = 10_000
 """The most retries that one action runs. Its token must fit in a request's body."""
@@ -32,13 +34,18 @@ MATCHES_PER_REQUEST: Final = 1000
 class BaseRetryView(BaseJobListView):
     """A view of the retries that match the query string's task and tenant."""
 
-    @property
-    def task(self) -> str:
-        return self.request.GET.get("task", "").strip()
+    task = TaskTerm()
+
+    def read_filters(self) -> list[str]:
+        """Set ``key`` and ``task`` from the query string, and return any notes about them."""
+        self.task = TaskTerm(self.request.GET.get("task", "").strip())
+        notes = self.read_key()
+        self.task = read_task_term(self.queue, self.task.text)
+        return notes
 
     def url(self, page: str = "retries", **cursors: str) -> str:
         """Return a page's URL with the same filters."""
-        query = {"task": self.task} if self.task else {}
+        query = {"task": self.task.full_text} if self.task.text else {}
         return self.links.retries(self.queue.name, self.key, page, **query, **cursors)
 
 
@@ -50,18 +57,18 @@ class RetryListView(BaseRetryView):
             context = self._search()
         except (*OUTAGE_ERRORS, ValidationError) as error:
             context = self.list_context("retries", []) | {"error": str(error)}
-        all_url = self.links.retries(self.queue.name, None, task=self.task)
-        context |= {"title": gettext("Retries"), "task": self.task, "all_url": all_url}
+        all_url = self.links.retries(self.queue.name, None, task=self.task.text)
+        context |= {"title": gettext("Retries"), "task": self.task.text, "all_url": all_url}
         return self.render("retries.html", context)
 
     def _search(self) -> dict[str, Any]:
-        params, notes = self.request.GET, self.read_key()
+        params, notes = self.request.GET, self.read_filters()
         cursors = {state: params[state] for state in ("scheduled", "leased") if params.get(state)}
         search = RetrySearch(self.queue, self.key, self.task)
         jobs, snapshot = search.find(cursors), search.snapshot
         if self.key and not (jobs or cursors):
             notes += self.unknown_tenant_notes(self.key, snapshot.depth)
-        held = held_ids(self, jobs)
+        held, self.paused = held_ids(self, jobs), paused_ids(self.queue, jobs)
         return self.list_context("retries", jobs) | {
             "notes": notes + _unrecognized_notes(search.unrecognized),
             "jobs": [self._row(snapshot, job, job.id in held) for job in jobs],
@@ -97,7 +104,7 @@ class RunRetriesView(BaseRetryView):
 
     def get(self, request: HttpRequest) -> HttpResponse:
         try:
-            self.read_key()
+            self.read_filters()
             token = request.POST.get("plan")
             plan = RunPlan.from_token(self.queue.name, token) if token else RunPlan()
             self._extend(plan)
@@ -124,14 +131,18 @@ class RunRetriesView(BaseRetryView):
         max_matches = min(MATCHES_PER_REQUEST, MAX_PLANNED - len(plan.jobs))
         search = RetrySearch(self.queue, self.key, self.task, max_matches)
         plan.jobs |= {job.id: PlannedJob.of(job) for job in search.find(plan.cursors)}
+        # The text may have become a task's name since an earlier request of this search.
+        plan.jobs = {key: job for key, job in plan.jobs.items() if self.task.match(job.task_name)}
         plan.cursors = search.remaining
         plan.scanned += search.scanned
         plan.unrecognized += search.unrecognized
 
     def _describe_filters(self) -> str:
         filters = []
-        if self.task:
-            filters.append(gettext("Task contains “%s”.") % markup.plain_name(self.task))
+        if self.task.names:
+            filters.append(gettext("Task: %s.") % markup.plain_name(self.task.full_text))
+        elif self.task.text:
+            filters.append(gettext("Task name contains “%s”.") % markup.plain_name(self.task.text))
         if self.key is not None:
             self.names.load([self.key])
             filters.append(gettext("Tenant: %s.") % self.names.text(self.key))

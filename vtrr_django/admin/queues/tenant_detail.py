@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
-from datetime import datetime
 from functools import partial
 from typing import Any
 
 from django.http import Http404, HttpRequest, HttpResponse
-from django.utils.translation import gettext
+from django.utils.html import format_html
+from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.queues.base import QueueView
-from vtrr_django.admin.queues.queue_list import Stat, job_counts, throttle_notes
-from vtrr_django.domain.job import PartitionStats
+from vtrr_django.admin.queues.queue_list import Stat, job_counts, paused_task_notes, throttle_notes
+from vtrr_django.admin.queues.tenant_rows import tenant_badge
+from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError, ValidationError
-from vtrr_django.health.status import tenant_state
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.estimates import forecast
+from vtrr_django.reports.paused_jobs import SetAsideJobs, count_set_aside
 from vtrr_django.reports.tenant_lookup import idle_tenants
 from vtrr_django.stats.counts import TenantCounts
 
@@ -51,7 +52,7 @@ class TenantDetailView(QueueView):
         try:
             depth = self.queue.engine.depth()
             [stats] = self.queue.partitions(key) or [self._default_stats(key)]
-            context |= self._current_context(stats, depth.now)
+            context |= self._current_context(stats, depth)
         except (*OUTAGE_ERRORS, ValidationError) as error:
             context["error"] = str(error)
         try:
@@ -82,7 +83,9 @@ class TenantDetailView(QueueView):
             )
         return idle_tenants(self.queue, [key], call_functions=False)[0]
 
-    def _current_context(self, stats: PartitionStats, now: datetime | None) -> dict[str, Any]:
+    def _current_context(self, stats: PartitionStats, depth: QueueStats) -> dict[str, Any]:
+        now, set_aside = depth.now, count_set_aside(self.queue, depth, stats.partition_key)
+        self.notes += self._paused_task_notes(stats, depth, set_aside)
         limit = gettext("No limit") if stats.limit is None else number(stats.limit)
         oldest = markup.seconds_between(stats.oldest_ready_at, now)
         throttled = throttle_notes(stats, now)
@@ -94,7 +97,7 @@ class TenantDetailView(QueueView):
         return {
             "stats": stats,
             "throttled": bool(throttled),
-            "state": markup.state_badge(tenant_state(stats)),
+            "state": tenant_badge(stats, set_aside),
             "waiting": number(stats.ready + stats.scheduled),
             "purge_url": self.links.url(
                 QueueState, "purge", self.queue.name, key=stats.partition_key
@@ -114,6 +117,27 @@ class TenantDetailView(QueueView):
                 ),
             ],
         }
+
+    def _paused_task_notes(
+        self, stats: PartitionStats, depth: QueueStats, set_aside: SetAsideJobs
+    ) -> list[str]:
+        """Name the paused tasks, unless the tenant certainly has no due job of them."""
+        notes = paused_task_notes(self.links, self.queue.name, depth)
+        if not (count := set_aside.counts[stats.partition_key]):
+            return notes if stats.ready or set_aside.at_most(stats) else []
+        if count < set_aside.at_most(stats):
+            text = ngettext(
+                "At least %s of this tenant's scheduled jobs is on hold.",
+                "At least %s of this tenant's scheduled jobs are on hold.",
+                count,
+            )
+        else:
+            text = ngettext(
+                "%s of this tenant's scheduled jobs is on hold.",
+                "%s of this tenant's scheduled jobs are on hold.",
+                count,
+            )
+        return [format_html("{} {}", note, text % number(count)) for note in notes]
 
     def _last_hour_stats(self, key: str, tenant: TenantCounts | None) -> list[Stat]:
         url = partial(self.links.url, page="changelist", queue=self.queue.name, partition=key)

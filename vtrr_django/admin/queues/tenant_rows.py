@@ -8,7 +8,9 @@ from typing import NamedTuple
 
 from vtrr_django.admin import markup
 from vtrr_django.domain.job import PartitionStats
+from vtrr_django.health.status import tenant_state
 from vtrr_django.queues.queue import Queue
+from vtrr_django.reports.paused_jobs import SetAsideJobs
 from vtrr_django.reports.tenant_lookup import idle_tenants
 from vtrr_django.stats.counts import OTHER_TENANTS, TenantCounts
 
@@ -20,6 +22,7 @@ class TenantRow(NamedTuple):
         now: The store's time.
         used: Its fraction of the last hour's worker time, or None if it used none.
         fair_share: Its fraction of the shares of all tenants that used worker time.
+        set_aside: The jobs of paused tasks, for all tenants.
     """
 
     stats: PartitionStats
@@ -27,10 +30,16 @@ class TenantRow(NamedTuple):
     now: datetime | None
     used: float | None = None
     fair_share: float | None = None
+    set_aside: SetAsideJobs | None = None
 
     @property
     def key(self) -> str:
         return self.stats.partition_key
+
+    @property
+    def backlog(self) -> int:
+        """Its ready jobs, and those that would be ready if their task were not paused."""
+        return self.stats.ready + (self.set_aside.at_most(self.stats) if self.set_aside else 0)
 
     @property
     def oldest_wait(self) -> float | None:
@@ -40,11 +49,20 @@ class TenantRow(NamedTuple):
         return self.last_hour.waits.quantile(quantile)
 
 
+def tenant_badge(stats: PartitionStats, set_aside: SetAsideJobs | None) -> str:
+    """Return a tenant's state as HTML. The jobs of a paused task are not called scheduled."""
+    state = tenant_state(stats)
+    if state == "scheduled" and set_aside and set_aside.counts[stats.partition_key]:
+        state = "task_paused"
+    return markup.state_badge(state)
+
+
 def tenant_rows(
     queue: Queue,
     tenants: Iterable[PartitionStats],
     last_hour: Mapping[str, TenantCounts],
     now: datetime | None,
+    set_aside: SetAsideJobs | None = None,
 ) -> list[TenantRow]:
     """Return a row for each tenant that has jobs or settings, or was active in the last hour."""
     by_key = {tenant.partition_key: tenant for tenant in tenants}
@@ -67,6 +85,7 @@ def tenant_rows(
             now=now,
             used=last_hour[key].worker_seconds / total_seconds if key in active else None,
             fair_share=stats.share / total_shares if key in active else None,
+            set_aside=set_aside,
         )
         for key, stats in by_key.items()
     ]

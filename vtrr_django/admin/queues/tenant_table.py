@@ -13,8 +13,7 @@ from django.utils.translation import gettext, ngettext
 from vtrr_django.admin import markup
 from vtrr_django.admin.markup import EMPTY, duration, number, percent
 from vtrr_django.admin.queues.base import QueueView
-from vtrr_django.admin.queues.tenant_rows import TenantRow
-from vtrr_django.health.status import tenant_state
+from vtrr_django.admin.queues.tenant_rows import TenantRow, tenant_badge
 from vtrr_django.reports.tenant_lookup import closest_key
 from vtrr_django.stats.forecast import Forecast
 
@@ -22,7 +21,7 @@ PER_PAGE: Final = 50
 DEFAULT_ORDER: Final = "-ready"
 SORT_KEYS: Final[Mapping[str, Callable[[TenantRow], Any]]] = {
     "key": lambda row: row.key,
-    "ready": lambda row: row.stats.ready,
+    "ready": lambda row: row.backlog,
     "leased": lambda row: row.stats.leased,
     "errors": lambda row: row.last_hour.retried + row.last_hour.failed,
     "share": lambda row: row.stats.share,
@@ -98,8 +97,9 @@ class TenantTable:
                 "name": view.names.html(row.key),
                 "label": gettext("Tenant %(tenant)s") % {"tenant": view.names.text(row.key)},
                 "url": view.links.tenant(view.queue.name, row.key),
-                "state": markup.state_badge(tenant_state(stats)),
+                "state": tenant_badge(stats, row.set_aside),
                 "ready": number(stats.ready),
+                "set_aside": _set_aside_text(row),
                 "cells": self._fairness_cells(row) if self.shows_fairness else self._job_cells(row),
             }
 
@@ -121,6 +121,14 @@ class TenantTable:
             _pair(percent(row.used), percent(row.fair_share)),
             number(round(row.stats.lag, 2)),
         ]
+
+
+def _set_aside_text(row: TenantRow) -> str:
+    if row.set_aside is None or not (count := row.set_aside.counts[row.key]):
+        return ""
+    if count < row.set_aside.at_most(row.stats):
+        return gettext("+ at least %s paused") % number(count)
+    return gettext("+ %s paused") % number(count)
 
 
 def _pair(first: str, second: str) -> str:

@@ -29,8 +29,10 @@ class UnknownTask(ValidationError):
     """A queue has no task with the given name."""
 
 
-def find_task(queue: BaseQueue, task: object) -> str:
+def find_task(queue: BaseQueue, task: object, seconds: float | None = None) -> str:
     """Return the full name of a task, given the task, its name, or that without its module.
+
+    ``seconds`` replaces ``SEARCH_SECONDS``.
 
     Raises:
         ValidationError: The name is ambiguous, or the queue doesn't know it.
@@ -39,7 +41,7 @@ def find_task(queue: BaseQueue, task: object) -> str:
         return check_task_name(getattr(task, "module_path", None), "task")
     given = given_name(task)
     known: set[str] = set()
-    for names in _known_names(queue):
+    for names in _known_names(queue, SEARCH_SECONDS if seconds is None else seconds):
         if found := _match(queue, given, names):
             return found
         known.update(names)
@@ -74,13 +76,13 @@ def _match(queue: BaseQueue, given: str, names: Collection[str]) -> str | None:
     return next(iter(found), None)
 
 
-def _known_names(queue: BaseQueue) -> Iterator[Collection[str]]:
+def _known_names(queue: BaseQueue, seconds: float) -> Iterator[Collection[str]]:
     """Yield names from each source, quickest first. Only the last ones need the database."""
     from vtrr_django.stats.reader import StatisticsReader  # noqa: PLC0415 - it imports models
 
     paused = queue.engine.task_pauses().names
     yield {*paused, *_declared_names(queue), *_names_of_jobs(queue, seconds=0.0)}
-    yield _names_of_jobs(queue, SEARCH_SECONDS)
+    yield _names_of_jobs(queue, seconds)
     yield StatisticsReader(queue.name, Store(queue.config.database)).tasks(None).keys() - {
         OTHER_TASKS
     }
