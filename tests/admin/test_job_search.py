@@ -276,4 +276,4 @@ def test_the_box_on_a_queues_page_finds_jobs(queue, root, settings):
     page = parse(root.get(button["formaction"], form.fields | {"q": "42"}))
 
     assert found(page) == ids
-    assert "Times are in Europe/Berlin." in page.text
+    assert "time zone Europe/Berlin" in page.text

@@ -24,6 +24,7 @@ from tests.admin.test_history_lists import assert_lists, job_ids
 from tests.admin.test_retries import find_all, listed, scheduled
 from tests.contract.jobs import put
 from tests.contract.stores import every_store
+from vtrr_django import get_queue
 from vtrr_django.models import CompletedJob
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -87,6 +88,18 @@ def test_a_task_without_matches_does_not_stand_for_a_longer_name(queue, root, kn
     assert_lists(root, FAILED, {query: []})
     assert_lists(root, COMPLETED, {query: []})
     assert messages(choose(root, "requeue", f"?{query}")) == [("info",)]
+
+
+def test_a_task_of_another_queue_does_not_take_a_short_name(queue, root, settings):
+    declared = settings.VTRR
+    settings.VTRR = {"QUEUES": {"removed": {}}}
+
+    @get_queue("removed").task
+    def weekly_digest(self): ...
+
+    settings.VTRR = declared
+    rows = add_failed("default", queue.name, task_name="mail.weekly_digest")
+    assert_lists(root, FAILED, {"q=weekly_digest": rows})
 
 
 def test_a_name_includes_the_tasks_aliases(queue, root):

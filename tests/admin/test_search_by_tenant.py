@@ -105,6 +105,15 @@ def test_a_name_and_key_are_found_as_they_are_shown(queue, root, limits, typed, 
     assert root.get(lookup_url(typed)).url == tenant_url(key)
 
 
+def test_a_long_name_is_found_as_it_is_shortened(queue, root, settings):
+    settings.VTRR |= {"TENANT_NAMES": {"42": "Big Corp" * 10}}
+    job_ids = put(queue.engine, "42")
+    shown = get_page(root, queue_url(queue)).texts("#partitions tbody bdi")[0]
+    for typed in (shown, f"{shown} (42)"):
+        page = get_page(root, queue_url(queue, "jobs", "ready", partition=typed))
+        assert page.texts(".vtrr-id") == job_ids
+
+
 @both_engines
 def test_a_key_wins_over_a_name_and_loads_no_other_names(queue, root, calls):
     own, _ = add_retries(queue, "42", "7")

@@ -85,7 +85,7 @@ def test_search_and_settings_forms(boss, queue):
     put(queue, "acme", "globex")
     boss.open(queue_url(queue))
     boss.fill("#vtrr-q", "glo")
-    boss.follow(".vtrr-search button")
+    boss.follow("#vtrr-q ~ button:not([formaction])")
     boss.follow("#partitions tbody th a")
 
     for field, value in (("share", "2.5"), ("limit", "3")):

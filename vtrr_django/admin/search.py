@@ -157,7 +157,7 @@ class Selection:
                 return replace(self, partition=key, term="")
         except ValidationError as error:
             if not is_key:
-                return replace(self, seqs=self.seqs or (), problem=str(error))
+                return replace(self, seqs=self.seqs or (), problem=error.problem)
         except OUTAGE_ERRORS as error:
             problem = gettext("Names could not be looked up. %(error)s") % {"error": error}
         matches = task.names or tuple(sorted(filter(task.match, tasks)))

@@ -25,6 +25,10 @@ def keys_in_label(text: str) -> list[str]:
     return [key for start in starts if is_valid_key(key := text[start:-1])]
 
 
+def _spellings(name: str) -> tuple[str, str]:
+    return _fold(name), _fold(markup.truncate_middle(name))
+
+
 def _fold(name: str) -> str:
     return " ".join(name.translate(_ISOLATES).casefold().split())
 
@@ -61,7 +65,7 @@ class TenantNames:
             for key in named
             if key in in_label and wanted in (_fold(self.label(key)), _fold(self.text(key)))
         ]
-        return labelled or [key for key in named if _fold(self.name(key)) == wanted]
+        return labelled or [key for key in named if wanted in _spellings(self.name(key))]
 
     def search(self, keys: Collection[str], query: str) -> list[str]:
         """Return the keys that match by prefix, name or part of the name, an exact key first."""

@@ -41,7 +41,8 @@ class JobSearch:
         max_matches: Replaces ``MAX_MATCHES``.
         scanned: The number of jobs that were compared.
         remaining: A cursor for each state that has more jobs.
-        errors: The last errors of the retries that were compared, by job ID.
+        errors: The last errors of the retries that were compared, by job ID. They are not read if
+            the text is a job's ID.
     """
 
     queue: Queue
@@ -51,6 +52,7 @@ class JobSearch:
     scanned: int = 0
     remaining: dict[str, str] = field(default_factory=dict)
     errors: dict[str, RetryError] = field(default_factory=dict)
+    _is_id: bool = False
     _found: dict[tuple[str, datetime | None], JobInfo | JobStatus] = field(default_factory=dict)
 
     @property
@@ -69,6 +71,7 @@ class JobSearch:
                 job = self.queue.find(job_id)
                 if job is None or self.key not in (None, job.partition_key):
                     continue
+                self._is_id = True
                 if self.terms.match_task(job) and (not state or state == self._state_of(job)):
                     self._found[job.id, job.enqueued_at] = job
 
@@ -91,7 +94,7 @@ class JobSearch:
         for _ in range(MAX_PAGES):
             page = self._page(state, after)
             self.scanned += len(page.jobs)
-            if isinstance(page, JobPage) and self.terms.has_errors:
+            if isinstance(page, JobPage) and self.terms.has_errors and not self._is_id:
                 self.errors |= retry_errors(self.queue, page.jobs)
             for job in page.jobs:
                 characters += len(job.payload)

@@ -16,6 +16,7 @@ from vtrr_django.queues.by_task.names import (
     names_of,
 )
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.registry import known_queues
 
 SEARCH_SECONDS: Final = 0.25
 """How long to search each state's jobs for a name. Every search for part of one takes that long."""
@@ -59,7 +60,10 @@ def read_history_term(queues: Sequence[Queue], text: str, seen: Collection[str])
     if not _is_valid_name(text):
         return TaskTerm(text)
     found = [name for queue in queues if (name := find_declared_task(queue, text))]
-    found += [name for name in seen if f".{name}".endswith(f".{text}")]
+    # The tasks that are registered on other queues don't compete for a short name.
+    registered = {name for queue in known_queues() for name in queue.runnables}
+    found += [name for name in seen if name.endswith(f".{text}") and name not in registered]
+    found += [text] if text in seen else []
     if not found and any(map(TaskTerm(text).match, seen)):
         found = [name for queue in queues for name in read_task_term(queue, text).names[:1]]
     tasks = {_all_names(queues, name) for name in ([text] if text in found else found)}
