@@ -111,7 +111,7 @@ def test_tenants_can_be_sorted_by_hourly_statistics(sort, keys):
 @pytest.mark.parametrize(
     ("seconds", "told"),
     [
-        *((None, "–"), (0, "0.0 s"), (0.0004, "1 ms"), (0.05, "50 ms"), (0.123, "0.1 s")),
+        *((None, "–"), (0, "0.0 s"), (0.0004, "< 1 ms"), (0.05, "50 ms"), (0.123, "0.1 s")),
         *((9.96, "10.0 s"), (12.4, "12 s"), (119, "119 s"), (180, "3 min")),
         *((7500, "2 h 5 min"), (350_000, "4 d 1 h")),
     ],

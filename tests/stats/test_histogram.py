@@ -34,7 +34,14 @@ def test_a_quantile_lies_in_the_bucket_of_the_exact_one(seconds, q):
     assert found is not None
     bucket = bucket_of(exact)
     lower = BOUNDS[bucket - 1] if bucket else 0.0
-    assert min(lower, BOUNDS[-1]) <= found <= BOUNDS[min(bucket, len(BOUNDS) - 1)]
+    assert lower <= found <= (BOUNDS[bucket] if bucket < len(BOUNDS) else sum(seconds))
+
+
+@given(st.lists(st.floats(min_value=0.0, max_value=BOUNDS[-1]), min_size=1, max_size=60))
+def test_the_quantiles_add_up_to_the_sum(seconds):
+    histogram, count = histogram_of(seconds), len(seconds)
+    estimates = [histogram.quantile((rank + 0.5) / count) or 0.0 for rank in range(count)]
+    assert sum(estimates) == pytest.approx(sum(seconds), abs=1e-6)
 
 
 @given(some, shares, shares)
@@ -51,16 +58,19 @@ def test_quantiles_grow_with_their_share(seconds, a, b):
     [
         ([], 0.5, None),
         ([0.005] * 4, 1.0, 0.005),
-        ([0.005] * 4, 0.5, 0.0025),
+        ([0.005] * 4, 0.5, 0.005),
+        ([0.0012] * 30, 0.5, 0.0012),
         ([0.02, 0.02], 1.0, 0.02),
-        ([0.02, 0.02], 0.5, 0.015),
-        ([0.001] * 9 + [5.0], 0.9, 0.005),
-        ([1e9], 0.5, BOUNDS[-1]),
-        ([-3.0], 1.0, 0.005),
+        ([0.011, 0.019], 0.5, 0.015),
+        ([0.011, 0.019], 0.75, 0.0175),
+        ([25.0], 0.95, 25.0),
+        ([0.015] * 9 + [40.0], 0.45, 0.015),  # An outlier doesn't move the median.
+        ([1e9], 0.5, 1e9),
+        ([-3.0], 1.0, 0.0),
     ],
 )
 def test_quantile_of(seconds, q, expected):
-    assert histogram_of(seconds).quantile(q) == expected
+    assert histogram_of(seconds).quantile(q) == pytest.approx(expected, abs=1e-5)
 
 
 @given(many)

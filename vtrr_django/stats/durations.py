@@ -6,7 +6,7 @@ from __future__ import annotations
 def duration(seconds: float) -> str:
     """Return ``5 ms``, ``0.4 s``, ``12 s``, ``3 min``, ``2 h 5 min`` or ``4 d 1 h``."""
     if 0 < seconds < 0.1:
-        return f"{max(1, round(seconds * 1000))} ms"
+        return "< 1 ms" if seconds < 0.001 else f"{seconds * 1000:.0f} ms"
     if seconds < 120:
         return f"{seconds:.1f} s" if seconds < 10 else f"{seconds:.0f} s"
     minutes = int(seconds // 60)

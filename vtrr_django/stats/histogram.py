@@ -5,13 +5,17 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable
 from functools import partial
-from operator import add
+from operator import add, mul
 from typing import Final
 
 BOUNDS: Final[tuple[float, ...]] = tuple(0.005 * 2**power for power in range(22))
 """Upper bounds of the buckets in seconds: 5 ms to 2 h 55 min. One more bucket has no bound."""
 
 _BUCKETS = len(BOUNDS) + 1
+_LOWER_BOUNDS = (0.0, *BOUNDS[:-1])
+_WIDTHS = tuple(upper - lower for lower, upper in zip(_LOWER_BOUNDS, BOUNDS, strict=True))
+_SQUARED_WIDTHS = tuple(width**2 for width in _WIDTHS)
+_MIDDLES = tuple(upper - width / 2 for upper, width in zip(BOUNDS, _WIDTHS, strict=True))
 
 
 bucket_of: Final = partial(bisect_left, BOUNDS)
@@ -56,16 +60,43 @@ class Histogram:
         self.total += other.total
 
     def quantile(self, q: float) -> float | None:
-        """Interpolate the quantile ``q`` (0 to 1), up to the last bound. Return None if empty."""
+        """Estimate the quantile ``q`` (0 to 1) so that it agrees with the sum. None if empty."""
         rank, seen = q * self.count, 0
         for bucket, n in enumerate(self.counts):
             if n and seen + n >= rank:
-                if bucket == len(BOUNDS):
-                    return BOUNDS[-1]
-                lower = BOUNDS[bucket - 1] if bucket else 0.0
-                return lower + (BOUNDS[bucket] - lower) * max(0.0, rank - seen) / n
+                return self._estimate(bucket, 0.5 if n == 1 else max(0.0, rank - seen) / n)
             seen += n
         return None
+
+    def _estimate(self, bucket: int, fraction: float) -> float:
+        """Interpolate within the widest part of a bucket that has its mean in the middle."""
+        mean = self._mean_of(bucket)
+        if bucket == len(BOUNDS):
+            return mean
+        lower, upper = _LOWER_BOUNDS[bucket], BOUNDS[bucket]
+        reach = min(mean - lower, upper - mean)
+        return min(max(mean + reach * (2 * fraction - 1), lower), upper)
+
+    def _mean_of(self, wanted: int) -> float:
+        """Estimate the mean of a bucket that is not empty.
+
+        Each mean starts in the middle of its bucket. They are then moved until they add up to
+        the sum. Wide buckets move most, because the least is known about their durations.
+        """
+        *counts, unbounded = self.counts
+        excess = self.total - sum(map(mul, counts, _MIDDLES))
+        if unbounded:  # These could account for any sum.
+            return (
+                max(BOUNDS[-1], excess / unbounded) if wanted == len(BOUNDS) else _MIDDLES[wanted]
+            )
+        shift = 0.0
+        for bucket in reversed(range(wanted, len(BOUNDS))):
+            if counts[bucket]:
+                width = _WIDTHS[bucket]
+                weight = sum(map(mul, counts[: bucket + 1], _SQUARED_WIDTHS))
+                shift = min(max(excess * width**2 / weight, -width / 2), width / 2)
+                excess -= counts[bucket] * shift
+        return _MIDDLES[wanted] + shift
 
     def dump(self) -> str:
         """Serialize the histogram for a text column, rounding the sum to microseconds."""

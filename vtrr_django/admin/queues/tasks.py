@@ -34,8 +34,8 @@ SORT_KEYS: Final[Mapping[str, Callable[[TaskCounts], float]]] = {
     "failed": lambda task: _failure_rate(task) or 0.0,
     "retried": lambda task: task.retried / task.attempts,
     "mean": lambda task: _mean(task) or 0.0,
-    "p50": lambda task: _run_time(task, 0.5) or 0.0,
-    "p95": lambda task: _run_time(task, 0.95) or 0.0,
+    "p50": lambda task: task.runs.quantile(0.5) or 0.0,
+    "p95": lambda task: task.runs.quantile(0.95) or 0.0,
     "seconds": lambda task: task.runs.total,
 }
 
@@ -154,7 +154,7 @@ def _cells(task: TaskCounts) -> list[str]:
         f"{percent(_failure_rate(task))} ({number(task.failed)})",
         f"{percent(task.retried / task.attempts)} ({number(task.retried)})",
         duration(_mean(task)),
-        *(duration(_run_time(task, quantile)) for quantile in (0.5, 0.95)),
+        *(duration(task.runs.quantile(quantile)) for quantile in (0.5, 0.95)),
         duration(task.runs.total),
     ]
 
@@ -166,8 +166,3 @@ def _failure_rate(task: TaskCounts) -> float | None:
 
 def _mean(task: TaskCounts) -> float | None:
     return task.runs.total / task.runs.count if task.runs else None
-
-
-def _run_time(task: TaskCounts, quantile: float) -> float | None:
-    """Return a quantile. Interpolation could make a single run longer than it was."""
-    return task.runs.total if task.runs.count == 1 else task.runs.quantile(quantile)

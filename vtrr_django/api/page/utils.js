@@ -64,7 +64,7 @@ const count = (value, what) => `${number(value)} ${what}${value === 1 ? "" : "s"
 
 const duration = (seconds) => {
   if (seconds == null) return EMPTY;
-  if (seconds > 0 && seconds < 0.1) return `${Math.max(1, Math.round(seconds * 1000))} ms`;
+  if (seconds > 0 && seconds < 0.1) return `${seconds < 0.001 ? "< 1" : Math.round(seconds * 1000)} ms`;
   if (seconds < 120) return `${seconds.toFixed(seconds < 10 ? 1 : 0)} s`;
   const minutes = Math.floor(seconds / 60);
   const hours = Math.floor(minutes / 60);
