@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from datetime import timedelta
 from typing import Any
 
@@ -11,12 +12,13 @@ from django.db import connection, connections
 from django.db.models import F
 
 from tests.aging import bigint
+from tests.contract.jobs import outcome, put
 from tests.contract.stores import Store
 from tests.races.roles import Note
 from vtrr_django import Queue
+from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.models import FailedAttempt, QueueTotals
 from vtrr_django.stats import pruning
-from vtrr_django.stats.counts import MAX_ATTEMPTS as RECORDED
 from vtrr_django.stats.reader import MAX_ATTEMPTS as SHOWN
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -83,17 +85,46 @@ def test_each_job_lists_its_own_newest_attempts(queue):
     assert queue.figures.attempts("another") == []
 
 
+def retry_all(queue, reason):
+    while jobs := queue.lease(100):
+        outcomes = [outcome(OutcomeKind.RETRY, job, delay=3600, reason=reason) for job in jobs]
+        assert all(queue.finish(outcomes))
+
+
 @pytest.mark.extended
-def test_a_process_records_a_bounded_number(queue, store):
-    queue.publish(Note(), partition_key="a")
-    for number in range(RECORDED + 5):
-        [job] = queue.lease()
-        assert queue.retry(job, reason=str(number))
+@pytest.mark.stores("sqlite", "redis")
+def test_a_burst_of_failures_is_recorded(queue, store):
+    put(queue.engine, *["a"] * 460)
+    retry_all(queue, "burst")
     queue.measure()
-    assert set(rows(queue, store).values_list("reason", flat=True)) == {
-        str(number) for number in range(5, RECORDED + 5)
-    }
-    assert queue.figures.totals().counts["retried"] == RECORDED + 5
+    assert rows(queue, store).count() == 460
+
+
+@pytest.mark.extended
+def test_a_tenant_that_keeps_failing_only_loses_its_own_oldest_attempts(queue, store):
+    def saved():
+        queue.measure()
+        reasons = Counter(rows(queue, store).values_list("reason", flat=True))
+        rows(queue, store).delete()
+        return reasons
+
+    def fail(key, count, reason):
+        put(queue.engine, *[key] * count)
+        retry_all(queue, reason)
+
+    fail("small", 3, "small")
+    fail("large", 10, "oldest")
+    fail("large", 1000, "large")
+    assert saved() == {"small": 3, "large": 997}
+
+    fail("small", 3, "small")
+    fail("large", 60, "large")
+    assert saved() == {"small": 3, "large": 47}
+
+    assert saved() == {}
+    fail("large", 110, "large")
+    assert saved() == {"large": 100}, "A quiet period makes room for another burst."
+    assert queue.figures.totals().counts["retried"] == 1186
 
 
 @pytest.mark.stores("sqlite", slow=["postgres", "mariadb"])

@@ -6,9 +6,10 @@ import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from typing import Final, NamedTuple
+from typing import Final
 
 from vtrr_django.domain.values import MAX_TASK_NAME_LENGTH
+from vtrr_django.stats.attempts import AttemptBuffer, RetriedAttempt
 from vtrr_django.stats.histogram import Histogram
 
 OTHER_TENANTS: Final = "\x1f"
@@ -25,11 +26,8 @@ MAX_TASKS: Final = 200
 
 MAX_WORKERS: Final = 500
 
-MAX_ATTEMPTS: Final = 50
-"""The number of recent failed attempts that a process keeps between saves."""
-
 MAX_MESSAGE_RETRIES: Final = 10_000
-"""The same for retries that wait in Celery's broker, which nothing else tells from running jobs."""
+"""The limit for retries that wait in Celery's broker. Unrecorded ones look like running jobs."""
 
 
 @dataclass(slots=True)
@@ -72,17 +70,6 @@ class TaskCounts:
         self.runs.merge(other.runs)
 
 
-class RetriedAttempt(NamedTuple):
-    """A failed attempt that will be retried. ``at`` is monotonic time. Unknown values are ""."""
-
-    job_id: str
-    at: float
-    worker_id: str
-    error_class: str
-    reason: str
-    partition_key: str
-
-
 COUNTERS: Final = (
     *("leases", "completed", "failed", "retried", "snoozed", "released", "reclaimed", "refused"),
 )
@@ -111,7 +98,7 @@ class Counts:
     tenants: dict[str, TenantCounts] = field(default_factory=dict)
     tasks: dict[str, TaskCounts] = field(default_factory=dict)
     workers: dict[str, int] = field(default_factory=dict)
-    attempts: deque[RetriedAttempt] = field(default_factory=lambda: deque(maxlen=MAX_ATTEMPTS))
+    attempts: AttemptBuffer = field(default_factory=AttemptBuffer)
     message_retries: deque[RetriedAttempt] = field(
         default_factory=lambda: deque(maxlen=MAX_MESSAGE_RETRIES)
     )
@@ -157,10 +144,12 @@ class Counts:
 
     def without(self, is_erased: Callable[[str], bool]) -> Counts:
         """Return a copy that has nothing about some tenants, apart from the queue's totals."""
+        attempts = AttemptBuffer()
+        attempts.extend(one for one in self.attempts if not is_erased(one.partition_key))
         return replace(
             self,
             tenants={key: one for key, one in self.tenants.items() if not is_erased(key)},
-            attempts=deque(one for one in self.attempts if not is_erased(one.partition_key)),
+            attempts=attempts,
             message_retries=deque(
                 one for one in self.message_retries if not is_erased(one.partition_key)
             ),

@@ -22,7 +22,8 @@ from vtrr_django.domain.job import (
     Renewal,
 )
 from vtrr_django.domain.job.steps import STEPS_OPTION
-from vtrr_django.stats.counts import Counts, RetriedAttempt, TenantCounts
+from vtrr_django.stats.attempts import RetriedAttempt
+from vtrr_django.stats.counts import Counts, TenantCounts
 from vtrr_django.stats.histogram import bucket_of
 
 EndedLeases = dict[str, tuple[str | None, str, int | None, float | None]]
@@ -240,7 +241,8 @@ class Recorder:
         """Return the counts and reset them."""
         cutoff = time.monotonic() - _EXPIRED_LEASE_SECONDS
         with self._lock:
-            counted, self._counted = self._counted, Counts()
+            counted = self._counted
+            self._counted = Counts(attempts=counted.attempts.successor())
             for token in [token for token, held in self._held.items() if held[3] < cutoff]:
                 del self._held[token]
         counted.sum_tenants()
