@@ -4,8 +4,10 @@ import pytest
 
 from tests.admin.helpers import (
     action_url,
+    both_engines,
     choose,
     get_page,
+    history_url,
     job_url,
     logged,
     messages,
@@ -16,11 +18,11 @@ from tests.admin.helpers import (
     start,
     submit,
 )
-from tests.batches.helpers import Tasks, cancelled_batch, failed_batch, summary
+from tests.batches.helpers import Tasks, cancelled_batch, fail_next, failed_batch, summary
 from tests.steps.test_state import recording, run_slice
 from vtrr_django.batches.callback import without_payload
 from vtrr_django.domain.job.progress import Report
-from vtrr_django.models import Batch, FailedJob
+from vtrr_django.models import Batch, BatchMember, FailedJob
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -97,6 +99,35 @@ def test_a_batch_has_a_name(queue, staff):
         job_url(queue, job_id),
     ]
     assert [TEXT in get_page(viewer, url).text for url in urls] == [True] * 3
+
+
+@both_engines
+def test_a_discarded_member_has_no_link(queue, root):
+    batch, [discarded, kept] = Tasks(queue).batch("ok", "ok")
+    fail_next(queue, 2)
+    queue.discard([discarded])
+
+    members = get_page(root, queue_url(queue, "batch", batch)).one(".vtrr-members")
+
+    assert members.urls == [job_url(queue, kept)]
+    assert ["discarded" in row.text for row in members.select("tr") if discarded in row.text] == [
+        True
+    ]
+
+
+def test_batches_and_members_of_a_removed_queue_link_to_no_missing_page(queue, root):
+    batch, [failed, pending] = Tasks(queue).batch("ok", "ok")
+    fail_next(queue)
+    for model in (BatchMember, FailedJob):
+        model.objects.update(queue="removed")
+
+    page = get_page(root, queue_url(queue, "batch", batch))
+    assert [url for table in page.select(".vtrr-members") for url in table.urls] == [
+        history_url(FailedJob.objects.get(id=failed))
+    ]
+    Batch.objects.update(queue="removed")
+    page = get_page(root, job_url(queue, pending))
+    assert (batch in page.text, batch in page.links) == (True, False)
 
 
 def test_a_job_that_has_yielded_can_be_stopped(queue, root):

@@ -1,6 +1,7 @@
 """Lists of live jobs, and the pages of single jobs with their attempts and relatives."""
 
 import json
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from django.contrib.admin.utils import quote
@@ -27,8 +28,10 @@ from tests.admin.helpers import (
 from tests.admin.html import numbers
 from tests.contract.jobs import put
 from vtrr_django import Discard, get_queue
+from vtrr_django.domain.job import LEASE_TIMEOUT
 from vtrr_django.models import (
     CompletedJob,
+    FailedAttempt,
     FailedJob,
     JobResult,
 )
@@ -145,6 +148,61 @@ def test_earlier_attempts_are_listed_newest_first(queue, root):
         assert row.texts("td")[:2] == ["worker-1", "builtins.ValueError"]
         assert reason in row.text
         assert row.select("time")
+
+
+def missing(client, url):
+    """Return how many earlier attempts a page says that it doesn't list."""
+    return numbers(" ".join(get_page(client, url).texts(".vtrr-missing")))
+
+
+@both_engines
+def test_missing_attempts_are_counted(queue, root):
+    [job_id] = put(queue.engine, "acme")
+    url = job_url(queue, job_id)
+
+    def retry():
+        assert queue.retry(queue.lease()[0], reason="no route")
+
+    retry()
+    queue.recorder.take()  # As if the process had dropped it.
+    assert missing(root, url) == [1]
+    retry()
+    assert queue.fail(queue.lease()[0], "no route")
+    queue.archive()
+    queue.measure()
+    assert missing(root, url) == missing(root, history_url(FailedJob.objects.get())) == [1]
+
+    FailedAttempt.objects.update(at=datetime.now(UTC) - timedelta(minutes=1))
+    queue.requeue([job_id])
+    assert missing(root, url) == []
+    retry()
+    assert missing(root, url) == [1], "The attempt before the requeue doesn't make up for it."
+    queue.measure()
+    assert missing(root, url) == []
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({"timeouts": 2, "delivery_count": 1}, [3]),
+        ({"timeouts": 1, "error_class": LEASE_TIMEOUT}, []),
+        ({"delivery_count": 3, "payload": celery_payload("{}")}, []),
+    ],
+)
+def test_only_a_jobs_own_earlier_attempts_can_be_missing(alias, root, fields, expected):
+    [row] = add_failed(alias, "one", **fields)
+    assert missing(root, history_url(row)) == expected
+
+
+@both_engines
+def test_job_pages_name_their_time_zone(queue, root, settings):
+    settings.TIME_ZONE = "Asia/Tokyo"
+    fill(queue)
+    rows = [model.objects.get() for model in (CompletedJob, FailedJob)]
+    jobs = [queue.jobs("ready").jobs[0], *rows]
+
+    for url in [*(job_url(queue, job.id) for job in jobs), *map(history_url, rows)]:
+        assert "Asia/Tokyo" in get_page(root, url).text, url
 
 
 @pytest.mark.parametrize("model", [FailedJob, CompletedJob])
@@ -302,3 +360,26 @@ def test_a_result_is_shown_like_the_arguments(queue, root, staff, settings):
     assert "<b>bold" in get_page(root, url).text
     JobResult.objects.update(completed_at="2020-01-01T00:00Z")
     get_page(root, url, status=404)
+
+
+def test_an_expired_result_is_mentioned(queue, staff):
+    viewer = staff("view_queuestate", "view_completedjob")
+    for name, stores in (("stores", True), ("ignores", False)):
+        queue.task(name=name, store_result=stores)(lambda self: 1).enqueue(partition_key="acme")
+    run_jobs(queue)
+    put(queue.engine, "acme", task_name="remote")
+    assert queue.ack(*queue.lease())
+    queue.archive()
+
+    def notes(row):
+        pages = [get_page(viewer, url) for url in (job_url(queue, row.id), history_url(row))]
+        return [text for page in pages for text in values(page) if "RESULT_TTL" in text]
+
+    assert not any(map(notes, CompletedJob.objects.all()))
+    CompletedJob.objects.update(completed_at=datetime.now(UTC) - timedelta(days=2))
+    JobResult.objects.all().delete()
+    assert {row.task_name: notes(row) for row in CompletedJob.objects.all()} == {
+        "stores": ["The result expired after 24 h 0 min (RESULT_TTL)."] * 2,
+        "ignores": [],
+        "remote": ["If the job had a result, it expired after 24 h 0 min (RESULT_TTL)."] * 2,
+    }

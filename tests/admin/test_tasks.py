@@ -71,6 +71,20 @@ def test_a_group_of_failed_jobs_is_requeued_alone(queue, root, error):
     assert failed_ids(queue.config.database) == ids(others)
 
 
+@pytest.mark.parametrize(
+    ("seconds", "each", "total"),
+    [(0.0012, "1 ms", "36 ms"), (0.0002, "< 1 ms", "6 ms"), (18_000, "5 h 0 min", "6 d 6 h")],
+)
+def test_the_mean_median_and_total_agree(queue, root, seconds, each, total):
+    put(queue.engine, *"a" * 30)
+    assert all(queue.ack(job, runtime=seconds) for job in queue.lease(30))
+    queue.measure()
+
+    [[*_, mean, median, _, shown_total]] = rows(get_page(root, queue_url(queue, "tasks")), "#tasks")
+
+    assert (mean, median, shown_total) == (each, each, total)
+
+
 def test_stopped_jobs_are_listed_but_not_grouped(queue, root):
     add_failed("default", queue.name, 2, error_class=STOPPED)
     add_failed("default", queue.name)
@@ -128,6 +142,19 @@ def test_errors_of_recent_retries_are_listed(queue, root, staff):
 
 
 @pytest.mark.stores("sqlite", "redis")
+def test_the_latest_job_of_an_error_has_a_page_after_it_was_cancelled(queue, root, staff):
+    [job_id] = put(queue.engine, "a")
+    assert queue.retry(queue.lease(1)[0], 3600, reason=TimeoutError("private"))
+    queue.measure()
+    queue.purge()
+
+    [url] = get_page(root, queue_url(queue, "tasks")).one("#retries").urls
+
+    text = get_page(root, url).text
+    assert (f"{job_id} was not found" in text, "private" in text) == (True, True)
+    assert "private" not in get_page(staff("view_queuestate"), url).text
+
+
 def test_a_worker_links_to_its_jobs(queue, root, limits):
     put(queue.engine, *"abcdefg")
     workers = ["other", "host:1&2", "other", "host:1&2", "other", "other", "host:1&2"]

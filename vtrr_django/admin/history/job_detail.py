@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from django.contrib import messages
@@ -29,9 +29,11 @@ from vtrr_django.domain.job import CELERY_MESSAGE, LEASE_TIMEOUT, JobInfo, expir
 from vtrr_django.domain.job.celery_ids import celery_task_id
 from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.payloads.payload import load_options
+from vtrr_django.domain.payloads.payload import load_options, read_metadata
+from vtrr_django.engines.shared.find import is_expired
 from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
 from vtrr_django.models import CompletedJob, FailedJob, JobResult
+from vtrr_django.queues.by_task.names import names_of
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.leasing.step_rows import read_steps
 from vtrr_django.redact import (
@@ -95,7 +97,7 @@ def job_context(request: HttpRequest, links: Links, job: FinishedJob) -> dict[st
     lineage = Lineage(job.queue, str(job._state.db), links, links.finished_job)
     key = job.partition_key
     return {
-        **lineage.context(job.id, job.parent_id),
+        **lineage.context(job.id, job),
         "title": markup.escape_invisible(job.task_name),
         "job_label": label.format(id=markup.truncate_middle(job.id)),
         "original": job,
@@ -157,7 +159,27 @@ def outcome_fields(job: FinishedJob, now: datetime | None = None) -> list[tuple[
                 "connection, or the job exceeded its hard time limit."
             )
             fields.append((gettext("Cause"), cause))
+    elif note := _expired_result(job):
+        fields.append((gettext("Result"), note))
     return fields
+
+
+def _expired_result(job: CompletedJob) -> str:
+    """Explain that a job's result has expired. Return "" if it hasn't, or if there was none."""
+    queue = declared_queues().get(job.queue)
+    if queue is None or CELERY_MESSAGE in load_options(job.payload):  # Celery keeps its results.
+        return ""
+    ttl = queue.config.result_ttl
+    if not is_expired(markup.aware(job.completed_at), datetime.now(UTC), ttl):
+        return ""
+    task = queue.resolve(names_of(queue, job.task_name)[0])
+    if read_metadata(job.payload) or (task and task.options.store_result):
+        text = gettext("The result expired after %(duration)s (RESULT_TTL).")
+    elif task is None:  # Only its workers know whether it stores results.
+        text = gettext("If the job had a result, it expired after %(duration)s (RESULT_TTL).")
+    else:
+        return ""
+    return text % {"duration": duration(ttl)}
 
 
 def redirect_missing(

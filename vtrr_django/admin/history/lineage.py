@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from itertools import product
 from typing import Any, Final
@@ -20,15 +20,20 @@ from vtrr_django.admin.history_queries import (
 from vtrr_django.admin.links import Links
 from vtrr_django.admin.markup import state_label
 from vtrr_django.db.store import Store
-from vtrr_django.domain.job import JobInfo
+from vtrr_django.domain.job import CELERY_MESSAGE, LEASE_TIMEOUT, JobInfo
+from vtrr_django.domain.job.progress import STOPPED
+from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
-from vtrr_django.models import CompletedJob, FailedJob
+from vtrr_django.models import CompletedJob, FailedAttempt, FailedJob
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.registry import live_jobs
 from vtrr_django.routers import queue_databases
 from vtrr_django.stats.reader import StatisticsReader
 
 MAX_RELATIVES: Final = 20
+
+_CLOCK_DIFFERENCE: Final = timedelta(seconds=5)
+"""How far the clock of Redis may be ahead of the database's, which dates the attempts."""
 
 
 class Lineage:
@@ -50,15 +55,16 @@ class Lineage:
         self._finished_url = finished_url
 
     def context(
-        self, job_id: str, parent_id: str | None, now: datetime | None = None
+        self, job_id: str, job: JobInfo | FinishedJob | None, now: datetime | None = None
     ) -> dict[str, Any]:
-        """Return the template context."""
+        """Return the template context. ``job`` is None if it no longer exists."""
+        parent_id = job.parent_id if job else None
         finished = self._finished({"parent_id": job_id} | ({"id": parent_id} if parent_id else {}))
         parents = (finished["id"] or self._unfinished(parent_id)) if parent_id else []
         attempts = StatisticsReader(self._queue, Store(self._alias)).attempts(job_id)
         return {
             # IDs are only unique within a queue, so the job's own queue takes precedence.
-            "parents": [job for job in parents if job["queue_name"] == self._queue] or parents,
+            "parents": [one for one in parents if one["queue_name"] == self._queue] or parents,
             "children": finished["parent_id"],
             "attempts": [
                 {
@@ -69,6 +75,7 @@ class Lineage:
                 }
                 for attempt in attempts
             ],
+            "missing_attempts": _count_missing(job, attempts) if job else 0,
         }
 
     def _finished(self, lookups: Mapping[str, str]) -> dict[str, list[dict[str, Any]]]:
@@ -95,6 +102,19 @@ class Lineage:
             _relative(job, job.state.name.lower(), self._links.job(job.queue, job.id))
             for job in jobs
         ]
+
+
+def _count_missing(job: JobInfo | FinishedJob, attempts: Sequence[FailedAttempt]) -> int:
+    """Return how many of the earlier attempts that a job has counted are not in ``attempts``."""
+    expected: int = job.timeouts
+    if CELERY_MESSAGE not in load_options(job.payload):  # Under make_fair(), a retry is a new job.
+        expected += job.delivery_count
+    if job.timeouts and getattr(job, "error_class", "") in (LEASE_TIMEOUT, STOPPED):
+        expected -= 1  # The lease of the last attempt has expired.
+    # A requeue resets the job's counts, but keeps its attempts.
+    enqueued_at = job.enqueued_at if isinstance(job, JobInfo) else markup.aware(job.created_at)
+    listed = sum(not enqueued_at or one.at >= enqueued_at - _CLOCK_DIFFERENCE for one in attempts)
+    return max(0, expected - listed)
 
 
 def _matches(alias: str, lookups: Mapping[str, str]) -> list[tuple[str, FinishedJob]]:

@@ -7,6 +7,7 @@ from functools import cache
 from typing import Any, Final
 
 from django.db.models.functions import Left
+from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
 from vtrr_django.admin.arguments import MAX_PAYLOAD_LENGTH, task_cell
@@ -45,29 +46,37 @@ class MemberRows:
             "queue", "id", "task_name", Left("payload", MAX_PAYLOAD_LENGTH + 1), shown
         )
         details = {
-            (queue, key): {"task": self._task(task, payload), "error": markup.truncate(error, 300)}
+            (queue, key): {
+                "url": self._failed_url(queue, key),
+                "task": self._task(task, payload),
+                "error": markup.truncate(error, 300),
+            }
             for queue, key, task, payload, error in self._reader.read(rows)
         }
-        return [self._link(one) | details.get((one.queue, one.job_id), {}) for one in members]
+        gone = {"error": gettext("This job was discarded or removed from the history.")}
+        return [_name(one) | details.get((one.queue, one.job_id), gone) for one in members]
 
     def pending(self) -> list[dict[str, Any]]:
-        rows = [self._link(one) | self._explain(one) for one in self._members(PENDING)]
+        rows = [_name(one) | self._explain(one) for one in self._members(PENDING)]
         return sorted(rows, key=lambda row: row.get("order", (0,)))
 
     def _explain(self, member: BatchMember) -> dict[str, Any]:
-        if member.store == UNSENT_STORE:
-            return {"reasons": [asdict(job_reasons.unsent())]}
-        if self.error or (queue := declared_queues().get(member.queue)) is None:
+        if (queue := declared_queues().get(member.queue)) is None:
             return {}
+        link = {"url": self._view.links.job(member.queue, member.job_id)}
+        if member.store == UNSENT_STORE:
+            return link | {"reasons": [asdict(job_reasons.unsent())]}
+        if self.error:
+            return link
         try:
             if (job := queue.job(member.job_id)) is None:
-                return {}  # It has just ended.
+                return {}  # It has just ended or been removed.
             explanation = explain_job(snapshot := self._snapshot(queue), job)
         except OUTAGE_ERRORS as error:
             self.error = str(error)
-            return {}
+            return link
         state = badge_state(job, explanation)
-        return {
+        return link | {
             "task": self._task(job.task_name, job.payload),
             "state": state,
             "badge": markup.state_badge(state),
@@ -78,12 +87,17 @@ class MemberRows:
     def _members(self, state: int) -> list[BatchMember]:
         return self._reader.read(self._reader.in_state(self._batch_id, state)[:MAX_LISTED])
 
-    def _link(self, member: BatchMember) -> dict[str, Any]:
-        url = self._view.links.job(member.queue, member.job_id)
-        return {"name": markup.name(member.job_id), "url": url}
+    def _failed_url(self, queue: str, job_id: str) -> str:
+        if queue in declared_queues():
+            return self._view.links.job(queue, job_id)
+        return self._view.links.finished_job(FailedJob, queue, job_id)
 
     def _task(self, task_name: str, payload: str) -> str:
         return task_cell(task_name, payload if self._see_payloads else None)
+
+
+def _name(member: BatchMember) -> dict[str, Any]:
+    return {"name": markup.name(member.job_id)}
 
 
 def take_shared_reasons(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:

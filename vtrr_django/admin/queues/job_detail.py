@@ -56,6 +56,7 @@ class JobDetailView(QueueView):
         name, job_id = self.queue.name, unquote_job_id(quoted_id)
         title = gettext("Job %(id)s") % {"id": markup.truncate_middle(job_id)}
         context: dict[str, Any] = {"title": title, "job_label": title, "job_id": job_id}
+        see_payloads = context["see_payloads"] = has_perm(request, SEE_PAYLOADS)
         job: Any = None
         now = None
         try:
@@ -74,14 +75,16 @@ class JobDetailView(QueueView):
                 job = job or store.with_retries(partial(find_job, model, job_key(name, job_id)))
             job = job or store.with_retries(partial(find_result, name, job_id))
             lineage = Lineage(name, store.alias, self.links, self._relative_url)
-            context |= lineage.context(job_id, job.parent_id if job else None, now)
+            context |= lineage.context(job_id, job, now)
         except OUTAGE_ERRORS as error:
             context.setdefault("error", str(error))
         if job is not None:
-            context |= self._job_context(job, now)
+            context |= self._job_context(job, now, see_payloads=see_payloads)
         if isinstance(job, JobInfo) and "error" not in context:
             context |= self._explanation(job)
-        return self.render("job.html", context, 200 if job or "error" in context else 404)
+        # The list of recent errors links to jobs that have been removed since.
+        is_known = job or "error" in context or context["attempts"]
+        return self.render("job.html", context, 200 if is_known else 404)
 
     def _explanation(self, job: JobInfo) -> dict[str, Any]:
         try:
@@ -102,10 +105,12 @@ class JobDetailView(QueueView):
             return self.links.job(queue, job_id)
         return self.links.finished_job(model, queue, job_id)
 
-    def _job_context(self, job: JobInfo | FinishedJob, now: datetime | None) -> dict[str, Any]:
+    def _job_context(
+        self, job: JobInfo | FinishedJob, now: datetime | None, *, see_payloads: bool
+    ) -> dict[str, Any]:
         name, key = self.queue.name, job.partition_key
-        context: dict[str, Any] = {"see_payloads": has_perm(self.request, SEE_PAYLOADS)}
-        if context["see_payloads"]:
+        context: dict[str, Any] = {}
+        if see_payloads:
             arguments = arguments_for_people(job.task_name, job.payload)
             context["arguments"] = markup.truncate(arguments, MAX_TEXT_LENGTH)
             carried = context_for_people(job.task_name, job.payload)
@@ -130,7 +135,7 @@ class JobDetailView(QueueView):
             badge = "stopped"
         if progress := progress_cells(self, {job.id: enqueued_at}).get(job.id):
             fields.insert(0, (gettext("Progress"), progress))
-        lock = lock_fields(self, job, see_payloads=context["see_payloads"])
+        lock = lock_fields(self, job, see_payloads=see_payloads)
         return context | {
             "title": markup.escape_invisible(job.task_name),
             "state": state,
@@ -150,8 +155,8 @@ class JobDetailView(QueueView):
         rows = Batch.objects.using(store.alias).filter(id=batch_id).values_list("queue", "name")
         with suppress(*OUTAGE_ERRORS):  # The page reports the outage.
             if batch_id and (row := store.with_retries(rows.first)):
-                label = markup.name(row[1] or batch_id)
-                return {"label": label, "url": self.links.batch(row[0], batch_id)}
+                url = self.links.batch(row[0], batch_id) if row[0] in declared_queues() else ""
+                return {"label": markup.name(row[1] or batch_id), "url": url}
         return None
 
 
