@@ -3,124 +3,28 @@
 from __future__ import annotations
 
 import re
-import socket
-import ssl
-import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack
-from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 from urllib.parse import quote, urlencode
 
 import httpx
 import pytest
 
 from tests import services
-from tests.api.server import JOB, JSON, running_server
+from tests.api.proxy import NAME, PREFIX, Proxy, running_proxy, with_prefix
+from tests.api.server import JOB, running_server
 from tests.api.signing import SECRET, encoded, headers, staff
-from tests.docs.pages import read
-from tests.ports import claim_port
-from tests.races.waiting import WAIT_TIMEOUT, until
+from tests.races.waiting import WAIT_TIMEOUT
+from vtrr_django import get_queue
 from vtrr_django.client import RemoteQueue
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True)]
 
-[BLOCK] = re.findall(r"```nginx\n(.*?)```", read("reference/http"), re.DOTALL)
-[NAME] = re.findall(r"server_name (\S+);", BLOCK)
 VTRR = {
     "SECRET": SECRET,
     "QUEUES": {"default": {}, "large": {"MAX_PAYLOAD_BYTES": 16 * 1024 * 1024}},
 }
-
-# It forks nothing, and keeps all it writes in its folder.
-AROUND = """
-daemon off;
-master_process off;
-pid nginx.pid;
-error_log stderr warn;
-events {}
-http {
-    access_log off;
-    client_body_temp_path body;
-    proxy_temp_path proxy;
-    fastcgi_temp_path fastcgi;
-    uwsgi_temp_path uwsgi;
-    scgi_temp_path scgi;
-%s
-}
-"""
-
-
-class Proxy(NamedTuple):
-    """An nginx.
-
-    Attributes:
-        port: where it listens, with TLS.
-        trusted: who trusts its certificate.
-    """
-
-    port: int
-    trusted: ssl.SSLContext
-
-    def client(self) -> httpx.Client:
-        """Return whoever has looked up the server's name, and found this machine."""
-        return httpx.Client(
-            base_url=f"https://127.0.0.1:{self.port}",
-            verify=self.trusted,
-            headers={"Host": NAME},
-            timeout=WAIT_TIMEOUT,
-            trust_env=False,
-        )
-
-    def ask(self, method: str, path: str, body: bytes = b"", **more: str) -> httpx.Response:
-        """Ask as who has the secret, or with other headers."""
-        told = more or headers(method, path, body=body)
-        with self.client() as client:
-            return client.request(
-                method,
-                path,
-                content=body or None,
-                headers=told | JSON,
-                extensions={"sni_hostname": NAME},
-            )
-
-    def queue(self, path: str = "") -> RemoteQueue:
-        """Return a client's queue; the certificate is for its machine too."""
-        options = {"verify": self.trusted, "trust_env": False}
-        url = f"https://localhost:{self.port}{path}"
-        return RemoteQueue("default", base_url=url, secret=SECRET, http_options=options)
-
-
-@pytest.fixture(scope="module")
-def certificate(tmp_path_factory):
-    services.need_program("openssl")
-    folder = tmp_path_factory.mktemp("certificate")
-    public, private = folder / "public.pem", folder / "private.pem"
-    subprocess.run(
-        [
-            *("openssl", "req", "-x509", "-nodes", "-days", "2", "-subj", f"/CN={NAME}"),
-            *("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"),
-            *("-addext", f"subjectAltName=DNS:{NAME},DNS:localhost"),
-            *("-out", public, "-keyout", private),
-        ],
-        check=True,
-        capture_output=True,
-    )
-    return public, private
-
-
-def configuration(port: int, server: int, certificate: tuple[Path, Path]) -> str:
-    """Return the documented configuration with this test's ports and certificate."""
-    found = BLOCK
-    for pattern, here in (
-        (r"(?<=listen )443(?= ssl;)", f"127.0.0.1:{port}"),
-        (r"(?<=ssl_certificate )\S+(?=;)", str(certificate[0])),
-        (r"(?<=ssl_certificate_key )\S+(?=;)", str(certificate[1])),
-        (r"(?<=proxy_pass http://127.0.0.1:)8000(?=;)", str(server)),
-    ):
-        found, count = re.subn(pattern, here, found)
-        assert count == 1, pattern
-    return found
 
 
 @pytest.fixture(scope="module")
@@ -133,38 +37,14 @@ def server(tmp_path_factory, django_db_setup):
 
 
 @pytest.fixture
-def proxied(server, tmp_path, certificate):
+def proxied(server, tmp_path):
     """A function that starts nginx in front of the server."""
     with ExitStack() as stack:
 
         def start(change: Callable[[str], str] = str, server: Any = server) -> Proxy:
-            port = claim_port()
-            folder = tmp_path / "nginx"
-            folder.mkdir()
-            block = change(configuration(port, server.port, certificate))
-            (folder / "nginx.conf").write_text(AROUND % block)
-            log = stack.enter_context((folder / "log").open("w+"))
-            process = subprocess.Popen(
-                ["nginx", "-e", "stderr", "-p", folder, "-c", folder / "nginx.conf"], stderr=log
-            )
-            stack.callback(process.wait)
-            stack.callback(process.kill)
-            until(
-                lambda: listens(port) or process.poll() is not None,
-                lambda: f"nginx: {(folder / 'log').read_text()}",
-            )
-            assert process.poll() is None, (folder / "log").read_text()
-            return Proxy(port, ssl.create_default_context(cafile=certificate[0]))
+            return stack.enter_context(running_proxy(tmp_path, server.port, change))
 
         yield start
-
-
-def listens(port: int) -> bool:
-    try:
-        socket.create_connection(("127.0.0.1", port), timeout=WAIT_TIMEOUT).close()
-    except ConnectionRefusedError:
-        return False
-    return True
 
 
 def test_clients_work_through_the_proxy(proxied):
@@ -249,10 +129,36 @@ def test_staff_may_steer_from_the_dashboard(
 
 
 def test_the_documented_path_prefix_works(proxied):
-    text = " ".join(read("reference/http").split())
-    name = "/jobs/"
-    [line] = re.findall(r"`(proxy_set_header SCRIPT_NAME .+?;)`", text)
-    proxy = proxied(lambda block: block.replace("location / {", f"location {name} {{ {line}"))
-    run_one(proxy.queue(name.rstrip("/")))
-    document = proxy.ask("GET", f"{name}openapi.json").json()
-    assert document["servers"] == [{"url": name.rstrip("/")}]
+    proxy = proxied(with_prefix)
+    run_one(proxy.queue(PREFIX))
+    document = proxy.ask("GET", f"{PREFIX}/openapi.json").json()
+    assert document["servers"] == [{"url": PREFIX}]
+
+
+# -- the dashboard -----------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("change", "prefix"), [(str, ""), (with_prefix, PREFIX)])
+@pytest.mark.parametrize("login", ["secret", "session"])
+def test_the_dashboard_logs_in_reads_and_pauses(proxied, settings, change, prefix, login):
+    """Send what a browser does, whose Host and Origin headers include the proxy's port."""
+    settings.VTRR, proxy = VTRR, proxied(change)
+    origin = f"https://localhost:{proxy.port}"
+    with httpx.Client(
+        base_url=origin + prefix, verify=proxy.trusted, timeout=WAIT_TIMEOUT, trust_env=False
+    ) as browser:
+        assert 'data-open="yes"' not in browser.get("/").text
+        assert browser.get("/queues").status_code == 401
+
+        if login == "secret":
+            browser.auth = httpx.BasicAuth("vtrr", SECRET)
+        else:
+            session = staff("view_queuestate", "steer_queues").cookies["sessionid"]
+            browser.cookies["sessionid"] = session.value
+            [token] = re.findall(r'data-csrf="(\w+)"', browser.get("/").text)
+            browser.headers["X-CSRFToken"] = token
+
+        assert browser.get("/default/stats").json()["paused"] is False
+        paused = browser.post("/default/pause", json={}, headers={"Origin": origin})
+        assert paused.status_code == 200, paused.text
+    assert get_queue().depth().paused
