@@ -139,8 +139,10 @@ def test_celery_accepts_aliases_and_tasks_that_were_not_imported_yet(celery_queu
 
 def test_an_unregistered_celery_task_is_refused(celery_queue):
     """Its triggers name the task: without it they cannot be sent, and no job would run."""
+    celery_queue.task(name="shop.ship")(lambda self: None)
     found = Api(celery_queue.name).post("jobs", {"task": "ship"})
     assert (found.status, found.body["path"]) == (400, "task")
+    assert found.body["error"].endswith("Did you mean 'shop.ship'?")
     assert celery_queue.depth().ready == 0
 
 

@@ -9,8 +9,14 @@ from tests.browser.board import REFUSED
 from tests.browser.conftest import SECRET
 from tests.browser.data import both_engines, complete, fail, measure_now, put, take, waiting
 from tests.races.waiting import until
-from vtrr_django.models import QueueSample
+from vtrr_django.models import QueueSample, TaskTotals
 from vtrr_django.stats.writer import MINUTE, TOP_BACKLOGS, floor
+
+
+def has_run(queue, task_name):
+    TaskTotals.objects.create(
+        queue=queue.name, task_name=task_name, at=queue.figures.totals().now, completed=1
+    )
 
 
 def test_nothing_is_shown_without_the_right_secret(board, browser):
@@ -83,6 +89,7 @@ def test_staff_use_their_session_and_permissions(board, browser, queue):
 
 @both_engines
 def test_job_is_enqueued_fails_and_is_requeued(board, browser, queue):
+    has_run(queue, "shop.ship")
     board.enter(queue.name)
     browser.click("#open-enqueue")
     assert board.focused_id == "task"
@@ -119,6 +126,7 @@ def test_job_is_enqueued_fails_and_is_requeued(board, browser, queue):
 
 def test_validation_errors_are_shown_at_their_fields(board, browser, queue):
     browser.allow("400 (Bad Request)")
+    has_run(queue, "send")
     board.enter(queue.name)
     browser.click("#open-enqueue")
     for field, (wrong, right) in {
@@ -145,7 +153,41 @@ def test_validation_errors_are_shown_at_their_fields(board, browser, queue):
     assert browser.all("[aria-invalid]") == []
 
 
+def test_an_unknown_task_is_only_enqueued_on_request(board, browser, queue):
+    has_run(queue, "shop.ship")
+    board.enter(queue.name)
+    browser.click("#open-enqueue")
+    until(lambda: browser.all("#tasks [value='shop.ship']"), "the suggestions")
+
+    browser.fill("#task", "shop.shpi")
+    browser.click("#send")
+    assert board.error("task").endswith("Did you mean shop.ship?")
+    browser.click("#anyway")
+    browser.fill("#task", "remote.pack")  # The permission was for the other name.
+    browser.click("#send")
+    assert "Did you mean" not in board.error("task")
+    assert waiting(queue) == []
+
+    browser.click("#anyway")
+    board.act("#send")
+    assert [job.task_name for job in waiting(queue)] == ["remote.pack"]
+
+
+def test_long_names_and_messages_are_readable(board, browser, queue):
+    task = "accounting.integrations.invoices.tasks.send_invoice_reminder"
+    fail(queue, "42", task_name=task, reason="duplicate key\r\nDETAIL:  Key (email)\u202e\n")
+    complete(queue, "42", task_name=task)
+    board.enter(queue.name)
+
+    assert browser.texts("#failures .wide bdi") == ["duplicate key\nDETAIL:  Key (email)\\u202e"]
+    assert board.rows("failures")[0][1] == board.rows("runs")[0][1] == task
+    cut = """return [...document.querySelectorAll(".cards bdi")]
+      .filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.textContent)"""
+    assert browser.ask(cut) == []
+
+
 def test_retry_after_a_lost_response_enqueues_once(board, browser, queue):
+    has_run(queue, "send")
     board.enter(queue.name)
     browser.click("#open-enqueue")
     browser.fill("#task", "send")

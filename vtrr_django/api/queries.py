@@ -9,6 +9,7 @@ from typing import Any, Final
 from vtrr_django.api.endpoint import ApiCall, logger
 from vtrr_django.api.response_schemas import RESPONSE_SCHEMAS
 from vtrr_django.api.responses import ApiError
+from vtrr_django.api.task_names import unknown_task_note
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.http.protocol import with_unix_times
 from vtrr_django.domain.job.status import JobStatus
@@ -54,7 +55,7 @@ def _serialize(probe: Probe) -> dict[str, Any]:
         "workers": None if activity is None else activity.workers,
         "trouble": probe.error or probe.history_error or None,
         "state": queue_state(probe),
-        "note": state_summary(probe),
+        "note": " ".join(filter(None, (state_summary(probe), unknown_task_note(probe)))),
     }
 
 

@@ -7,6 +7,8 @@ from typing import Any, Final
 
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.request_schemas import MAX_REQUEUED
+from vtrr_django.api.task_names import closest_names
+from vtrr_django.domain.hints import question
 from vtrr_django.domain.http.protocol import GENERATED_IDS_HEADER
 from vtrr_django.domain.job.own_ids import with_generated_id
 from vtrr_django.domain.job.requeued import Requeued
@@ -78,10 +80,11 @@ def _check_celery_task(queue: Queue, task: object, path: str) -> None:
         return  # enqueue() rejects other types.
     load_tasks()  # The server may have imported only some of them.
     if queue.resolve(task) is None:
+        hint = question(closest_names(task, queue.runnables))
         raise ValidationError(
             path,
             f"Celery runs queue {queue.name!r}, but the task {describe(task)} is not registered on "
-            "this server. Check its name, or define it in the tasks.py of an installed app.",
+            f"this server. Check its name, or define it in the tasks.py of an installed app.{hint}",
         )
 
 

@@ -324,6 +324,13 @@ PARTITIONS = Object(
     ),
     limit=integer(1, 1000, "The maximum number of tenants.", default=100),
 )
+TASKS = Object(
+    task=Field(
+        schema.TASK,
+        values.check_task_name,
+        "Return only this task or, if it is unknown, the most similar ones.",
+    )
+)
 QUEUES = Object(
     include=choice(
         ["counts"],

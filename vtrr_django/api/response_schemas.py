@@ -273,6 +273,7 @@ RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
     "Partitions": _with_names(
         partitions=_list_of("PartitionStats", "Tenants, most ready jobs first.")
     ),
+    "Tasks": _object(tasks=doc({"type": "array", "items": _TEXT}, "The names of the tasks.")),
     "Minute": _object(
         at=doc(_TIME, "The start of the minute."),
         leases=doc(_COUNT, "Leases granted in this minute."),

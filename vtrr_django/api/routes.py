@@ -6,7 +6,15 @@ from typing import Any, Final
 
 from django.utils.module_loading import import_string
 
-from vtrr_django.api import batches, demand, leases, queries, queue_actions, request_schemas
+from vtrr_django.api import (
+    batches,
+    demand,
+    leases,
+    queries,
+    queue_actions,
+    request_schemas,
+    task_names,
+)
 from vtrr_django.api.auth import may_read
 from vtrr_django.api.endpoint import ApiCall, Endpoint
 from vtrr_django.api.responses import ApiError
@@ -214,6 +222,17 @@ ENDPOINTS: Final = (
         permission=VIEW,
         summary="Get a queue's statistics for each minute of the last hour.",
         response="Minutes",
+    ),
+    Endpoint(
+        method="GET",
+        path="/{queue}/tasks",
+        name="tasks",
+        handler=task_names.tasks,
+        permission=VIEW,
+        summary="List the tasks that are registered on this server or have run in a queue.",
+        description="A remote worker may have others, so you can also enqueue those.",
+        response="Tasks",
+        query=request_schemas.TASKS,
     ),
     Endpoint(
         method="POST",

@@ -86,13 +86,33 @@ const enqueueDialog = {
     }
   },
 
+  // Offer to enqueue an unknown task, or withdraw that offer.
+  offerAnyway(isOffered) {
+    $("unknown-task").hidden = !isOffered;
+    $("anyway").checked = false;
+  },
+
+  // The API accepts any task, which a remote worker may have. It only checks those for Celery.
+  async checkTask(name) {
+    if ($("anyway").checked || queuePage.row.celery_queue) return;
+    const { tasks } = await api.request(`${queuePage.name}/tasks?task=${encodeURIComponent(name)}`);
+    if (tasks.includes(name)) return;
+    this.offerAnyway(true);
+    const hint = tasks.length ? ` Did you mean ${tasks.map(escapeInvisible).join(" or ")}?` : "";
+    throw new FieldError("task",
+      `This task is not registered on this server, and has not run in this queue.${hint}`);
+  },
+
   async send() {
     this.clearErrors();
     try {
       const fields = Object.entries(SERIALIZERS).map(
         ([name, write]) => `"${name}": ${write(this.field(name))}`);
       const body = `{"id": "${this.id}", ${fields.join(", ")}}`;
-      const { ids } = await api.request(`${queuePage.name}/jobs`, { body });
+      const path = `${queuePage.name}/jobs`;
+      await this.checkTask(this.field("task").value);
+      if (!$("enqueue").open) return; // It was cancelled during the check.
+      const { ids } = await api.request(path, { body });
       this.id = newId();
       $("enqueue").close();
       notify(`Job ${ids[0]} was enqueued.`);
@@ -110,10 +130,10 @@ const enqueueDialog = {
   },
 };
 
-const suggestTasks = (names) => {
-  const offered = [...$("tasks").options].map(({ value }) => value);
-  if (offered.join("\n") !== names.join("\n"))
-    $("tasks").replaceChildren(...names.map((value) => make("option", { value })));
+// Without suggestions, the form still works. The poller reports the outage.
+const suggestTasks = async () => {
+  const { tasks } = await api.request(`${queuePage.name}/tasks`).catch(() => ({ tasks: [] }));
+  $("tasks").replaceChildren(...tasks.map((value) => make("option", { value })));
 };
 
 for (const name of Object.keys(SERIALIZERS)) {
@@ -127,6 +147,8 @@ enqueueDialog.form.addEventListener("input", () => {
   enqueueDialog.id = newId();
 });
 
+$("task").addEventListener("input", () => enqueueDialog.offerAnyway(false));
+
 enqueueDialog.form.addEventListener("submit", (event) => {
   event.preventDefault();
   if ($("send").ariaBusy) return;
@@ -134,4 +156,7 @@ enqueueDialog.form.addEventListener("submit", (event) => {
   enqueueDialog.send().finally(() => { $("send").ariaBusy = null; });
 });
 
-$("open-enqueue").addEventListener("click", () => $("enqueue").showModal());
+$("open-enqueue").addEventListener("click", () => {
+  $("enqueue").showModal();
+  suggestTasks();
+});

@@ -100,7 +100,7 @@ const queuePage = {
     jobId,
     task,
     partition,
-    named("Reason", (row) => row.reason || EMPTY, "wide"),
+    multiline("Reason", (row) => row.reason || EMPTY),
     ago("Failed", (row) => row.failed_at),
     button(() => "Requeue", (row) => `job ${row.id}`, (row) => requeueOne(queuePage.name, row.id)),
   ]),
@@ -118,6 +118,7 @@ const queuePage = {
     this.name = name;
     this.key = $("key").value = "";
     this.slots.fill(null);
+    enqueueDialog.offerAnyway(false);
     for (const table of [this.partitions, this.failures, this.runs]) table.show([]);
   },
 
@@ -165,8 +166,6 @@ const queuePage = {
     setText($("partitions-about"), this.about(partitions.length));
     setText($("failures-about"), row.recent_failures.length ? "" : "No failed jobs.");
     setText($("runs-about"), row.recent_runs.length ? "" : "No completed jobs.");
-    const tasks = new Set([...row.recent_runs, ...row.recent_failures].map((item) => item.task_name));
-    suggestTasks([...tasks].sort());
   },
 
   about(shown) {

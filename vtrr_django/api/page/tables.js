@@ -12,6 +12,7 @@ const text = (head, of, css = "") => ({ head, css, make: (cell) => (row) => setT
 
 const numeric = (head, of) => text(head, of, "n");
 
+// Names are never cut, because they often differ only at the end. Lines break between their parts.
 const named = (head, of, css = "") => ({
   head,
   css,
@@ -19,8 +20,22 @@ const named = (head, of, css = "") => ({
     const shown = cell.appendChild(make("bdi", { dir: "auto" }));
     return (row) => {
       const name = escapeInvisible(of(row));
-      setText(shown, name);
-      setAttr(shown, "title", name.length > 20 ? name : null);
+      if (shown.textContent === name) return;
+      shown.replaceChildren(...name.split(/(?<=[._:])(?=\w)/).flatMap((part) => [part, make("wbr")]));
+    };
+  },
+});
+
+// A message keeps its lines and spaces. The tooltip has any lines that don't fit.
+const multiline = (head, of) => ({
+  head,
+  css: "wide",
+  make(cell) {
+    const shown = cell.appendChild(make("bdi", { dir: "auto" }));
+    return (row) => {
+      const lines = of(row).trim().replaceAll("\r\n", "\n").replace(/[^ \t\n]+/g, escapeInvisible);
+      setText(shown, lines);
+      setAttr(shown, "title", lines);
     };
   },
 });
