@@ -106,14 +106,16 @@ class Lineage:
 
 def _count_missing(job: JobInfo | FinishedJob, attempts: Sequence[FailedAttempt]) -> int:
     """Return how many of the earlier attempts that a job has counted are not in ``attempts``."""
-    expected: int = job.timeouts
+    expected = job.timeouts
     if CELERY_MESSAGE not in load_options(job.payload):  # Under make_fair(), a retry is a new job.
         expected += job.delivery_count
     if job.timeouts and getattr(job, "error_class", "") in (LEASE_TIMEOUT, STOPPED):
         expected -= 1  # The lease of the last attempt has expired.
     # A requeue resets the job's counts, but keeps its attempts.
     enqueued_at = job.enqueued_at if isinstance(job, JobInfo) else markup.aware(job.created_at)
-    listed = sum(not enqueued_at or one.at >= enqueued_at - _CLOCK_DIFFERENCE for one in attempts)
+    listed: int = sum(
+        not enqueued_at or one.at >= enqueued_at - _CLOCK_DIFFERENCE for one in attempts
+    )
     return max(0, expected - listed)
 
 
