@@ -306,7 +306,9 @@ def test_running_paused_retries_says_that_they_will_not_start(queue, root, pause
     else:
         queue.pause(*["acme"] if paused == "tenant" else [])
 
-    assert messages(confirm_run(root, find_all(root, queue))) == [("warning", 3, count)]
+    confirmation = find_all(root, queue)
+    assert len(confirmation.select("#content li strong")) == (paused == "task")
+    assert messages(confirm_run(root, confirmation)) == [("warning", 3, count)]
     assert len(queue.lease(3)) == 3 - count
     queue.resume_task("shop.broken")
     queue.resume("acme")

@@ -65,6 +65,16 @@ def test_waiting_jobs_are_filtered_by_name(queue, root, typed):
     assert scheduled(queue) == {other}
 
 
+def test_batches_are_filtered_by_name(queue, root):
+    for key in ("42", "7"):
+        with queue.batch(partition_key=key, name=f"Import {key}"):
+            queue.put_each("import", [(key, {})])
+
+    text = get_page(root, queue_url(queue, "batches", partition="big corp")).text
+
+    assert ("Import 42" in text, "Import 7" in text) == (True, False)
+
+
 @every_store
 @each_spelling
 @pytest.mark.parametrize("parameter", ["q", "partition"])

@@ -86,12 +86,26 @@ def test_failed_jobs_are_requeued(api, queue):
     assert {job["delivery_count"] for job in again} == {0}
 
 
+@pytest.mark.parametrize("use_tz", [True, False])
+def test_a_requeue_can_leave_later_failures(api, queue, settings, use_tz):
+    settings.USE_TZ = use_tz
+    seen = fail_jobs(queue, 2)
+    newest = api.get("stats").body["recent_failures"][0]
+    fail_jobs(queue, 2)
+
+    found = api.post("requeue", {"limit": 4, "failed_until": newest["failed_at"]})
+
+    assert sorted(found.body["ids"]) == sorted(seen)
+
+
 @pytest.mark.parametrize(
     ("body", "path"),
     [
         ({}, "ids"),
         ({"ids": None, "limit": None}, "ids"),
         ({"ids": ["a"], "limit": 1}, "ids"),
+        ({"ids": ["a"], "failed_until": 1}, "failed_until"),
+        ({"limit": 1, "failed_until": "today"}, "failed_until"),
         ({"ids": ["a", "b c"]}, "ids[1]"),
         ({"all": True}, "all"),
     ],

@@ -2,6 +2,8 @@
 
 import json
 
+from django.utils import timezone
+
 from tests.admin.helpers import add_failed
 from tests.admin.html import numbers
 from tests.api.signing import staff_user
@@ -265,6 +267,19 @@ def test_requeue_all_asks_first_and_sends_several_requests(board, browser, queue
     until(lambda: numbers(browser.wait_for("#message")) == [1001], "the final count")
     assert queue.depth().ready == 1001
     board.wait_for_rows("failures", 0)
+
+
+def test_requeue_all_leaves_jobs_that_failed_after_its_question(board, browser, queue):
+    discarded, confirmed = add_failed("default", queue.name, 2)
+    board.enter(queue.name)
+    browser.click("#requeue")
+    queue.discard(discarded.id)
+    add_failed("default", queue.name, failed_at=timezone.now())
+
+    browser.click("#sure-yes")
+
+    assert numbers(browser.wait_for("#message")) == [1]
+    assert [job.id for job in queue.jobs().jobs] == [confirmed.id]
 
 
 def test_navigation_and_unknown_queue(board, browser):

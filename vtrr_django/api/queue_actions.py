@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from datetime import datetime
 from typing import Any, Final
 
 from vtrr_django.api.endpoint import ApiCall
 from vtrr_django.api.request_schemas import MAX_REQUEUED
-from vtrr_django.api.task_names import closest_names
+from vtrr_django.db.fields import to_microseconds
+from vtrr_django.db.store import field_time
 from vtrr_django.domain.hints import question
 from vtrr_django.domain.http.protocol import GENERATED_IDS_HEADER
 from vtrr_django.domain.job.own_ids import with_generated_id
@@ -20,6 +22,7 @@ from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.limits.waiters import for_remote_job
 from vtrr_django.queues.all_tenants import ALL_TENANTS
+from vtrr_django.queues.by_task.names import closest_names
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.requeue import Requeue, failed_jobs
 from vtrr_django.tasks.discovery import load_tasks
@@ -93,15 +96,17 @@ def requeue(call: ApiCall) -> dict[str, Any]:
     if "ids" in call.data:
         result = call.queue.requeue(call.data["ids"])
     else:
-        result = _requeue_page(call.queue, call.data["limit"])
+        result = _requeue_page(call.queue, call.data["limit"], call.data.get("failed_until"))
     without_callback = sorted(result.without_callback)
     return {"ids": result, "skipped": result.skipped, "without_callback": without_callback}
 
 
-def _requeue_page(queue: Queue, limit: int) -> Requeued:
+def _requeue_page(queue: Queue, limit: int, until: datetime | None) -> Requeued:
     """A client repeats a request that has reached the largest limit, so its batches wait for it."""
-    operation = Requeue.paged(queue)
-    result = operation.oldest(queue, failed_jobs(queue), limit)
+    operation, rows = Requeue.paged(queue), failed_jobs(queue)
+    if until is not None:
+        rows = rows.filter(failed_at__lte=field_time(to_microseconds(until)))
+    result = operation.oldest(queue, rows, limit)
     if len(result) < MAX_REQUEUED:
         operation.end([queue])
     return result

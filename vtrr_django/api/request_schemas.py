@@ -352,11 +352,13 @@ _BY_IDS = Object(
         "The jobs to requeue. Ids that are not failed jobs are ignored.",
     ),
     limit=Field({"type": "null"}, description="Cannot be combined with ids."),
+    failed_until=Field({"type": "null"}, description="Cannot be combined with ids."),
 )
 _OLDEST = Object(
     ["limit"],
     ids=Field({"type": "null"}, description="Cannot be combined with limit."),
     limit=integer(1, MAX_REQUEUED, "Requeue up to this many failed jobs, oldest first."),
+    failed_until=fields.timestamp("Leave the jobs that failed after this time."),
 )
 
 
@@ -364,6 +366,8 @@ def _select_requeue(body: dict[str, Any]) -> Field:
     _BY_IDS.check_keys(body, "")
     if (body.get("ids") is None) == (body.get("limit") is None):
         raise ValidationError("ids", "Specify exactly one of ids and limit.")
+    if body.get("ids") is not None and body.get("failed_until") is not None:
+        raise ValidationError("failed_until", "Cannot be combined with ids.")
     return _OLDEST if body.get("ids") is None else _BY_IDS
 
 

@@ -5,8 +5,6 @@ Enqueuing accepts any name, because a task may only exist in a remote worker.
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from difflib import get_close_matches
 from functools import partial
 from typing import Any, Final
 
@@ -16,6 +14,7 @@ from vtrr_django.domain import integrations
 from vtrr_django.domain.job.postponement import postponement_of
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.workers import is_recent
+from vtrr_django.queues.by_task.names import closest_names
 from vtrr_django.queues.queue import Queue
 from vtrr_django.stats.counts import OTHER_TASKS
 from vtrr_django.tasks.discovery import load_tasks
@@ -42,16 +41,6 @@ def _names_that_have_run(queue: Queue) -> set[str]:
     if get_settings().django_tasks:  # Workers can only run the jobs that their backend enqueues.
         names -= integrations.django_tasks().declared_names(queue.name)
     return names
-
-
-def closest_names(given: str, names: Collection[str]) -> list[str]:
-    """Return the name itself if it is known, or else the most similar names."""
-    if given in names:
-        return [given]
-    # A long module that all tasks share would make any of them seem close.
-    functions = {name: name.rpartition(".")[2] for name in names}
-    closest = get_close_matches(given.rpartition(".")[2], set(functions.values()), n=1)
-    return sorted(name for name in names if functions[name] in closest)[:MAX_NAMED]
 
 
 def unknown_task_note(probe: Probe) -> str:

@@ -621,6 +621,11 @@ class Engine(ABC):
     ) -> list[PartitionStats]:
         """Return partitions that have live jobs or settings, most ready jobs first."""
 
+    def paused_partitions(self, partition_keys: Collection[str]) -> set[str]:
+        """Return those partitions that have a pause of their own. This writes nothing."""
+        found = (one for key in partition_keys for one in self.partitions(partition_key=key))
+        return {one.partition_key for one in found if one.paused}
+
     @abstractmethod
     def jobs(
         self,

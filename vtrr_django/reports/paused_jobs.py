@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
 from vtrr_django.domain.job import JobInfo, PartitionStats, QueueStats
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
-from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.by_task.pages import pages
 from vtrr_django.queues.queue import Queue
@@ -20,33 +19,24 @@ MAX_PAGES: Final = 20
 MAX_CHARACTERS: Final = 5_000_000
 
 
-def paused_ids(queue: Queue, jobs: Sequence[JobInfo | JobStatus]) -> set[str]:
-    """Return the waiting jobs whose queue, tenant or task is paused."""
-    if not (waiting := list(filter(_is_waiting, jobs))):
+def paused_ids(queue: Queue, depth: QueueStats, jobs: Iterable[JobInfo | JobStatus]) -> set[str]:
+    """Return the jobs whose queue, tenant or task is paused. The caller omits running ones."""
+    if not (jobs := list(jobs)):
         return set()
-    keys = _paused_keys(queue, {job.partition_key for job in waiting})
-    pauses = queue.engine.last_pauses  # Reading the paused tenants has updated this.
+    keys = queue.engine.paused_partitions({job.partition_key for job in jobs})
     return {
         job.id
-        for job in waiting
-        if job.partition_key in keys
-        or is_paused(queue, pauses, job.task_name)
+        for job in jobs
+        if depth.paused
+        or job.partition_key in keys
+        or is_paused(queue, depth.task_pauses, job.task_name)
         or (isinstance(job, JobInfo) and job.is_set_aside)
     }
 
 
-def _is_waiting(job: JobInfo | JobStatus) -> bool:
+def is_waiting(job: JobInfo | JobStatus) -> bool:
+    """Return whether a job is ready or scheduled."""
     return job.state is not State.LEASED if isinstance(job, JobInfo) else job.status == "waiting"
-
-
-def _paused_keys(queue: Queue, keys: set[str]) -> Collection[str]:
-    """Return those tenants that are paused, or all of them if the queue is."""
-    try:
-        return queue.engine.standings(keys).paused
-    except ConfigurationError:  # A custom engine doesn't need that method.
-        if queue.engine.depth().paused:
-            return keys
-        return {key for key in keys for tenant in queue.partitions(key) if tenant.paused}
 
 
 @dataclass

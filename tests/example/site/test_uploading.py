@@ -174,7 +174,11 @@ def test_an_error_after_the_commit_keeps_the_upload(as_ann, media, monkeypatch):
         as_ann.post("/", {"files": [a_file()], "tokens": "t"})
 
     assert as_ann.post("/", {"files": [a_file()], "tokens": "t"}).status_code == 302
-    assert (Upload.objects.count(), len(stored(media)), services.queue.depth().ready) == (1, 1, 1)
+    assert (Upload.objects.count(), len(stored(media)), Job.objects.count()) == (
+        1,
+        1,
+        1,
+    )
 
 
 def test_a_disk_that_fails_half_way_leaves_nothing(as_ann, media, monkeypatch):

@@ -61,7 +61,7 @@ class HistoryAdmin(ReadOnlyMixin, _ModelAdmin):
     ordering = ("-seq",)
     search_fields = ("id", "msg_id", "partition_key", "task_name")
     search_help_text = gettext_lazy(
-        "Search by exact job ID, msg_id or tenant key, or by part of a task name."
+        "Search by exact job ID, msg_id or tenant, or by part of a task name."
     )
 
     def lookup_allowed(self, lookup: str, value: str, request: Any = None) -> bool:
@@ -179,7 +179,7 @@ class FailedJobAdmin(HistoryAdmin):
     """List, search, requeue, copy and discard failed jobs."""
 
     search_help_text = gettext_lazy(
-        "Search by exact job ID, msg_id or tenant key, or by part of a task name or error."
+        "Search by exact job ID, msg_id or tenant, or by part of a task name or error."
     )
     date_hierarchy = "failed_at"
     list_display = ("task", "error_class_name", "partition", "queue_name", "failed", "job")

@@ -62,6 +62,7 @@ class BatchListView(BatchView):
         key, before = (request.GET.get(name) or None for name in ("partition", "before"))
         context: dict[str, Any] = {"title": gettext("Batches"), "key": key}
         try:
+            context["key"] = key = self.filtered_key()
             found = self.queue.batches(
                 key, unfinished="unfinished" in request.GET, before=before, limit=PER_PAGE + 1
             )

@@ -80,6 +80,7 @@ class BaseActionView(QueueView):
         self.report(f"{message} {detail}".strip())
 
     def log(self, message: str, ids: Sequence[str] | int = ()) -> None:
+        self._attempted = ""
         if ids and not isinstance(ids, int):
             text = ngettext("Job ID: %s.", "Job IDs: %s.", len(ids))
             message += " " + text % markup.listing(list(ids[:MAX_LOGGED_IDS]), len(ids))

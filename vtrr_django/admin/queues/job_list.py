@@ -24,7 +24,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.queues.inspect import MAX_PER_PAGE
-from vtrr_django.reports.paused_jobs import paused_ids
+from vtrr_django.reports.paused_jobs import is_waiting, paused_ids
 
 PER_PAGE: Final = 50
 MAX_SEARCHED: Final = 2000
@@ -102,8 +102,8 @@ class JobListView(BaseJobListView):
                 page = self._jobs_of_worker(worker, self.key, after)
             else:
                 page = queue.jobs(state, partition_key=self.key, after=after, limit=PER_PAGE)
-            self.paused = paused_ids(queue, page.jobs)
             depth, message = queue.engine.depth(), ""
+            self.paused = paused_ids(queue, depth, filter(is_waiting, page.jobs))
         except (*OUTAGE_ERRORS, ValidationError) as error:
             page, depth, message = JobPage(jobs=[]), None, str(error)
         if self.key and depth and not page.jobs:

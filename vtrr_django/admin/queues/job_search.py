@@ -18,7 +18,7 @@ from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.inspect import checked_key
 from vtrr_django.reports.job_search import LIVE_STATES, STATES, JobSearch
-from vtrr_django.reports.paused_jobs import paused_ids
+from vtrr_django.reports.paused_jobs import is_waiting, paused_ids
 from vtrr_django.reports.retry_errors import RetryError
 from vtrr_django.reports.search_terms import SearchTerms
 from vtrr_django.reports.task_terms import TaskTerm, read_task_term
@@ -49,7 +49,8 @@ class JobSearchView(QueueView):
                 try:
                     search.scan(cursors or dict.fromkeys(states))
                 finally:  # The waiting jobs that were found are listed without the history.
-                    paused = paused_ids(self.queue, search.jobs)
+                    if waiting := list(filter(is_waiting, search.jobs)):
+                        paused = paused_ids(self.queue, self.queue.engine.depth(), waiting)
             if key and not (search.scanned or cursors):
                 notes += self.unknown_tenant_notes(key, self.queue.engine.depth())
         except (*OUTAGE_ERRORS, ValidationError) as raised:

@@ -68,7 +68,7 @@ class RetryListView(BaseRetryView):
         jobs, snapshot = search.find(cursors), search.snapshot
         if self.key and not (jobs or cursors):
             notes += self.unknown_tenant_notes(self.key, snapshot.depth)
-        held, self.paused = held_ids(self, jobs), paused_ids(self.queue, jobs)
+        held, self.paused = held_ids(self, jobs), paused_ids(self.queue, snapshot.depth, jobs)
         return self.list_context("retries", jobs) | {
             "notes": notes + _unrecognized_notes(search.unrecognized),
             "jobs": [self._row(snapshot, job, job.id in held) for job in jobs],

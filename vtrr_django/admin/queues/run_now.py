@@ -26,6 +26,7 @@ from vtrr_django.queues.explain import job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.run_now import has_delay, run_all_now
+from vtrr_django.reports.paused_jobs import paused_ids
 
 
 class RunNowView(ButtonView):
@@ -60,11 +61,10 @@ class RunNowView(ButtonView):
     def _run_chunk(self, plan: RunPlan) -> HttpResponse:
         ids = list(islice(plan.jobs, chunks.CHUNK_SIZE))
         self.earlier_result = _ended(plan.done) if plan.done else ""
-        snapshot, paused = Snapshot(self.queue), set[str]()
+        depth, found = self.queue.engine.depth(), dict[str, JobInfo]()
 
         def should_run(job: JobInfo) -> bool:
-            if _is_paused(snapshot, job):
-                paused.add(job.id)
+            found[job.id] = job
             return plan.is_unchanged(job)
 
         tried = gettext("Tried to end the delays of jobs.")
@@ -73,11 +73,12 @@ class RunNowView(ButtonView):
         if n:
             self.log(_ended(n), result)
         plan.done += n
+        self.earlier_result = _ended(plan.done) if plan.done else ""
         if isinstance(result, int):
             self.report(_ended(plan.done))
             return self.redirect_back()
         plan.skipped += len(ids) - n
-        plan.paused += len(paused.intersection(result))
+        plan.paused += len(paused_ids(self.queue, depth, (found[job_id] for job_id in result)))
         for job_id in ids:
             del plan.jobs[job_id]
         if plan.jobs:
@@ -114,14 +115,6 @@ def _has_delay(snapshot: Snapshot, job: JobInfo) -> bool:
     return has_delay(reasons(snapshot, job))
 
 
-def _is_paused(snapshot: Snapshot, job: JobInfo) -> bool:
-    return (
-        snapshot.depth.paused
-        or is_paused(snapshot.queue, snapshot.depth.task_pauses, job.task_name)
-        or snapshot.tenant(job.partition_key).paused
-    )
-
-
 def _ended(n: int) -> str:
     return ngettext("Ended the delay of %s job.", "Ended the delays of %s jobs.", n) % number(n)
 
@@ -144,7 +137,7 @@ def confirm(view: QueueView, plan: RunPlan, context: dict[str, Any]) -> HttpResp
     name, groups, buttons = view.queue.name, [], list[dict[str, Any]]()
     if n := len(retries):
         text = ngettext("%s job is waiting for a retry:", "%s jobs are waiting for a retry:", n)
-        groups.append((text % number(n), _count_by_task(retries)))
+        groups.append((text % number(n), _count_by_task(view, retries)))
         label = ngettext("Run %s retry now", "Run %s retries now", n) % number(n)
         buttons.append({"label": label, "plan": replace(plan, jobs=retries).to_token(name)})
     if n := len(others):
@@ -153,7 +146,7 @@ def confirm(view: QueueView, plan: RunPlan, context: dict[str, Any]) -> HttpResp
             "%s jobs were delayed on purpose or for an unknown reason, and would run early:",
             n,
         )
-        groups.append((text % number(n), _count_by_task(others)))
+        groups.append((text % number(n), _count_by_task(view, others)))
         total = len(plan.jobs)
         label = ngettext("Run %s job now", "Run all %s jobs now", total) % number(total)
         buttons.append({"label": label, "plan": plan.to_token(name), "is_early": True})
@@ -161,6 +154,11 @@ def confirm(view: QueueView, plan: RunPlan, context: dict[str, Any]) -> HttpResp
     return view.render("run_now.html", context)
 
 
-def _count_by_task(jobs: dict[str, PlannedJob]) -> list[tuple[str, str]]:
+def _count_by_task(view: QueueView, jobs: dict[str, PlannedJob]) -> list[tuple[str, str, bool]]:
+    """Return each task's name and count, and whether it was paused when the jobs were read."""
+    queue, pauses = view.queue, view.queue.engine.last_pauses
     counts = Counter(job.task_name for job in jobs.values())
-    return [(markup.long_name(task), number(n)) for task, n in counts.most_common()]
+    return [
+        (markup.long_name(task), number(n), is_paused(queue, pauses, task))
+        for task, n in counts.most_common()
+    ]

@@ -25,13 +25,13 @@ const requeueOne = async (name, id) => {
   return `Job ${quoted(id)} ${result}.${noCallbackNote(new Set(without_callback))}`;
 };
 
-// Requeue only the confirmed number, oldest first, which excludes jobs that fail again.
-const requeueAll = async (name, wanted) => {
+// Requeue only the jobs that had failed when the page counted them.
+const requeueAll = async (name, { failed: wanted, recent_failures: [newest] }) => {
   const batches = new Set();
   let done = 0, skipped = 0;
   for (let more = true; more && done < wanted;) {
     const limit = Math.min(REQUEUE_BATCH, wanted - done);
-    const reply = await api.send(name, "requeue", { limit });
+    const reply = await api.send(name, "requeue", { limit, failed_until: newest?.failed_at });
     done += reply.ids.length;
     skipped = reply.skipped; // Each request passes the earlier ones again.
     reply.without_callback.forEach((id) => batches.add(id));
@@ -208,7 +208,7 @@ $("requeue").addEventListener("click", async ({ currentTarget }) => {
   const what = count(row.failed, "failed job");
   const text = "Each job will run again with its retry count reset, unless it was stopped or cancelled.";
   if (await confirmAction(`Requeue ${what} in queue ${name}?`, text, `Requeue ${what}`))
-    runAction($("requeue"), () => requeueAll(name, row.failed));
+    runAction($("requeue"), () => requeueAll(name, row));
 });
 
 $("find").addEventListener("submit", (event) => {

@@ -59,6 +59,7 @@ from vtrr_django.engines.sql.finish import Finisher
 from vtrr_django.engines.sql.lease import Leaser
 from vtrr_django.engines.sql.lock_calls import LockCalls
 from vtrr_django.engines.sql.notify import Notifier, open_listener
+from vtrr_django.engines.sql.partition_rows import BY_KEY, PartitionRow
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.queue_lock import QueueLock
 from vtrr_django.engines.sql.reclaim import Reclaimer
@@ -489,6 +490,11 @@ class SQLEngine(BuiltinEngine):
         return self.store.with_retries(
             lambda: inspect.partitions(self.store, self.name, self.config, partition_key, limit)
         )
+
+    def paused_partitions(self, partition_keys: Collection[str]) -> set[str]:
+        rows = self.store.call(lambda cursor: BY_KEY.rows(cursor, self.name, partition_keys))
+        found = (PartitionRow(*row) for row in rows)
+        return {one.partition_key for one in found if one.paused}
 
     def jobs(
         self,

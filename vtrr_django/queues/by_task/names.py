@@ -11,6 +11,7 @@ from typing import Final
 from vtrr_django.conf import get_settings
 from vtrr_django.db.store import Store
 from vtrr_django.domain import integrations
+from vtrr_django.domain.hints import question
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.task_pauses import TaskPauses
 from vtrr_django.domain.values import check_task_name
@@ -23,6 +24,8 @@ from vtrr_django.tasks.discovery import load_tasks
 
 SEARCH_SECONDS: Final = 2.0
 """How long to search each state's jobs for a task that is neither declared nor has run."""
+
+MAX_SUGGESTIONS: Final = 3
 
 
 class UnknownTask(ValidationError):
@@ -121,13 +124,19 @@ def _names_of_failed_jobs(queue: BaseQueue) -> set[str]:
     return store.with_retries(lambda: set(rows.values_list("task_name", flat=True).distinct()))
 
 
-def _describe_unknown(queue: BaseQueue, given: str, known: Collection[str]) -> str:
+def closest_names(given: str, names: Collection[str]) -> list[str]:
+    """Return the name itself if it is known, or else the most similar names."""
+    if given in names:
+        return [given]
     # A long module that all tasks share would make any of them seem close.
-    by_function = {name.rpartition(".")[2]: name for name in sorted(known, reverse=True)}
-    close = difflib.get_close_matches(given.rpartition(".")[2], by_function, n=1)
+    functions = {name: name.rpartition(".")[2] for name in names}
+    closest = difflib.get_close_matches(given.rpartition(".")[2], set(functions.values()), n=1)
+    return sorted(name for name in names if functions[name] in closest)[:MAX_SUGGESTIONS]
+
+
+def _describe_unknown(queue: BaseQueue, given: str, known: Collection[str]) -> str:
     problem = f"Queue {queue.name} has no task {given!r}."
-    if close:
-        problem += f" Did you mean {by_function[close[0]]!r}?"
+    problem += question(closest_names(given, known))
     if queue.holds_for:
         problem += f" It only has the tasks that are sent to the Celery queue {queue.holds_for!r}."
     return problem
