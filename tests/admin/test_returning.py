@@ -77,6 +77,7 @@ def test_every_button_returns_to_its_page_after_a_login(queue, root):
         queue_url(queue, "search", partition="acme"),
         queue_url(queue, "purge", key="acme"),
         queue_url(queue, "requeue"),
+        queue_url(queue, "tasks"),
         queue_url(queue, "pause_task", task=TASK),
         *(job_url(queue, queue.jobs(state).jobs[0].id) for state in ("scheduled", "leased")),
     ]

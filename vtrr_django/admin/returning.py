@@ -30,9 +30,14 @@ def page_to_return_to(request: HttpRequest) -> str:
     return safe_url(request, request.GET.get(PAGE_VAR, ""))
 
 
+def current_page(request: HttpRequest) -> str:
+    """Return a page's URL or, if it answers another page's form, that page's."""
+    return page_to_return_to(request) or request.get_full_path()
+
+
 def return_query(request: HttpRequest) -> str:
-    """Return the query string for the forms of a page. One that answers a form passes it on."""
-    query = "?" + urlencode({PAGE_VAR: page_to_return_to(request) or request.get_full_path()})
+    """Return the query parameter for the URLs of a page's forms."""
+    query = urlencode({PAGE_VAR: current_page(request)})
     return query if len(query) <= MAX_URL_LENGTH else ""
 
 

@@ -27,6 +27,7 @@ from vtrr_django.admin.links import job_key
 from vtrr_django.admin.markup import number
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.rendering import render
+from vtrr_django.admin.returning import current_page
 from vtrr_django.admin.search import Selection
 from vtrr_django.admin.selected_jobs import describe_jobs
 from vtrr_django.batches.cancelled_jobs import is_cancelled
@@ -68,7 +69,7 @@ def confirm(
             messages.warning(request, cancelled_message(selection.cancelled))
         elif not excluded:
             messages.info(request, gettext("No failed jobs match the selection."))
-        return HttpResponseRedirect(request.get_full_path())
+        return HttpResponseRedirect(current_page(request))
 
     total = sum(selected.values())
     public = _without_messages(selection, names)
@@ -91,6 +92,7 @@ def confirm(
         "description": descriptions[selection],
         "jobs": describe_jobs(request, _ticked(selection, rows, excluded)),
         "list_query": list_query,
+        "back_url": current_page(request),
         "counts": [(queue, number(n)) for queue, n in selected.items()],
         "excluded": [(n, number(n), skip_reason(queue, alias)) for queue, n in excluded.items()],
         "cancelled": selection.cancelled and cancelled_notice(selection.cancelled),

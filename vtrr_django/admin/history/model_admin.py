@@ -20,7 +20,7 @@ from django.utils.module_loading import import_string
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy
 
-from vtrr_django.admin import markup
+from vtrr_django.admin import markup, returning
 from vtrr_django.admin.arguments import task_cell
 from vtrr_django.admin.bulk import confirmation, legacy
 from vtrr_django.admin.bulk.actions import ACTIONS, Action
@@ -236,6 +236,8 @@ class FailedJobAdmin(HistoryAdmin):
         if action is not None:
             view = partial(self._confirm, request, action)
             return catch_outage(self, request, request.GET.get("queue"), view)
+        if returning.PAGE_VAR in request.GET:
+            return returning.return_after_login(request, request.path)
         return super().changelist_view(request, extra_context)
 
     def change_view(
@@ -270,7 +272,9 @@ class FailedJobAdmin(HistoryAdmin):
             raise PermissionDenied
         # An ignored filter would select too many jobs, so this is stricter than the list.
         known = {*allowed_lookups(FailedJob), *IGNORED_PARAMS, PAGE_VAR, BEFORE_VAR, ERROR_FLAG}
-        if unknown := request.GET.keys() - known:
+        query = request.GET.copy()
+        query.pop(returning.PAGE_VAR, None)
+        if unknown := query.keys() - known:
             raise BadRequest(f"Unknown query parameter {min(unknown)!r}.")
         if "\0" in request.GET.get(SEARCH_VAR, ""):
             raise BadRequest("The search must not contain null characters.")
@@ -283,7 +287,7 @@ class FailedJobAdmin(HistoryAdmin):
                 return HttpResponseRedirect(request.path)
         except ValueError as error:
             raise BadRequest(str(error)) from error
-        return confirmation.confirm(self, request, action, selection, request.GET.urlencode())
+        return confirmation.confirm(self, request, action, selection, query.urlencode())
 
     def get_urls(self) -> list[URLPattern]:
         view = self.admin_site.admin_view(BulkActionView.as_view(model_admin=self))
