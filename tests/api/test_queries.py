@@ -63,6 +63,15 @@ def test_tenant_names_are_included_if_configured(api, queue, settings):
         assert api.get(path).body["tenant_names"] == {"a": "Acme"}, path
 
 
+def test_partitions_are_found_by_name(api, queue, settings):
+    settings.VTRR = settings.VTRR | {"TENANT_NAMES": {"1": "Acme", "2": "Acme Two", "3": "Globex"}}
+    api.publish(*({"partition_key": key} for key in ("1", "2", "2", "3", "acme")))
+
+    for name, expected in {"ACME": ["2", "1"], "Acme (1)": ["1"], "Initech": []}.items():
+        found = api.get("partitions", name=name).body["partitions"]
+        assert [one["partition_key"] for one in found] == expected
+
+
 def test_partitions(api, queue):
     api.publish(*({"partition_key": "big"} for _ in range(3)), {"partition_key": "small"}, {})
     queue.set_partition("big", share=2.5, limit=7)

@@ -252,6 +252,17 @@ def test_tenant_search(board, browser, queue):
     browser.wait_for("#partitions-about")
 
 
+def test_a_tenant_is_found_by_its_name(board, browser, queue):
+    put(queue, "42", "acme")
+    board.enter(queue.name)
+
+    browser.fill("#key", " international ")
+    browser.click("#find button")
+
+    [[label, *_]] = board.wait_for_rows("partitions", 1)
+    assert label.endswith("Corporation (42)")
+
+
 def test_requeue_all_asks_first_and_sends_several_requests(board, browser, queue):
     add_failed("default", queue.name, 1001)
     board.enter(queue.name)

@@ -12,10 +12,11 @@ from vtrr_django.api.responses import ApiError
 from vtrr_django.api.task_names import unknown_task_note
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.http.protocol import with_unix_times
+from vtrr_django.domain.job import PartitionStats
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import load_result
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.health.probe import Probe, overviews
+from vtrr_django.health.probe import MAX_TENANTS, Probe, overviews
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
 from vtrr_django.queues.registry import all_queues
 from vtrr_django.redact import redact_result
@@ -104,9 +105,18 @@ def _progress(call: ApiCall, job: JobStatus) -> dict[str, Any] | None:
 def partitions(call: ApiCall) -> Any:
     """Return partitions with live jobs or settings, most ready jobs first."""
     key, limit = call.data.get("partition_key"), call.data["limit"]
-    found = call.queue.partitions(key, limit=limit)
+    if (name := call.data.get("name")) is None:
+        found = call.queue.partitions(key, limit=limit)
+    else:
+        found = _with_name(call.queue.partitions(key, limit=MAX_TENANTS), name)[:limit]
     rows = [asdict(tenant) | {"state": tenant_state(tenant)} for tenant in found]
     return {"partitions": rows} | _names(tenant.partition_key for tenant in found)
+
+
+def _with_name(tenants: list[PartitionStats], text: str) -> list[PartitionStats]:
+    names = tenant_names(tenant.partition_key for tenant in tenants)
+    keys = {key for key, name in names.items() if text.casefold() in f"{name} ({key})".casefold()}
+    return [tenant for tenant in tenants if tenant.partition_key in keys]
 
 
 def minutes(call: ApiCall) -> Any:

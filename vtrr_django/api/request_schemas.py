@@ -322,6 +322,7 @@ PARTITIONS = Object(
     partition_key=Field(
         schema.PARTITION_KEY, _clean_tenant, "Return only this tenant. Default: all tenants."
     ),
+    name=fields.text('Return only the tenants for which "Name (key)" contains this text.', 1, 1000),
     limit=integer(1, 1000, "The maximum number of tenants.", default=100),
 )
 TASKS = Object(

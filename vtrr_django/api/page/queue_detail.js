@@ -128,7 +128,9 @@ const queuePage = {
     const search = async (term) => {
       const only = term ? `&partition_key=${encodeURIComponent(term)}` : "";
       const found = await request(`${name}/partitions?limit=${MAX_TENANTS}${only}`);
-      return found.partitions.length || term === term.trim() ? found : search(term.trim());
+      if (found.partitions.length || !term) return found;
+      if (term !== term.trim()) return search(term.trim());
+      return request(`${name}/partitions?limit=${MAX_TENANTS}&name=${encodeURIComponent(term)}`);
     };
     const [all, stats, busiest, matches] = await Promise.all([
       request("queues?include=counts"),
@@ -171,7 +173,7 @@ const queuePage = {
   about(shown) {
     if (this.key) return shown ? "" : "No matching tenants.";
     if (shown < MAX_TENANTS) return shown ? "" : "No tenants have jobs.";
-    return `Showing the ${shown} tenants with the most ready jobs. Search by key to find others.`;
+    return `Showing the ${shown} tenants with the most ready jobs. Search to find others.`;
   },
 
   // Return a series per tenant. A tenant keeps its colour while it stays in the chart.
