@@ -46,7 +46,7 @@ def test_a_distant_retry_blocks_an_ordered_lock(boss, wait, tmp_path):
 
     boss.open(job_url(queue, ids[-1]))
     boss.follow(".vtrr-why a")
-    boss.follow("[action$='run_now/'] button")
+    boss.follow("[action*='run_now/?'] button")
 
     wait(have_status("completed", *ids))
 
@@ -92,7 +92,7 @@ def test_a_release_breaks_one_task(boss, wait, tmp_path):
 
     boss.open(queue_url(queue))
     boss.follow("[href$='/tasks/']")
-    boss.follow("[action$='pause_task/'] button")
+    boss.follow("[action*='pause_task/?'] button")
 
     time.sleep(FRESH_SECONDS)  # Until then, a lease that began before the pause can start a job.
     tasks.deliver.queue("acme", [call] * 300)

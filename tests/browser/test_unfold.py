@@ -68,7 +68,7 @@ def test_every_page_renders_and_fits_on_a_phone(boss, queue):
 def test_buttons_work(boss, queue):
     put(queue, "acme", "globex")
     boss.open(queue_url(queue))
-    boss.follow(".vtrr-bar [action$='/pause/'] button")
+    boss.follow(".vtrr-bar [action*='/pause/?'] button")
     assert queue.depth().paused
 
     boss.open(queue_url(queue, "partition", key="acme"))
