@@ -1,5 +1,6 @@
 """Finding failed jobs and waiting retries by their error messages."""
 
+from functools import partial
 from urllib.parse import urlencode
 
 import pytest
@@ -58,6 +59,17 @@ def test_quotes_and_whitespace_do_not_matter(queue, root):
             assert set(found(root, queue, phrase)) == expected, phrase
     query = urlencode({"queue": queue.name, "q": '"DETAIL: Key (email)"'})
     assert run(root, "requeue", f"?{query}") == [("success", 2)]
+
+
+@every_store
+@pytest.mark.parametrize("text", ["builtins.OSError: 503 Server", "builtins.OSError 503 Server"])
+def test_an_error_is_found_with_its_whole_class(queue, root, text):
+    add = partial(add_failed, queue.config.database, queue.name, reason=f"OSError: {UNAVAILABLE}")
+    [retry] = add_retries(queue, "acme", reason=UNAVAILABLE)
+    [failed], _ = add(error_class="builtins.OSError"), add(error_class="other.OSError")
+
+    assert set(found(root, queue, text)) == {retry, failed.id}
+    assert_lists(root, FAILED, {urlencode({"queue": queue.name, "q": text}): [failed]})
 
 
 def test_single_quotes_around_a_word_are_part_of_the_message(queue, root):

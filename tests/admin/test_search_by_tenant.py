@@ -65,6 +65,25 @@ def test_waiting_jobs_are_filtered_by_name(queue, root, typed):
     assert scheduled(queue) == {other}
 
 
+@pytest.mark.parametrize("typed", ["big corp", "42"])
+def test_a_tenant_in_the_place_of_an_argument_leads_to_its_jobs(queue, root, typed):
+    own, _ = put(queue.engine, "42", "7")
+
+    [link] = get_page(root, queue_url(queue, "search", q=typed)).one(".vtrr-note").urls
+
+    assert get_page(root, link).texts(".vtrr-id") == [own]
+
+
+@pytest.mark.stores("redis")
+def test_scheduled_jobs_behind_those_of_another_tenant_are_on_the_first_page(queue, root):
+    put(queue.engine, *["7"] * 2100, delay=60)
+    own = put(queue.engine, "42", delay=120)
+
+    page = get_page(root, queue_url(queue, "jobs", "scheduled", partition="42"))
+
+    assert page.texts(".vtrr-id") == own
+
+
 def test_batches_are_filtered_by_name(queue, root):
     for key in ("42", "7"):
         with queue.batch(partition_key=key, name=f"Import {key}"):

@@ -73,12 +73,13 @@ def test_buttons_work(boss, queue):
 
     boss.open(queue_url(queue, "partition", key="acme"))
     boss.fill("#vtrr-share", "3")
-    boss.follow("#vtrr-share + button")
+    boss.follow("form[action*='/configure/'] button")
     assert [one.share for one in queue.partitions("acme")] == [3]
 
     boss.open(queue_url(queue, "jobs", "ready"))
     boss.click("[data-vtrr-all]")
     boss.follow(".vtrr-danger")
+    boss.follow("button.vtrr-danger")
     assert waiting(queue) == []
 
 

@@ -11,6 +11,7 @@ from django.db.models.lookups import Contains, Regex
 
 _QUOTES: Final = ('""', "“”", "''", "\u2018\u2019")
 _WHITESPACE: Final = re.compile(r"\s+", re.ASCII)
+_WITH_CLASS: Final = re.compile(r"(\w+(?:\.\w+)+):?\s+(.+)", re.DOTALL)
 
 
 def unquote(term: str) -> str:
@@ -41,6 +42,18 @@ def message_contains(term: str) -> Q:
     503 doesn't match 15030 or a503f.
     """
     term = term.strip()
+    if parts := split_class(term):
+        return _has_words(term) | Q(_has_words(parts[1]), error_class=parts[0])
+    return _has_words(term)
+
+
+def split_class(term: str) -> tuple[str, str] | None:
+    """Split the last line of a traceback. A stored message has its class without the module."""
+    match = _WITH_CLASS.fullmatch(term)
+    return (match[1], match[2]) if match else None
+
+
+def _has_words(term: str) -> Q:
     if term.isdecimal():
         return Q(reason__contains=term, reason__regex=f"(^|[^0-9A-Za-z]){term}([^0-9A-Za-z]|$)")
     if len(words := _WHITESPACE.split(term)) == 1:

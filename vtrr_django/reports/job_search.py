@@ -108,7 +108,7 @@ class JobSearch:
 
     def _match(self, job: JobInfo | JobStatus) -> bool:
         error = job if isinstance(job, JobStatus) else self.errors.get(job.id)
-        return self.terms.match(job, error.reason if error else "")
+        return self.terms.match(job, error)
 
     def _page(self, state: str, after: str | None) -> JobPage | StatusPage:
         if state in LIVE_STATES:

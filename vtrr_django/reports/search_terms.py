@@ -12,6 +12,8 @@ from vtrr_django.domain.job.celery_ids import celery_task_id, converted_job_id, 
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.redact import visible_arguments
+from vtrr_django.reports.errors import split_class, unquote
+from vtrr_django.reports.retry_errors import RetryError
 from vtrr_django.reports.task_terms import TaskTerm
 
 _NAMED = re.compile(r"(\w+)\s*=\s*(.+)", re.DOTALL)
@@ -40,16 +42,21 @@ class SearchTerms:
         self._values = [_Value(None, self._text)] if see_payloads else []
         if see_payloads and (named := _NAMED.fullmatch(self._text)):
             self._values.append(_Value(*named.groups()))
+        error_class, message = split_class(unquote(text)) or ("", self._text)
+        self._error_class, self._message = error_class, _Value(None, message)
         self.hidden = 0
 
-    def match(self, job: JobInfo | JobStatus, reason: str) -> bool:
-        """Compare a job, and the message of its last error."""
+    def match(self, job: JobInfo | JobStatus, error: JobStatus | RetryError | None) -> bool:
+        """Compare a job, and its last error."""
         return self.match_task(job) and (
-            not self._text or self._has_id(job) or self.match_error(reason) or self._has_value(job)
+            not self._text or self._has_id(job) or self.match_error(error) or self._has_value(job)
         )
 
-    def match_error(self, reason: str) -> bool:
-        return bool(reason and self.has_errors) and self._values[0].match("", reason)
+    def match_error(self, error: JobStatus | RetryError | None) -> bool:
+        if not (error and error.reason and self.has_errors):
+            return False
+        has_class = error.error_class == self._error_class
+        return (self._message if has_class else self._values[0]).match("", error.reason)
 
     def match_task(self, job: JobInfo | JobStatus) -> bool:
         return self.task.match(job.task_name)

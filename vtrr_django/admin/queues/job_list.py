@@ -28,6 +28,7 @@ from vtrr_django.reports.paused_jobs import is_waiting, paused_ids
 
 PER_PAGE: Final = 50
 MAX_SEARCHED: Final = 2000
+MAX_EMPTY_PAGES: Final = 100
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
@@ -101,7 +102,7 @@ class JobListView(BaseJobListView):
             if worker:
                 page = self._jobs_of_worker(worker, self.key, after)
             else:
-                page = queue.jobs(state, partition_key=self.key, after=after, limit=PER_PAGE)
+                page = self._next_jobs(state, after)
             depth, message = queue.engine.depth(), ""
             self.paused = paused_ids(queue, depth, filter(is_waiting, page.jobs))
         except (*OUTAGE_ERRORS, ValidationError) as error:
@@ -126,6 +127,14 @@ class JobListView(BaseJobListView):
             "jobs": [self._row(job, now, progress, job.id in held) for job in page.jobs],
         }
         return self.render("jobs.html", context)
+
+    def _next_jobs(self, state: str, after: str | None) -> JobPage:
+        """Skip empty pages. Redis finds a tenant's scheduled jobs by reading everyone's."""
+        for _ in range(MAX_EMPTY_PAGES):
+            page = self.queue.jobs(state, partition_key=self.key, after=after, limit=PER_PAGE)
+            if page.jobs or (after := page.next) is None:
+                break
+        return page
 
     def _jobs_of_worker(self, worker: str, key: str | None, after: str | None) -> JobPage:
         """Search the running jobs, because no store indexes them by worker."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from django.http import HttpRequest, HttpResponse
+from django.utils.html import format_html
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
@@ -12,6 +13,8 @@ from vtrr_django.admin.arguments import task_cell
 from vtrr_django.admin.permissions import PURGE, SEE_PAYLOADS, STEER, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.search import MESSAGE_VAR
+from vtrr_django.admin.tenant_names import TenantNames
+from vtrr_django.admin.tenant_search import find_named_tenant
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
@@ -22,6 +25,7 @@ from vtrr_django.reports.paused_jobs import is_waiting, paused_ids
 from vtrr_django.reports.retry_errors import RetryError
 from vtrr_django.reports.search_terms import SearchTerms
 from vtrr_django.reports.task_terms import TaskTerm, read_task_term
+from vtrr_django.reports.tenant_keys import is_known
 
 
 class JobSearchView(QueueView):
@@ -53,6 +57,8 @@ class JobSearchView(QueueView):
                         paused = paused_ids(self.queue, self.queue.engine.depth(), waiting)
             if key and not (search.scanned or cursors):
                 notes += self.unknown_tenant_notes(key, self.queue.engine.depth())
+            if key is None and typed["q"].strip() and not search.jobs:
+                notes += self._tenant_notes(typed["q"].strip())
         except (*OUTAGE_ERRORS, ValidationError) as raised:
             error = str(raised)
         jobs, kept = search.jobs, self.queue.config.completed_retention
@@ -87,10 +93,19 @@ class JobSearchView(QueueView):
         }
         return self.render("search.html", context)
 
+    def _tenant_notes(self, text: str) -> list[str]:
+        """Link to a tenant's jobs if it was entered where an argument or an ID is expected."""
+        key = text if is_known(self.queue, text) else find_named_tenant([self.queue], text)
+        if key is None:
+            return []
+        note = gettext('{tenant} is a tenant. <a href="{url}">Find its jobs</a>')
+        url = self.links.search(self.queue.name, key)
+        return [format_html(note, tenant=TenantNames([key]).html(key), url=url)]
+
     def _failed_url(self, search: JobSearch, message: str) -> str:
         """Return the list of failed jobs with this message, from which they can be requeued."""
         finished = (job for job in search.jobs if isinstance(job, JobStatus))
-        tasks = {job.task_name for job in finished if search.terms.match_error(job.reason)}
+        tasks = {job.task_name for job in finished if search.terms.match_error(job)}
         if not tasks:
             return ""
         query = {"queue": self.queue.name, MESSAGE_VAR: message}

@@ -40,5 +40,6 @@ def test_purging_a_task_deletes_its_retry_messages_but_no_running_job(open_site,
         queue.lease(1)
 
         assert purging.count(queue, task.name, None) == 3
+        assert sum(purging.purge(queue, task.name, None, lambda job_id, at: False)) == 0
         assert (queue.purge_task(task, "b"), queue.purge_task(task)) == (0, 3)
         assert set(queue.engine.live_ids([*ids, running])) == {running}
