@@ -174,7 +174,7 @@ def _parse() -> argparse.Namespace:
         "--baseline",
         type=Path,
         help="another checkout to compare with in throughput, sessions, latency, locks, overlap, "
-        "fleet, idle, pickup and simulate",
+        "fleet, idle, pickup, celery and simulate",
     )
     parser.add_argument(
         "--chart",

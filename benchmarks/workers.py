@@ -8,6 +8,7 @@ import signal
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 from itertools import accumulate, product
 from statistics import median
 
@@ -317,23 +318,25 @@ def tasks_fairness(bench: Bench) -> Iterator[Result]:
 
 
 def celery(bench: Bench) -> Iterator[Result]:
-    """Compare no-op jobs on two prefork processes with plain Celery.
+    """Compare no-op and 0.3 s jobs on two prefork processes with plain Celery, all with defaults.
 
     A worker is suspended while its jobs are enqueued, and while the others are measured. Plain
     Celery sends jobs one at a time. vtrr-django uses one call for each of 20 tenants.
     """
-    jobs = bench.size(2000, step=20)
-    queue = {"CELERY_QUEUE": "celery", "MAX_CONCURRENCY": 8}
+    jobs, long_jobs = bench.size(4000, step=20), 20
+    queues = {"default": {"CELERY_QUEUE": "celery"}}
     ours = [
-        Library("Celery queue", "vtrr_celery", {"default": queue}),
-        Library("DRAIN_SECONDS=1", "vtrr_celery", {"default": queue | {"DRAIN_SECONDS": 1}}),
+        Library("Celery queue", "triggers", queues),
+        Library("Celery queue with two tasks", "shared_triggers", queues),
     ]
+    if bench.baseline:
+        ours.append(Library("baseline", "triggers", queues, checkout=str(bench.baseline.resolve())))
 
-    def run(library: Library, n: int = jobs) -> Measurements:
+    def run(library: Library, n: int = jobs, seconds: float = 0) -> Measurements:
         deployment = deployments[library]
         (deployment.logs / "times").write_text("")
         started = time.time()
-        deployment.producer.call("send_stamps", n=n)
+        deployment.producer.call("send_stamps", n=n, seconds=seconds)
         resumed = time.time()
         os.killpg(groups[library], signal.SIGCONT)
         ended = max(deployment.all_reports(n))
@@ -352,7 +355,12 @@ def celery(bench: Bench) -> Iterator[Result]:
             stack.callback(os.killpg, groups[library], signal.SIGKILL)
             run(library, 100)  # Warm up.
         runs = bench.alternate(list(deployments), run)
+        long_runs = bench.alternate(
+            list(deployments), partial(run, n=long_jobs, seconds=0.3 * min(1, bench.scale))
+        )
     for library in ours:
         for stage in ("enqueue and run", "run"):
             what = f"{library.name}: {stage} {jobs:,} no-op jobs"
             yield compare(what, rate, runs[library][stage], "plain Celery", runs[CELERY][stage])
+        what, theirs = f"{library.name}: finish {long_jobs} jobs of 0.3 s", long_runs[CELERY]["run"]
+        yield compare(what, rate, long_runs[library]["run"], "plain Celery", theirs)

@@ -52,9 +52,9 @@ def flood(n: int, seconds: float) -> None:
             timed.apply_async(("large", 0, seconds), producer=producer)
 
 
-def send_stamps(n: int) -> None:
+def send_stamps(n: int, seconds: float) -> None:
     for _ in range(n):
-        stamp.delay()
+        stamp.delay(seconds)
 
 
 def send_sleeps(n: int, seconds: float) -> None:

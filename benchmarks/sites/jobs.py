@@ -37,8 +37,10 @@ def no_op() -> None:
         report(time.time())
 
 
-def stamp() -> None:
+def stamp(seconds: float = 0) -> None:
     """Report the time. Unlike ``no_op()``, this gives an exact count on several processes."""
+    if seconds:
+        time.sleep(seconds)
     report(time.time())
 
 

@@ -21,11 +21,7 @@ queue = get_queue("default")
 
 @queue.task
 def played(self: Any, tenant: str, sent_at: float, seconds: float) -> None:
-    """Without a tenant, only report the time. A second task would change the kind of trigger."""
-    if tenant:
-        jobs.played(tenant, sent_at, seconds)
-    else:
-        jobs.stamp()
+    jobs.played(tenant, sent_at, seconds)
 
 
 def clear() -> None:
@@ -36,11 +32,6 @@ def clear() -> None:
 
 def send_played(tenant: str, seconds: float) -> None:
     played.enqueue(tenant, time.time(), seconds, partition_key=tenant)
-
-
-def send_stamps(n: int) -> None:
-    for tenant in range(20):
-        played.queue(f"tenant {tenant}", [{"args": ["", 0, 0]}] * (n // 20))
 
 
 def work(pool: str) -> None:

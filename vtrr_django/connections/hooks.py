@@ -77,15 +77,15 @@ def lent_connections() -> Iterator[None]:
 
 
 @contextmanager
-def callers_sessions() -> Iterator[bool]:
-    """If a session is already open, let all jobs of the block share it. Yield whether one is.
+def callers_sessions() -> Iterator[None]:
+    """If a session is already open, let the job in the block have it.
 
-    The caller may have prepared it for them, such as with ``SET ROLE``, which a reset would undo.
+    The caller may have prepared it for that, such as with ``SET ROLE``, which a reset would undo.
     """
     before = _thread.shares_sessions
     _thread.shares_sessions = any(map(tenant_sessions.is_open, _own_connections()))
     try:
-        yield _thread.shares_sessions
+        yield
     finally:
         _thread.shares_sessions = before
 

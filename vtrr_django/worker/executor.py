@@ -25,10 +25,8 @@ from vtrr_django.execution.suspects import is_suspect
 from vtrr_django.execution.time_limits import Watchdog
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.poll_state import ExecutorState, Turn
-from vtrr_django.worker.prefetch_size import largest_size
+from vtrr_django.worker.prefetch_size import PREFETCH_SECONDS, largest_size
 from vtrr_django.worker.shared_store import SharedStore
-
-PREFETCH_SECONDS = 0.05
 
 SINGLES_AFTER_YIELD = 20
 """How many jobs are leased one at a time after a yield, when the next ones are probably long too.

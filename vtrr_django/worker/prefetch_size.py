@@ -6,6 +6,9 @@ from vtrr_django.domain.http.protocol import MAX_CLAIMED
 from vtrr_django.domain.settings.config import Prefetch
 from vtrr_django.execution.leases import LeaseTracker
 
+PREFETCH_SECONDS = 0.05
+"""How long a prefetch may take before its other jobs are released."""
+
 LARGE_SECONDS = 0.003
 """How long prefetches of over ten jobs may take to run, summed over a worker's threads.
 

@@ -89,6 +89,17 @@ def send_for(signal: Any, sender: Any, **details: Any) -> None:
         filtered.send(sender, **details)
 
 
+def other_receivers(*signals: Any) -> bool:
+    """Return whether any of these signals has a receiver that is neither Celery's nor ours."""
+    for signal in signals:
+        for _, stored in signal.receivers:
+            receiver = stored() if isinstance(stored, weakref.ref) else stored
+            module = getattr(receiver, "__module__", None) or ""
+            if receiver is not None and not module.startswith(("celery.", "vtrr_django.")):
+                return True
+    return False
+
+
 def skip_timers(result: Any) -> None:
     """Keep a prefork pool from starting a message's timers, which it stores until they are due."""
     if hasattr(result, "_on_timeout_set"):
@@ -248,6 +259,19 @@ def active_requests() -> list[Any]:
     return list(state.active_requests)
 
 
+def waiting_requests() -> list[Any]:
+    """Return the requests that wait for a free process. Only call this in the event loop."""
+    return [request for request in state.reserved_requests if request not in state.active_requests]
+
+
+def rename_request(request: Any, request_id: str) -> None:
+    """Make the worker report and revoke a running request under another id."""
+    if state.requests.pop(request.id, None) is not None:
+        state.requests[request_id] = request
+    request.id = request_id
+    request.request_dict.update(id=request_id, root_id=request_id, correlation_id=request_id)
+
+
 def forget_request(request: Any) -> None:
     """Remove a request from the worker's lists of reserved and active tasks."""
     state.task_ready(request)
@@ -279,7 +303,12 @@ def is_continuing_work() -> bool:
 
 def has_own_call(task: Any) -> bool:
     """Return whether Celery runs a task through its ``__call__()``, instead of its ``run()``."""
-    return bool(trace.task_has_custom(task, "__call__"))
+    return has_own_method(task, "__call__")
+
+
+def has_own_method(task: Any, name: str) -> bool:
+    """Return whether a task overrides a method of Celery's base class."""
+    return bool(trace.task_has_custom(task, name))
 
 
 def has_own_strategy(task: Any) -> bool:

@@ -152,6 +152,12 @@ def has_processes(pool: object) -> bool:
     return isinstance(pool, import_module("celery.concurrency.prefork").TaskPool)
 
 
+def replaces_processes(pool: Any) -> bool:
+    """Return whether a pool has ``--max-tasks-per-child`` or ``--max-memory-per-child``."""
+    limits = pool.options.get("maxtasksperchild"), pool.options.get("max_memory_per_child")
+    return has_processes(pool) and any(limits)
+
+
 def is_green() -> bool:
     """Return whether the pool uses greenlets, which cannot be interrupted."""
     return bool(detect_environment() != "default")
@@ -186,21 +192,21 @@ _State = tuple[bool, bool, _Repeater | None]
 
 
 class SoftLimit:
-    """Handles Celery's soft time limit signal, and ignores it between the jobs of a trigger.
+    """Handles Celery's soft time limit signal, which only a trigger's job may receive.
 
     An exception while an outcome is being saved would leave the job in an unknown state. Unlike
     Celery's handler, this one also interrupts coroutines, and it waits for a safe place.
 
     Attributes:
-        missed: Whether a signal has been ignored during this trigger.
+        has_arrived: Whether Celery has sent this trigger's signal, which it does only once.
     """
 
     def __init__(self) -> None:
-        self.missed = False
+        self.has_arrived = False
         self._in_trigger = False
         self._open = False
         self._within = math.inf
-        self._entered_at = self._delay = 0.0
+        self._entered_at = self._elapsed = self._delay = 0.0
         self._repeater: _Repeater | None = None
 
     def install(self) -> None:
@@ -210,13 +216,25 @@ class SoftLimit:
         if signal.getsignal(signal.SIGUSR1) != self._handle:
             signal.signal(signal.SIGUSR1, self._handle)
 
-    def enter(self) -> _State:
-        """Start a trigger. Return the previous state, because eager triggers can be nested."""
+    def enter(self, elapsed: float = 0.0) -> _State:
+        """Start a request, ``elapsed`` seconds after the first one of its trigger.
+
+        Return the previous state, because eager triggers can be nested.
+        """
         previous = self._in_trigger, self._open, self._repeater
         self._in_trigger, self._open, self._repeater = True, False, None
-        self.missed = False
-        self._entered_at = time.monotonic()
+        self.has_arrived = self.has_arrived and elapsed > 0
+        self._entered_at, self._elapsed = time.monotonic(), elapsed
         return previous
+
+    @contextmanager
+    def ignored(self) -> Iterator[None]:
+        """Ignore the signal between the requests of a drain, and in their hooks."""
+        previous, self._in_trigger = self._in_trigger, True
+        try:
+            yield
+        finally:
+            self._in_trigger = previous
 
     def leave(self, previous: _State) -> None:
         """Restore the state from before :meth:`enter`."""
@@ -227,11 +245,14 @@ class SoftLimit:
         """Allow the signal while a job runs.
 
         Celery's own limits began before the lease, so the job gets that time back. The hard limit
-        cannot move, so at least half of the time between the limits remains for cleaning up.
+        cannot move, so at least half of the time between the limits remains for cleaning up. It
+        already allows for a drain's earlier jobs.
         """
         self._within = (runnable.time_limit or math.inf) - (runnable.soft_time_limit or 0.0)
         lost = time.monotonic() - self._entered_at if is_celerys else 0.0
         self._delay = min(lost, self._within / 2) if lost >= SLOW_LEASE_SECONDS else 0.0
+        if is_celerys:
+            self._delay += self._elapsed
         self._open = True
 
     def close(self) -> None:
@@ -247,8 +268,8 @@ class SoftLimit:
             signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGUSR1)
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
+        self.has_arrived = True
         if self._in_trigger and not (self._open and self._claim(frame)):
-            self.missed = True
             return
         if not coroutines.interrupt_own(SoftTimeLimitExceeded):
             raise SoftTimeLimitExceeded

@@ -30,6 +30,9 @@ _CLOSED_UNTIL, _ATTEMPTS = 8, 16
 _TABLE_SIZE: Final = 1 << 14
 _NUMBER: Final = struct.Struct("d")
 
+FILE_SIZE: Final = _ATTEMPTS + _TABLE_SIZE * _NUMBER.size
+"""How much of the pool's shared file the gate uses."""
+
 
 class PreforkGate:
     """One trigger's access to the gate. It has the methods of ``Gate``."""

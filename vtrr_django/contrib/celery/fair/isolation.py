@@ -22,6 +22,11 @@ def isolate_tasks(pool: Any) -> None:
     pool.apply_async = partial(_apply_async, pool.apply_async)
 
 
+def is_isolated(pool: Any) -> bool:
+    """Return whether :func:`isolate_tasks` was called for a pool."""
+    return "apply_async" in vars(pool)
+
+
 def _apply_async(apply_async: Callable[..., Any], target: Any, *args: Any, **options: Any) -> Any:
     # These may call a task's errbacks in the main process, from which new processes are forked.
     for name in ("callback", "error_callback", "timeout_callback"):

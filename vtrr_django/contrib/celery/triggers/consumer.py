@@ -35,6 +35,7 @@ from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.forced_stops import kill_own_process
 from vtrr_django.contrib.celery.triggers.pool_times import take_turn
 from vtrr_django.contrib.celery.triggers.postponing import Postponing
+from vtrr_django.contrib.celery.triggers.prefetch import PrefetchWatcher
 from vtrr_django.contrib.celery.triggers.runner import CeleryRunner
 from vtrr_django.contrib.celery.triggers.shared import SharedRunner
 from vtrr_django.contrib.celery.triggers.wakeups import WakeupTriggers
@@ -83,10 +84,11 @@ class CeleryMaintenanceThread(MaintenanceThread):
                     if step.is_paused:  # The pool's next processes may not live long enough either.
                         finish_paused(self.steps(names))
 
-    def resend_trigger(self) -> None:
-        """Send a trigger as soon as the broker is available."""
-        self._unsent += 1
-        self.wake()
+    def resend_triggers(self, count: int = 1) -> None:
+        """Send triggers as soon as the broker is available."""
+        if count:
+            self._unsent += min(count, self._queue.config.max_concurrency)
+            self.wake()
 
     def finish_remaining_batches(self) -> None:
         """Finish the batches that the step "archive" had no time for."""
@@ -141,6 +143,10 @@ class Consumer:
         )
         self.renewer = self._threads.renewer
         self.postponing = Postponing(self.tracker)
+        self.prefetches = PrefetchWatcher(
+            queue, self.tracker, self.renewer, self.maintenance.resend_triggers
+        )
+        self._queue = queue
         # Threads of one kind take turns, so that a process doesn't need connections for each queue.
         self._turns = []
         for thread in (self.maintenance, self.renewer, self.tracker.monitor):
@@ -156,6 +162,11 @@ class Consumer:
             if self.renewer.ident is None:
                 self.tracker.slots = _slots
                 self._threads.start()
+
+    def send_next(self) -> None:
+        """Send a trigger's successor, now or as soon as the broker is available."""
+        if not cast("TriggerSender", self._queue.dispatcher).send_next():
+            self.maintenance.resend_triggers()
 
     def stop(self) -> None:
         """Save what is pending and stop the threads."""

@@ -27,7 +27,6 @@ from vtrr_django.contrib.celery.broker import (
 )
 from vtrr_django.contrib.celery.hangs import BrokerHung, one_timeout, raise_if_hung
 from vtrr_django.contrib.celery.internals import broadcast, current_app
-from vtrr_django.contrib.celery.pool import get_time_limits
 from vtrr_django.contrib.celery.triggers import redis_triggers
 from vtrr_django.domain.forks import fork_safe_lock
 from vtrr_django.domain.job import LeasedJob, Renewal
@@ -47,7 +46,7 @@ KILL_MARGIN: Final = 5.0
 class TriggerSender(ABC):
     """Sends one queue's triggers through ``app``, which defaults to the current Celery app.
 
-    A trigger that runs a job sends one successor, and a trigger that finds no job sends none. An
+    A trigger sends one successor when it ends, unless it has found that no job is waiting. An
     enqueue, resume or reclaim adds triggers until ``MAX_CONCURRENCY`` are waiting. If that many are
     waiting already, they will find the new jobs.
 
@@ -196,9 +195,7 @@ class TriggerSender(ABC):
                         self._apply(task, producer)
                     else:
                         self._next_count = now
-            elif not redis_triggers.send(
-                task, str(self._queue.config.celery_queue), **self._options(task)
-            ):
+            elif not redis_triggers.send(task, str(self._queue.config.celery_queue)):
                 self._apply(task, None)
                 redis_triggers.prepare(task.app)
         except Exception as error:  # noqa: BLE001 - the caller sends it again
@@ -267,14 +264,8 @@ class TriggerSender(ABC):
         wanted = min(count or 0, capacity)
         if wanted <= 0:
             return 0
-        sent = redis_triggers.send(task, celery_queue, wanted, **self._options(task))
+        sent = redis_triggers.send(task, celery_queue, wanted)
         return wanted if sent else None
-
-    def _options(self, task: Any) -> dict[str, Any]:
-        drain = self._queue.config.options.get("DRAIN_SECONDS")
-        hard = get_time_limits(task)[0] if drain else None
-        # Celery applies one time limit to all the jobs that a trigger runs.
-        return {} if hard is None or not drain else {"time_limit": hard + drain + 1}
 
     def _apply(
         self,
@@ -289,7 +280,6 @@ class TriggerSender(ABC):
                 self._apply(task, own, wakeup, crashed, **options)
             return
         headers = {KIND: TRIGGER, WAKEUP: wakeup, CRASHED: crashed}
-        options |= self._options(task)
         task.apply_async(
             queue=self._queue.config.celery_queue,
             headers={name: value for name, value in headers.items() if value is not None},

@@ -9,13 +9,13 @@ from __future__ import annotations
 import logging
 import os
 import signal
-import time
 from typing import Any, cast
 
 from celery.worker.control import control_command
 
 from vtrr_django.contrib.celery.broker import KILL
 from vtrr_django.contrib.celery.internals import active_requests
+from vtrr_django.contrib.celery.triggers import ledger
 from vtrr_django.contrib.celery.triggers.crashes import KILL_SECONDS, token_prefix
 from vtrr_django.contrib.celery.triggers.dispatch import KILL_MARGIN, TriggerSender
 from vtrr_django.execution.leases import Lease
@@ -39,15 +39,15 @@ def kill_own_process(queue: Queue, lease: Lease) -> None:
 def _schedule_kill(state: Any, token: str, **kwargs: Any) -> None:
     if (request := _request_with(token)) is None:
         return
-    config = request.task.vtrr_queue.config
-    # Within DRAIN_SECONDS, the same trigger could be running another job after the wait.
-    may_continue = time.time() < request.time_start + (config.options.get("DRAIN_SECONDS") or 0)
-    seconds = 0 if may_continue else config.reclaim_interval + KILL_MARGIN
+    seconds = request.task.vtrr_queue.config.reclaim_interval + KILL_MARGIN
     state.consumer.timer.call_after(seconds, _kill_if_running, (token,))
 
 
 def _kill_if_running(token: str) -> None:
-    if (request := _request_with(token)) is not None:
+    if (request := _request_with(token)) is None:
+        return
+    entry = ledger.find(token_prefix(request.trigger_id, request.worker_pid))
+    if entry is None or entry.running == token:  # Otherwise, it has gone on to another job.
         message = "Killing pool process %s, because its job was forced to stop."
         logger.error(message, request.worker_pid)
         kill_with_descendants(request.worker_pid)
@@ -57,6 +57,7 @@ def _kill_if_running(token: str) -> None:
 def _request_with(token: str) -> Any:
     """Return the running trigger that has this lease, if it is in this worker's prefork pool."""
     for request in active_requests():
-        if token.startswith(token_prefix(request.id, request.worker_pid)):
+        trigger_id = getattr(request, "trigger_id", None)
+        if trigger_id and token.startswith(token_prefix(trigger_id, request.worker_pid)):
             return request
     return None

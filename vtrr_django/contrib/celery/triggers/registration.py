@@ -249,7 +249,7 @@ def make_task_class(base: Any) -> Any:
     if isinstance(request, str):
         request = import_string(request.replace(":", "."))
     if not issubclass(TriggerRequest, request):
-        body["Request"] = type("TriggerRequest", (TriggerRequest, request), {})
+        body["Request"] = type("TriggerRequest", (TriggerRequest, request), {"is_custom": True})
     return type(f"VTRR{base.__name__}", (TriggerTask, base, ProgressMixin), body)
 
 

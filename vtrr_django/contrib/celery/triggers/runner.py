@@ -12,6 +12,7 @@ from celery.exceptions import Retry as CeleryRetry
 
 from vtrr_django.contrib.celery.internals import is_terminating
 from vtrr_django.contrib.celery.pool import (
+    backstop,
     get_time_limits,
     green_limits,
     is_cancellation,
@@ -134,8 +135,9 @@ class _SignalledRunnable(CeleryRunnable):
 class CeleryRunner(Runner):
     """Runs jobs in a Celery pool.
 
-    Celery enforces time limits in a prefork pool that runs one job per trigger, and in greenlet
-    pools. The watchdog enforces them in the threads and solo pools, and with ``DRAIN_SECONDS``.
+    Celery enforces time limits in the prefork and greenlet pools, unless the queue has several
+    tasks or ``DRAIN_SECONDS``. In a prefork pool, the watchdog then does, as it always does in the
+    threads and solo pools.
     """
 
     is_shared = False
@@ -202,21 +204,29 @@ class CeleryRunner(Runner):
         runnable = context.runnable
         if self._watchdog is None or not (runnable.soft_time_limit or runnable.time_limit):
             return runnable.run(context, lease.job)
-        if is_prefork() and not lease.tracker.config.options.get("DRAIN_SECONDS"):
-            soft_limit.open(runnable, is_celerys=True)
-            try:
-                if not soft_limit.missed:
-                    return runnable.run(context, lease.job)
-            finally:
-                soft_limit.close()
-            # Celery sends its signal once, and it arrived while the job was being leased.
-            return self._call_signalled(lease, cast("CeleryAttempt", context))
+        attempt = cast("CeleryAttempt", context)
+        has_no_timers = self.is_shared or lease.tracker.config.options.get("DRAIN_SECONDS")
+        if is_prefork():
+            if has_no_timers and not attempt.celery_request.is_eager:
+                with backstop(runnable.time_limit):
+                    return self._call_signalled(lease, attempt)
+            return self._call_with_celerys_timers(lease, attempt)
         if not is_green():
             return self._started(self._watchdog).call(lease, runnable, context)
-        if not (self.is_shared or TASK.get().shares_queue):
+        if not (has_no_timers or TASK.get().shares_queue):
             return runnable.run(context, lease.job)
         with green_limits(runnable.time_limit, runnable.soft_time_limit):
             return runnable.run(context, lease.job)
+
+    def _call_with_celerys_timers(self, lease: Lease, attempt: CeleryAttempt) -> object:
+        soft_limit.open(attempt.runnable, is_celerys=True)
+        try:
+            if not soft_limit.has_arrived:
+                return attempt.runnable.run(attempt, lease.job)
+        finally:
+            soft_limit.close()
+        # Celery sends its signal once, and it arrived before this job had started.
+        return self._call_signalled(lease, attempt)
 
     def _call_signalled(self, lease: Lease, attempt: CeleryAttempt) -> object:
         """Call a job in a prefork pool, and let the watchdog send the soft limit's signal."""

@@ -19,7 +19,6 @@ from celery.exceptions import Retry as CeleryRetry
 
 from vtrr_django.connections.hooks import sessions_of
 from vtrr_django.contrib.celery.internals import as_current_task, send_for
-from vtrr_django.contrib.celery.pool import backstop, is_prefork
 from vtrr_django.contrib.celery.triggers.runner import TASK, CeleryAttempt, CeleryRunner
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.execution.context import Runnable, TaskContext
@@ -63,15 +62,8 @@ class SharedRunner(CeleryRunner):
         attempt = cast("CeleryAttempt", context)
         if attempt.start_error is not None:
             raise attempt.start_error
-        attempt.value = self._call_with_signals(lease, attempt)
+        attempt.value = super().run_with_limits(lease, attempt)
         return attempt.value
-
-    def _call_with_signals(self, lease: Lease, attempt: CeleryAttempt) -> object:
-        has_limits = attempt.runnable.soft_time_limit or attempt.runnable.time_limit
-        if not (has_limits and is_prefork()) or attempt.celery_request.is_eager:
-            return super().run_with_limits(lease, attempt)
-        with backstop(attempt.runnable.time_limit):
-            return self._call_signalled(lease, attempt)
 
 
 def call_hooks(

@@ -27,6 +27,7 @@ from vtrr_django.contrib.celery.triggers.crashes import (
     token_prefix,
 )
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
+from vtrr_django.contrib.celery.triggers.drain import DRAIN, Drain, copy_request
 from vtrr_django.contrib.celery.triggers.retry import postpone_message, resume_lease
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, TASK, CeleryAttempt
 from vtrr_django.contrib.celery.triggers.shared import call_hooks, switch_task
@@ -46,7 +47,7 @@ GATE_SECONDS: Final = 1.0
 
 
 def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
-    """Run the job from a retry message, or the next job. With ``DRAIN_SECONDS``, run several."""
+    """Run the job from a retry message, or the next job."""
     eager = bool(task.request.is_eager)
     consumer = get_consumer(task.vtrr_queue)
     if not eager:  # An eager trigger runs in its caller's thread and leaves no threads behind.
@@ -54,19 +55,16 @@ def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
     if pool.is_prefork():
         pool.soft_limit.install()
     slot, pool_gate = Slot(), None if eager else _pool_gate()
-    signal_state = pool.soft_limit.enter()
+    drain = None if eager else DRAIN.get()
+    signal_state = pool.soft_limit.enter(0.0 if drain is None else drain.elapsed)
     tokens = TASK.set(task), RUNNING.set(None)
     try:
         with ExitStack() as stack:
             if eager:
                 stack.enter_context(borrowed_connections())
                 stack.callback(consumer.call_back, eager=True)
-            trigger = _Trigger(consumer, task, eager, pool_gate, slot)
-            is_open = stack.enter_context(callers_sessions())
-            if is_open and not task.app.conf.get("CELERY_DB_REUSE_MAX"):
-                # A hook has connected. The next job needs a new session, and that hook again.
-                trigger.stop_draining()
-            trigger.run(retried)
+            stack.enter_context(callers_sessions())
+            _Trigger(consumer, task, drain, pool_gate, slot).run(retried)
     finally:
         if pool_gate is not None:
             pool_gate.leave(slot)
@@ -86,7 +84,7 @@ class _Trigger:
         self,
         consumer: Consumer,
         task: Any,
-        eager: bool,
+        drain: Drain | None,
         gate: Gate | PreforkGate | None,
         slot: Slot,
     ) -> None:
@@ -96,21 +94,15 @@ class _Trigger:
         self._task = task
         self._shared: bool = task.is_shared_trigger
         self._runner = consumer.shared_runner if self._shared else consumer.runner
-        self._eager = eager
+        self._eager = bool(task.request.is_eager)
+        self._drain = drain
         self._gate, self._slot = gate, slot
-        drain = self._tracker.config.options.get("DRAIN_SECONDS") or 0.0
-        self._clean_request = _copy_request(vars(task.request)) if eager or drain else None
-        self._drain_until = time.monotonic() + drain
-
-    def stop_draining(self) -> None:
-        """Run only one job, despite ``DRAIN_SECONDS``."""
-        self._drain_until = 0.0
+        self._clean_request = copy_request(vars(task.request)) if self._eager else None
 
     def run(self, retried: Mapping[str, Any] | None) -> None:
         lease = self._first_lease(retried)
         if lease is None:
             raise Ignore
-        queue_is_empty = False
         try:
             while lease is not None:
                 RUNNING.set(None)
@@ -122,25 +114,23 @@ class _Trigger:
                     if self._gate is None or self._gate.admit(self._slot, lease, self._max_wait):
                         self._runner.run(lease)
                     attempt, outcome = RUNNING.get(), lease.outcome
-                    wants_more = self._can_continue(outcome)
                     finished, lease = lease, None
-                    lease = self._finish(finished, attempt, 1 if wants_more else 0)
+                    lease = self._finish(finished, attempt, goes_on=self._can_go_on())
                     outcome = finished.outcome  # It failed if the store rejected its result.
                     if self._shared and attempt is not None:
                         with sessions_of(finished.job.partition_key):
                             call_hooks(attempt, outcome, _report_to_celery)
-                if lease is None and wants_more and self._eager:
+                if lease is None and outcome is not None and self._eager:
                     lease = self._lease()  # An immediate retry has only just become ready.
                 self._free_locals(attempt, is_last=lease is None)
-            queue_is_empty = wants_more
         except BaseException:
             if lease is not None:  # Otherwise it would be renewed until the process exits.
                 self._abandon(lease)
             raise
         finally:
             # Other jobs may be waiting, whatever happened to this one.
-            if not (queue_is_empty or self._eager):
-                self._send_next()
+            if not self._eager and (self._drain is None or self._drain.needs_successor):
+                self._consumer.send_next()
         _report_to_celery(attempt, outcome)
 
     def _free_locals(self, attempt: CeleryAttempt | None, *, is_last: bool) -> None:
@@ -174,7 +164,7 @@ class _Trigger:
     def _abandon(self, lease: Lease) -> None:
         if lease.outcome is None:
             self._tracker.drop(lease, "died")
-        self._finish(lease, None, 0)
+        self._finish(lease, None, goes_on=False)
 
     def _switch_to(self, task: Any, lease: Lease) -> AbstractContextManager[None]:
         switches = self._shared and task is not self._task
@@ -186,17 +176,21 @@ class _Trigger:
         Celery would apply the hooks and time limits of this trigger's task to it.
         """
         lease.outcome = lease.release_outcome()
-        self._finish(lease, None, 0)
+        self._finish(lease, None, goes_on=False)
         if self._eager:
             self._sender.dispatch(1)
         raise Ignore
 
     def _first_lease(self, retried: Mapping[str, Any] | None) -> Lease | None:
-        if not self._eager:
+        later = self._drain if self._drain is not None and self._drain.elapsed else None
+        if not (self._eager or later):
             self._handle_crashes()
         if self._gate is not None and not self._gate.enter(self._slot):
             self._pass_on(self._gate, retried)
             return None
+        if later is not None:
+            lease = later.next_lease(self._lease)
+            return lease and self._prepare_request([lease])
         if retried is None:
             is_wakeup, lease = wakeup_of(self._task.request) is not None, self._lease()
             if is_wakeup and lease is not None:  # This job may take long.
@@ -205,12 +199,7 @@ class _Trigger:
         if self._tracker.waits_for_database:
             postpone_message(self._task, self._tracker, retried, LONGEST_PAUSE)
             return None
-        self.stop_draining()  # Other jobs must not see this message's headers.
         return resume_lease(self._task, self._tracker, retried)
-
-    def _send_next(self) -> None:
-        if not self._sender.send_next():
-            self._consumer.maintenance.resend_trigger()
 
     def _pass_on(self, gate: Gate | PreforkGate, retried: Mapping[str, Any] | None) -> None:
         """Return this message to the broker, because a suspect has the worker to itself.
@@ -224,7 +213,7 @@ class _Trigger:
         try:
             gate.wait_until_open(GATE_SECONDS)
         finally:
-            self._send_next()
+            self._consumer.send_next()
 
     def _max_wait(self) -> float:
         return longest_wait(pool.get_time_limits(self._task)[0])
@@ -241,7 +230,7 @@ class _Trigger:
             return self._prepare_request(leases)
         # An eager trigger would ignore the pause and loop forever.
         if not (pause is None or self._eager or self._sender.send_later(pause)):
-            self._consumer.maintenance.resend_trigger()
+            self._consumer.maintenance.resend_triggers()
         return None
 
     def _prepare_request(self, leases: list[Lease]) -> Lease | None:
@@ -251,27 +240,21 @@ class _Trigger:
         request = self._task.request
         if self._clean_request is not None:
             vars(request).clear()
-            vars(request).update(_copy_request(self._clean_request))
+            vars(request).update(copy_request(self._clean_request))
         request.retries = leases[0].job.delivery_count
         return leases[0]
 
-    def _can_continue(self, outcome: Outcome | None) -> bool:
-        """Return whether this trigger may run another job.
+    def _can_go_on(self) -> bool:
+        """Return whether this trigger may run another job. An eager one has no successor."""
+        if self._drain is None:
+            return self._eager
+        is_closed = self._gate is not None and self._gate.is_closed
+        return not (is_closed or pool.is_shutting_down() or self._tracker.waits_for_database)
 
-        It stops after anything but a success, because Celery only sees the last job's result.
-        An eager trigger has no successor, so it runs all ready jobs.
-        """
-        if outcome is None:
-            return False
-        return self._eager or (
-            outcome.kind is OutcomeKind.ACK
-            and time.monotonic() < self._drain_until
-            and not pool.is_shutting_down()
-            and not (self._gate is not None and self._gate.is_closed)
-        )
-
-    def _finish(self, lease: Lease, attempt: CeleryAttempt | None, count: int) -> Lease | None:
-        """Save a job's outcome, and lease the next job if ``count`` is 1."""
+    def _finish(
+        self, lease: Lease, attempt: CeleryAttempt | None, *, goes_on: bool
+    ) -> Lease | None:
+        """Save a job's outcome, and return an eager trigger's next job. A drain keeps its own."""
         outcome = lease.outcome
         if outcome is None:
             if lease.dropped_as == "died":
@@ -280,12 +263,15 @@ class _Trigger:
                     ShutdownMarks(self._tracker).update(lease)
                 self._sender.send_after_crash()
             return None
+        leases = []
         try:
-            leases = self._tracker.finish_and_lease([lease], count)
+            if self._drain is None:
+                leases = self._tracker.finish_and_lease([lease], 1 if goes_on else 0)
+            else:
+                self._drain.finish(lease, TASK.get(), may_go_on=goes_on)
         except Exception as error:  # noqa: BLE001 - the renewer saves the outcome later
             self._tracker.outage.failed(error)
             self._consumer.renewer.wake()
-            leases = []
         if outcome.kind is OutcomeKind.RETRY and attempt is not None and attempt.retry_in_queue:
             # Unlike wake(), this also covers long delays, so the retry doesn't depend on beat.
             self._sender.send_later(outcome.delay + 0.01)  # The store may round the due time up.
@@ -302,13 +288,6 @@ def _on_postrun(task: Any, retval: object = None, **kwargs: object) -> None:
 
 
 signals.task_postrun.connect(_on_postrun, weak=False)
-
-
-def _copy_request(attributes: Mapping[str, Any]) -> dict[str, Any]:
-    return {
-        name: value.copy() if isinstance(value, (list, dict)) else value
-        for name, value in attributes.items()
-    }
 
 
 def _report_to_celery(attempt: CeleryAttempt | None, outcome: Outcome | None) -> None:
