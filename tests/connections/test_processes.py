@@ -179,7 +179,7 @@ def test_a_job_does_not_see_another_tenants_session(store, make_site, runner):
 
 @pytest.mark.stores("postgres", "mariadb")
 @pytest.mark.service("postgres")
-def test_a_trigger_keeps_its_session_for_jobs_that_make_no_query(store, make_site):
+def test_a_drain_does_not_connect_for_each_job_that_makes_no_query(store, make_site):
     site = make_site(CELERY_QUEUE="celery", DRAIN_SECONDS=30)
     with Relay.to_service(store.name) as relay:
         was_reset = relay.trap("DISCARD ALL", action=lambda link: None)

@@ -26,6 +26,7 @@ from celery.signals import (
     task_postrun,
     worker_shutting_down,
 )
+from celery.worker.request import Request
 from django.db import IntegrityError, connections, transaction
 from django.utils import timezone, translation
 
@@ -93,6 +94,10 @@ class Watched(Task):
 
     def after_return(self, *args):
         self.report("after_return")
+
+
+class Requested(Task):
+    Request = type("ProjectRequest", (Request,), {})
 
 
 def act(self: Any, label: str, *steps: Any) -> None:
@@ -572,6 +577,7 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "asynckilled": {"soft_time_limit": 7, "time_limit": 8},
     "asyncauto": {"autoretry_for": (Wanted,), "retry_kwargs": {"max_retries": 2, "countdown": 0}},
     "woven": {"base": Woven},
+    "requested": {"base": Requested},
     "watched": {
         "base": Watched,
         "soft_time_limit": 1,
@@ -631,7 +637,9 @@ class JournalHandler(logging.Handler):
 
 if sys.argv[1:4] == ["-A", "tests.contrib.celery.project", "worker"]:
     logging.getLogger("vtrr_django").addHandler(JournalHandler(logging.WARNING))
-    task_postrun.connect(lambda task_id, state, **_: say("state", task_id, state), weak=False)
+    task_postrun.connect(
+        lambda task_id, state, **_: say("state", task_id, state), weak=False, dispatch_uid="state"
+    )
     worker_shutting_down.connect(lambda **_: say("shutting down"), weak=False)
     # No setting controls how often a worker saves its statistics.
     mock.patch("vtrr_django.execution.maintenance.MEASURE_INTERVAL", 2).start()

@@ -135,10 +135,10 @@ def test_no_lease_is_held_when_a_trigger_is_interrupted(queue, monkeypatch):
     @queue.task
     def job(self: Any) -> None: ...
 
-    def interrupt(self: Any, outcome: Any) -> bool:
+    def interrupt(self: Any) -> bool:
         raise SoftTimeLimitExceeded
 
-    monkeypatch.setattr(trigger._Trigger, "_can_continue", interrupt)
+    monkeypatch.setattr(trigger._Trigger, "_can_go_on", interrupt)
     job.enqueue(partition_key="a")
     assert consumer.get_consumer(queue).tracker.held() == []
     assert queue.stats()["completed"] == 1

@@ -453,10 +453,10 @@ class PreforkPool:
         assert dict(site.journal.said("limit")) == dict.fromkeys(labels, "kept out")
 
     @pytest.mark.extended
-    def test_draining_runs_many_jobs_for_each_trigger_with_clean_requests(self, site):
+    def test_each_job_of_a_drain_has_a_clean_request(self, site):
         assert run_many(site, "drain", "drained", [["leave on the request"]] * 12) == [OK] * 12
         assert site.journal.said("found") == [("drained", None, 0)] * 12
-        assert len(set(site.message_ids("drained"))) <= CONCURRENCY
+        assert len(set(site.message_ids("drained"))) == 12
 
     @pytest.mark.extended
     def test_draining_reports_a_failure_to_celery(self, site):

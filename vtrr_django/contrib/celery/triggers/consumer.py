@@ -125,7 +125,11 @@ class _CeleryHooks(DjangoHooks):
 
 
 class Consumer:
-    """The state that all triggers of one queue share in a process."""
+    """The state that all triggers of one queue share in a process.
+
+    Attributes:
+        prefetch_size: How many jobs the last drain leased at once, or would have leased next.
+    """
 
     def __init__(self, queue: Queue) -> None:
         worker_id, hooks = new_worker_id(place() and f"{place()} {queue.name}"), _CeleryHooks()
@@ -146,6 +150,7 @@ class Consumer:
         self.prefetches = PrefetchWatcher(
             queue, self.tracker, self.renewer, self.maintenance.resend_triggers
         )
+        self.prefetch_size = 1
         self._queue = queue
         # Threads of one kind take turns, so that a process doesn't need connections for each queue.
         self._turns = []

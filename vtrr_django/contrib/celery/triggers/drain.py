@@ -22,10 +22,10 @@ from vtrr_django.contrib.celery.triggers import ledger
 from vtrr_django.contrib.celery.triggers.consumer import get_consumer
 from vtrr_django.contrib.celery.triggers.prefetch import Prefetch, is_plain
 from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.domain.settings.config import Prefetch as Prefetching
 from vtrr_django.execution.leases import Lease
 from vtrr_django.queues.queue import Queue
 from vtrr_django.signals import job_finished
-from vtrr_django.worker.prefetch_size import largest_size
 
 PREFETCH_WORK_SECONDS: Final = 0.005
 """How long the jobs of one prefetch may take together.
@@ -96,7 +96,6 @@ class Drain:
         if pool.is_prefork() and pool.shared_file is not None and not self._prefetch.has_ledger:
             self._until = 0.0  # The main process could not tell which job it has reached.
         self._size = self._largest_size = 1
-        self._prefetched_at = self._started_at
         self._goes_on = self._owes_trigger = False
         self._watched: dict[str, bool] = {}
 
@@ -124,8 +123,10 @@ class Drain:
         if may_go_on and prefetch.waiting and self._can_defer(lease, task):
             prefetch.complete(lease)
         else:
-            wants_more = may_go_on and not prefetch.waiting and time.monotonic() < self._until
-            prefetch.finish_and_lease(lease, self._next_size() if wants_more else 0)
+            if is_last := not prefetch.waiting:
+                self._consumer.prefetch_size = self._next_size(lease)
+            wants_more = may_go_on and is_last and time.monotonic() < self._until
+            prefetch.finish_and_lease(lease, self._consumer.prefetch_size if wants_more else 0)
             if wants_more:
                 self._after_leasing(lease)
         if may_go_on and prefetch.waiting:
@@ -144,17 +145,19 @@ class Drain:
             )
         return not self._watched[task.name]
 
-    def _next_size(self) -> int:
+    def _next_size(self, last: Lease) -> int:
         """Double the prefetch while its jobs are short. Only the ledger makes that safe."""
-        if not self._prefetch.has_ledger or self._tracker.config.max_timeouts in (1, 2):
-            return 1
-        seconds = max(time.monotonic() - self._prefetched_at, 1e-6) / self._size
-        most = min(largest_size(self._tracker, seconds, threads=1), ledger.MAX_LEASES)
-        return max(1, min(2 * self._size, most, int(PREFETCH_WORK_SECONDS / seconds)))
+        config = self._tracker.config
+        if not self._prefetch.has_ledger or config.max_timeouts in (1, 2):
+            return 1  # A lost host would fail the waiting jobs, or make them suspects.
+        most = ledger.MAX_LEASES if config.prefetch is Prefetching.BY_TIME else config.prefetch
+        seconds = max(time.monotonic() - last.received_at, 1e-6) / self._size
+        fitting = int(PREFETCH_WORK_SECONDS / seconds)
+        return max(1, min(2 * self._consumer.prefetch_size, fitting, most, ledger.MAX_LEASES))
 
     def _after_leasing(self, finished: Lease) -> None:
         if size := len(self._prefetch.waiting):
-            self._size, self._prefetched_at = size, time.monotonic()
+            self._size = size
             self._largest_size = max(self._largest_size, size)
             self._consumer.prefetches.watch(self._prefetch)
         elif finished.outcome is not None and finished.outcome.kind is OutcomeKind.ACK:

@@ -6,7 +6,7 @@ worker's main process reads which job a drain has reached.
 
 from __future__ import annotations
 
-import json
+import marshal
 import os
 import struct
 import time
@@ -77,7 +77,7 @@ def is_available() -> bool:
 
 def write(entry: Entry | None) -> None:
     """Replace or delete this process's entry."""
-    data = b"" if entry is None else json.dumps(entry).encode()
+    data = b"" if entry is None else marshal.dumps(tuple(entry))
     os.pwrite(_file(), _HEADER.pack(len(data), zlib.crc32(data)) + data, _own_offset())
 
 
@@ -111,7 +111,9 @@ def _parse(pages: bytes, offset: int) -> Entry | None:
     size, checksum = _HEADER.unpack_from(pages, offset)
     start = offset + _HEADER.size
     data = pages[start : start + size]
-    return Entry(*json.loads(data)) if data and zlib.crc32(data) == checksum else None
+    if not data or zlib.crc32(data) != checksum:
+        return None
+    return Entry(*marshal.loads(data))  # noqa: S302 - our own data
 
 
 def _file() -> int:

@@ -121,7 +121,7 @@ class Prefetch:
             request_id=self.request_id,
             running=self._running,
             waiting=[lease.job.token for lease in self.waiting],
-            completed={lease.job.token: round(lease.runtime or 0.0, 6) for lease in self.completed},
+            completed={lease.job.token: lease.runtime or 0.0 for lease in self.completed},
             deadline=self.deadline,
             is_leasing=is_leasing,
         )
