@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.races.waiting import until
+from vtrr_django.contrib.celery.broker import KILL
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
@@ -274,3 +275,14 @@ def test_failures_and_retries_amid_prefetches(start):
         assert Counter(site.end_of("plain", one) for one in ids) == {"completed": 160, "Wanted": 20}
         assert runs(site) == {1: 160, 2: 20}
         assert len(set(site.heard("failure", count=20))) == 20
+
+
+def test_a_forced_stop_spares_the_job_that_a_drain_has_reached_since(start):
+    with start("-c", "1", RECLAIM_INTERVAL=0.1) as site:
+        flag = site.flag()
+        job_id, _, pid, waiting = amid(site, "wait", str(flag))
+        running = site.queue("plain").engine.lease_tokens([job_id])[job_id]
+        site.app.control.broadcast(KILL, {"token": waiting[0]})
+        site.app.control.broadcast(KILL, {"token": running})
+        site.process.wait_for("WorkerLostError")
+        assert site.process.err.count(f"Killing pool process {pid}") == 1
