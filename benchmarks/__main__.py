@@ -35,6 +35,7 @@ from benchmarks import (
     simulate,
     snapshot,
     tokens,
+    upload,
     workers,
 )
 from benchmarks.databases import SQL_STORES, STORES
@@ -72,6 +73,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "make-fair": (workers.make_fair, workers.FAIR_CELERY_STORES),
     "enqueue": (operations.enqueue, SQL_STORES),
     "reliable": (records.reliable, SQL_STORES),
+    "upload": (upload.measure, SQL_STORES),
     "restore": (records.restore, SQL_STORES),
     "backlog": (operations.backlog, SQL_STORES),
     "redis-lease": (operations.redis_lease, ["redis"]),
@@ -166,9 +168,9 @@ def _parse() -> argparse.Namespace:
         "--only",
         default="",
         help="use only the parts of pages, rates, tokens, neighbors, batches, latency, replay, "
-        "simulate, shares, overlap, fleet or snapshot, or the peers of throughput, pickup, waits "
-        "and locks, with this in their names; make_fair limits waits to Celery with and without "
-        "make_fair()",
+        "simulate, shares, overlap, fleet, upload or snapshot, or the peers of throughput, pickup, "
+        "waits and locks, with this in their names; make_fair limits waits to Celery with and "
+        "without make_fair()",
     )
     parser.add_argument(
         "--baseline",

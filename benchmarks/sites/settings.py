@@ -30,6 +30,7 @@ _APPS = {
     "procrastinate": ["procrastinate.contrib.django"],
     "tasks": ["vtrr_django", "benchmarks.sites"],
     "tasks_db": ["django_tasks_db"],
+    "upload_celery": [],
 }
 INSTALLED_APPS = _APPS.get(MODULE, ["vtrr_django"])
 
@@ -45,18 +46,20 @@ if MODULE == "dj_queue":
     _WORKER = {"threads": 4, "prefetch_multiplier": 10, "polling_interval": 0.01}
     TASKS["default"]["OPTIONS"] = {"workers": [_WORKER], "preserve_finished_jobs": False}
 
-if MODULE == "pages":
+if MODULE in ("pages", "upload_celery", "upload_vtrr"):  # These have a new project's settings.
     _CONTRIB = "django.contrib"
     INSTALLED_APPS += [
         f"{_CONTRIB}.{name}"
         for name in ("admin", "auth", "contenttypes", "messages", "sessions", "staticfiles")
     ]
     MIDDLEWARE = [
+        "django.middleware.security.SecurityMiddleware",
         f"{_CONTRIB}.sessions.middleware.SessionMiddleware",
         "django.middleware.common.CommonMiddleware",
         "django.middleware.csrf.CsrfViewMiddleware",
         f"{_CONTRIB}.auth.middleware.AuthenticationMiddleware",
         f"{_CONTRIB}.messages.middleware.MessageMiddleware",
+        "django.middleware.clickjacking.XFrameOptionsMiddleware",
     ]
     _PROCESSORS = [
         "django.template.context_processors.request",
@@ -70,7 +73,7 @@ if MODULE == "pages":
             "OPTIONS": {"context_processors": _PROCESSORS},
         }
     ]
-    ROOT_URLCONF = "benchmarks.sites.pages"
+    ROOT_URLCONF = f"benchmarks.sites.{MODULE}"
     STATIC_URL = "static/"
     ALLOWED_HOSTS = ["testserver"]
 
