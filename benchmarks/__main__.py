@@ -176,7 +176,7 @@ def _parse() -> argparse.Namespace:
         "--baseline",
         type=Path,
         help="another checkout to compare with in throughput, sessions, latency, locks, overlap, "
-        "fleet, idle, pickup, celery and simulate",
+        "fleet, idle, pickup, celery, upload and simulate",
     )
     parser.add_argument(
         "--chart",

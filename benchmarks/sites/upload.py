@@ -16,7 +16,7 @@ from benchmarks.sites.stores import redis_client
 TENANTS = 10
 
 _CSRF_TOKEN = "x" * 32
-_WARM_UP = 3
+_WARM_UP = 2
 _BACKLOG = 1000
 """The messages that wait for busy workers. This is more than ``MAX_CONCURRENCY``."""
 
@@ -54,7 +54,7 @@ def post(requests: int, files: int, *, is_idle: bool, conn_max_age: int) -> floa
     for number in range(_WARM_UP + requests):
         environ = _environ(f"tenant=tenant-{number % TENANTS}&files={files}".encode())
         started = time.perf_counter()
-        response = handler(environ, lambda status, headers: None)
+        response = handler(environ, _start_response)
         response.close()
         times.append(time.perf_counter() - started)
         if response.status_code != 201:
@@ -63,6 +63,10 @@ def post(requests: int, files: int, *, is_idle: bool, conn_max_age: int) -> floa
         if not (broker.delete if is_idle else broker.exists)("celery"):
             raise RuntimeError("The view sent no message to the broker.")
     return sum(times[_WARM_UP:])
+
+
+def _start_response(*args: object) -> Any:
+    """Ignore the response's status and headers."""
 
 
 def _environ(body: bytes) -> dict[str, Any]:
