@@ -17,17 +17,24 @@ local function write(where, from, to)
   end
 end
 
+local function has_any(ids)
+  for _, meta in ipairs(call('HMGET', key.meta, unpack(ids))) do
+    if meta then return true end
+  end
+  return false
+end
+
 if call('HEXISTS', key.staged, ARGV[2]) == 0 then return 0 end
 local middle = FIRST + (#ARGV - FIRST + 1) / 2
 if ARGV[4] ~= '' then
-  for at = FIRST, middle - 1, 2 do
-    if call('HEXISTS', key.meta, ARGV[at]) == 1 or receiving().is_repeated(ARGV[at], ARGV[4]) then
-      call('HDEL', key.staged, ARGV[2])
-      return 0
-    end
+  local ids = {}
+  for at = FIRST, middle - 1, 2 do ids[#ids + 1] = ARGV[at] end
+  if has_any(ids) or receiving().repeats_any(ids, ARGV[4]) then
+    call('HDEL', key.staged, ARGV[2])
+    return 0
   end
   receiving().begin()
-  for at = FIRST, middle - 1, 2 do receiving().add(ARGV[at], ARGV[4]) end
+  receiving().add_all(ids, ARGV[4])
 end
 write(key.task, FIRST, middle - 1)
 write(key.meta, middle, #ARGV)

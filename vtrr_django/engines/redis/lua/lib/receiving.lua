@@ -2,7 +2,7 @@
 --
 -- NEEDS    receipt
 -- USES     intact
--- KEYS     state receipts
+-- KEYS     state receipts fences
 --
 -- A job's `receipt` is its record's token, "?" and the token if the record is only saved after the
 -- push, or "" if there is none.
@@ -15,8 +15,17 @@ local function begin()
   end
 end
 
-local function is_repeated(id, receipt)
-  return was_received(id, string.match(receipt, '^%??(.*)$'))
+local function token_of(receipt) return string.match(receipt, '^%??(.*)$') end
+
+local function is_repeated(id, receipt) return was_received(id, token_of(receipt)) end
+
+-- Like is_repeated(), for a chunk of jobs that have the same receipt.
+local function repeats_any(ids, receipt)
+  local token, has_fences = token_of(receipt), call('EXISTS', key.fences) == 1
+  for index, found in ipairs(call('HMGET', key.receipts, unpack(ids))) do
+    if found == token or (has_fences and is_fenced(ids[index], token)) then return true end
+  end
+  return false
 end
 
 -- Retire the receipt of an ended job whose id is being used again.
@@ -28,10 +37,17 @@ local function retire(id)
   end
 end
 
-local function add(id, receipt)
-  local later = string.match(receipt, '^%?(.*)$')
-  if later then return close_fence(id, later) end
-  call('HSET', key.receipts, id, receipt)
+local function add_all(ids, receipt)
+  local later, fields = string.match(receipt, '^%?(.*)$'), {}
+  if later then
+    for _, id in ipairs(ids) do close_fence(id, later) end
+    return
+  end
+  for index, id in ipairs(ids) do fields[2 * index - 1], fields[2 * index] = id, receipt end
+  call('HSET', key.receipts, unpack(fields))
 end
 
-return { begin = begin, is_repeated = is_repeated, retire = retire, add = add }
+local function add(id, receipt) add_all({ id }, receipt) end
+
+return { begin = begin, is_repeated = is_repeated, repeats_any = repeats_any, retire = retire,
+         add = add, add_all = add_all }
