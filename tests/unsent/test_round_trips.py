@@ -13,6 +13,7 @@ from tests.relay import Relay
 from tests.unsent.helpers import down, flush, killed_before_the_push, put, records, unsent
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.limits.unsent import count_recorded
+from vtrr_django.models import JobRecord
 from vtrr_django.models.tables import RECORD
 
 
@@ -59,6 +60,25 @@ def test_extra_round_trips(count, jobs, block, key, extra):
         extra += 2  # The search for duplicates changes the planner's settings, and restores them.
     database, redis = count(block, items, PARTITION_BACKLOG=10_000, RELIABLE_ENQUEUE=False)
     assert count(block, items, PARTITION_BACKLOG=10_000) == (database + extra, redis)
+
+
+def test_more_jobs_need_no_more_commands_in_redis(queue, server):
+    def commands(jobs):
+        with server.client() as client:
+            client.config_resetstat()
+            put(queue, range(jobs), partition_key=f"tenant {jobs}")
+            return sum(one["calls"] for one in client.info("commandstats").values())
+
+    commands(40)  # The first call also connects, and loads scripts.
+    assert commands(100) < commands(50) + 10
+
+
+@pytest.mark.skipif(connection.vendor == "mysql", reason="It gets a list of VALUES.")
+def test_what_jobs_share_is_sent_to_the_database_once(queue):
+    with CaptureQueriesContext(connection) as queries:
+        put(queue, range(5), partition_key="the tenant")
+    assert sum(query["sql"].count("the tenant") for query in queries) == 1
+    assert JobRecord.objects.filter(partition_key="the tenant").count() == 5
 
 
 def test_running_a_job_adds_no_query(configure):

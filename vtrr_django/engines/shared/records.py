@@ -6,18 +6,16 @@ hold up the maintenance of every tenant.
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
-from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.models import Count, Min, Q, QuerySet
 
-from vtrr_django.db.cursor import MAX_KEYS, Cursor, insert_chunks, placeholders
+from vtrr_django.db.cursor import MAX_KEYS, Cursor, placeholders
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
@@ -29,11 +27,11 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.shared import record_format
 from vtrr_django.engines.shared.lookups import Lookup, first_values, list_seqs, rows_of_all
 from vtrr_django.engines.shared.record_format import Record, Row
+from vtrr_django.engines.shared.record_inserts import insert_records
 from vtrr_django.models import JobRecord, UnsentJob
 from vtrr_django.models.records import CONFIRMED, LEFT, NEW, REMOVED, UNCONFIRMED
 from vtrr_django.models.tables import RECORD
 
-_INSERTED: Final = ("queue", "store", "stage", "sender", "slot", *record_format.COLUMNS)
 _NOT_REMOVED: Final = f" AND stage + 0 < {REMOVED}"
 _WAS_PUSHED: Final = Q(sender=NEW) | Q(stage=CONFIRMED)
 _BY_ID: Final = Lookup(RECORD, "id", ", ".join(Row._fields), _NOT_REMOVED)
@@ -106,19 +104,25 @@ class JobRecords:
     # Saving
 
     def insert(
-        self, cursor: Cursor, records: Iterable[Record], *, sender: int = NEW, beside: bool = False
+        self,
+        cursor: Cursor,
+        records: Iterable[Record],
+        *,
+        sender: int = NEW,
+        beside: bool = False,
+        are_new: bool = False,
     ) -> int:
         """Insert rows in order, except those whose ids are taken, and return their number.
 
         With ``beside``, a caller's id is never taken, because it goes beside any other row.
+        ``are_new`` promises that no id is taken, which is faster.
         """
         start = self.queue, self.address, UNCONFIRMED, sender
         rows = [
             (*start, one.token if beside and one.token != GENERATED else "", *one.dump())
             for one in records
         ]
-        chunks = insert_chunks(rows, lambda row: len(str(row[-1])))
-        return sum(_insert(cursor, chunk) for chunk in chunks)
+        return insert_records(cursor, rows, are_new=are_new)
 
     def update_payloads(self, changes: Sequence[NewPayload], tokens: Mapping[str, str]) -> None:
         """Save jobs' new payloads, and the enqueue times to which their options refer."""
@@ -312,25 +316,3 @@ def _among(cursor: Cursor, seqs: Sequence[int]) -> tuple[str, list[str]]:
     if cursor.dialect.serial:  # The driver would keep each long statement in its cache.
         return "IN (SELECT value FROM json_each(%s))", [f"[{listed}]"]
     return f"= ANY(ARRAY[{listed}]::bigint[])" if cursor.dialect.lateral else f"IN ({listed})", []
-
-
-def _insert(cursor: Cursor, rows: Sequence[Sequence[Any]]) -> int:
-    """Insert rows with the database's time, in one statement if they fit."""
-    dialect, columns = cursor.dialect, ", ".join(_INSERTED)
-    start = f"{dialect.insert_new} {RECORD} ({columns}, created_at)"
-    end = dialect.ignore_conflict.format(key="queue, id, slot")
-
-    def statement(rows: Sequence[Sequence[Any]]) -> tuple[str, list[Any]]:
-        values = ", ".join([f"({'%s, ' * len(_INSERTED)}{dialect.clock})"] * len(rows))
-        return f"{start} VALUES {values}{end}", [*chain(*rows), *dialect.clock_params()]
-
-    if len(rows) == 1 or not (dialect.json_rows or dialect.serial):
-        return cursor.insert(rows, statement)
-    if dialect.json_rows:
-        data: object = [dict(zip(_INSERTED, row, strict=True)) for row in rows]
-        source = f"json_populate_recordset(NULL::{RECORD}, %s::json)"
-    else:  # Without a WHERE, SQLite would take ON CONFLICT for part of a join.
-        data, source = rows, "json_each(%s) WHERE TRUE"
-        columns = ", ".join(f"json_extract(value, '$[{at}]')" for at in range(len(_INSERTED)))
-    sql = f"{start} SELECT {columns}, {dialect.clock} FROM {source}{end}"
-    return cursor.run(sql, [*dialect.clock_params(), json.dumps(data, ensure_ascii=False)])

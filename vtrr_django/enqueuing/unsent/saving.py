@@ -119,7 +119,7 @@ def _save(insertion: Insertion, *, in_store: bool) -> tuple[SavedCall, list[NewJ
             if has_key(job) and job not in new and (job_id == job.id or not is_unique(job.msg_id))
         }
         call = SavedCall(insertion, ids, dropped)
-        call.save()
+        call.save(are_new=not any(job.given_id for job in jobs))
     return call, [*index.jobs, *filterfalse(has_key, jobs)]
 
 
@@ -146,21 +146,23 @@ class SavedCall:
             one._replace(batch=others if at else first) for at, one in enumerate(self._records)
         ]
 
-    def save(self) -> None:
-        """Insert all rows or none."""
+    def save(self, *, are_new: bool = False) -> None:
+        """Insert all rows or none. ``are_new`` promises that no row has one of their ids."""
+        insert = partial(self.insert, are_new=are_new)
         store, count = self._rows.store, len(self._records)
         size = sum(len(one.job.payload) for one in self._records)
         if count <= MAX_KEYS and size < _SMALL_PAYLOADS and not self._requests:
             store.lock_for_writing()
-            store.call(self.insert)  # A transaction or a savepoint would take two round trips.
+            store.call(insert)  # A transaction or a savepoint would take two round trips.
         else:
-            store.transact(self.insert, timeouts=slow(count))
+            store.transact(insert, timeouts=slow(count))
 
-    def insert(self, cursor: Cursor) -> None:
+    def insert(self, cursor: Cursor, *, are_new: bool = False) -> None:
         """Insert the rows. The requests for locks get their places now, as in a SQL queue."""
-        if self._rows.insert(cursor, self._records) < len(self._records):
+        if self._rows.insert(cursor, self._records, are_new=are_new) < len(self._records):
             self._insert_beside(cursor)
-        lock_requests.insert(cursor, self._rows.queue, UNSENT_STORE, self._requests)
+        if self._requests:
+            lock_requests.insert(cursor, self._rows.queue, UNSENT_STORE, self._requests)
 
     def _insert_beside(self, cursor: Cursor) -> None:
         """Insert the jobs whose ids were taken, unless a different, unfinished job has one."""
@@ -184,8 +186,8 @@ class SavedCall:
 
     def _may_overtake(self) -> bool:
         """Return whether a request could become a second job, because the first is not restored."""
-        own = {one.id for one in self._records if one.is_original}
-        if all(one.id in own for one in self._records):
+        repeated = {one.id for one in self._records if not one.is_original}
+        if not repeated or repeated <= {one.id for one in self._records if one.is_original}:
             return False
         with guard(engine := self._insertion.engine):
             return bool(engine.records.verifier.may_lack_jobs())
@@ -199,7 +201,7 @@ class SavedCall:
             self.leave()  # Maintenance may have sent them already.
             return False
         jobs = self._insertion.jobs
-        if commit is not None:
+        if commit is not None and any(map(has_key, jobs)):
             # A job is new despite an earlier call if the transaction has cancelled that one.
             unhandled = {*commit.unhandled(self._rows.queue, jobs)}
             pairs = zip(jobs, self.ids, strict=True)
