@@ -1,6 +1,6 @@
 -- Module: give receipts to new jobs. See receipt.lua.
 --
--- NEEDS    receipt
+-- NEEDS    partitions receipt
 -- USES     intact
 -- KEYS     state receipts fences
 --
@@ -44,7 +44,7 @@ local function add_all(ids, receipt)
     return
   end
   for index, id in ipairs(ids) do fields[2 * index - 1], fields[2 * index] = id, receipt end
-  call('HSET', key.receipts, unpack(fields))
+  call_with_pairs('HSET', key.receipts, fields)
 end
 
 local function add(id, receipt) add_all({ id }, receipt) end
