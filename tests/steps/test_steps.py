@@ -18,6 +18,7 @@ from tests.steps.helpers import enqueue, fails, run, working
 from vtrr_django import Discard, StoreUnavailable, ValidationError, current_job
 from vtrr_django.models import QueueTotals
 from vtrr_django.queues.leasing.step_rows import StepRows
+from vtrr_django.steps import records
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -318,3 +319,26 @@ def test_a_step_waits_for_the_database_instead_of_running_again(queue, monkeypat
         queue.worker().run_burst()
         assert (queue.find(job_id).reason, calls) == ("discarded by the job", [1])
         queue.requeue(job_id)
+
+
+def test_the_steps_of_an_item_share_the_size_limit_until_it_ends(make_queue):
+    def task(self):
+        for count in self.iterate("items", [8, 8, 20]):
+            for number in range(count):
+                self.step(f"{count} {number}", str, "x" * 99)
+
+    job = run(make_queue(MAX_RESULT_BYTES=1000), task)
+    assert "step '20 9': The job's saved steps would exceed" in job.reason
+
+
+def test_a_step_does_not_measure_the_earlier_steps_of_its_item(queue, monkeypatch):
+    measured, size_of = [], records.size_of
+    monkeypatch.setattr(records, "size_of", lambda inner: measured.extend(inner) or size_of(inner))
+
+    def task(self):
+        for _ in self.iterate("items", [1]):
+            for number in range(20):
+                self.step(f"{number}", int)
+
+    assert run(queue, task, interrupt=False).status == "completed"
+    assert measured == []

@@ -98,12 +98,25 @@ class Saved:
     def __post_init__(self) -> None:
         self.size = len(self.value.encode())
         if inner := self.inner:
-            self.size += sum(map(len, inner)) + sum([one.size for one in inner.values()])
+            self.size += inner.size if isinstance(inner, Records) else size_of(inner)
 
     @property
     def has_progress(self) -> bool:
         is_final = self.error and self.error.finished
         return bool(self.finished or self.done or self.item or self.inner or self.lost or is_final)
+
+
+class Records(dict[str, Saved]):
+    """A copy of a scope's records with their :func:`size_of`, which is slow to compute again."""
+
+    def __init__(self, records: Mapping[str, Saved], size: int) -> None:
+        super().__init__(records)
+        self.size = size
+
+
+def size_of(records: Mapping[str, Saved]) -> int:
+    """Return the bytes of the records' names and values."""
+    return sum(len(name) + one.size for name, one in records.items())
 
 
 _FIELDS: Final = ("value", "finished", "done", "total", "end", "item", "inner")
@@ -131,8 +144,12 @@ def _to_json(value: object) -> str:
 
 
 def _fields_of(saved: Saved) -> dict[str, Any]:
-    names = _FIELDS if saved.is_legacy else (*_FIELDS, "details", "states", "error", "lost")
-    return {name: getattr(saved, name) for name in names}
+    """Omit the empty fields that no release requires, as each inner step saves them all again."""
+    fields = {name: getattr(saved, name) for name in _FIELDS}
+    if saved.is_legacy:
+        return fields
+    optional = {name: value for name in ("states", "error") if (value := getattr(saved, name))}
+    return {**fields, "details": saved.details, "lost": saved.lost, **optional}
 
 
 def load_saved(text: str) -> Saved:

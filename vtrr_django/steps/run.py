@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
+from itertools import chain
 from operator import is_
 from typing import NamedTuple, Protocol
 
@@ -52,7 +53,7 @@ class Steps:
         self.raised: list[tuple[Scope, str, Raised]] = []
         self.caught: list[Caught] = []
         self.loops: list[BegunLoop] = []
-        self._final: list[Caught] = []
+        self._final: dict[Scope, list[Caught]] = {}
         self._budget = Budget()
 
     @contextmanager
@@ -193,8 +194,10 @@ class Steps:
         caught, self.caught = [one for one in self.caught if not one.scope.is_finished], []
         for one in caught:
             one.set_final(True)
-        if caught:
-            self._final = [one for one in self._final + caught if not one.scope.is_finished]
+            self._final.setdefault(one.scope, []).append(one)
+        for scope in list(self._final) if caught else ():
+            if scope.is_finished:
+                self._final.pop(scope, None)
 
     def is_idle(self, scope: Scope) -> bool:
         """Return whether the job is between two steps or items, and none is running beside it."""
@@ -256,12 +259,12 @@ class Steps:
             loop.close()
         if failure is not None:
             causes = causes_of(failure)
-            for one in (*self._final, *self.caught):
+            for one in chain(*self._final.values(), self.caught):
                 if any(map(one.matches, causes)):
                     one.set_final(False)
             for scope, key, raised in self.raised:
                 if any(raised.error is cause for cause in causes):
                     scope.set_final(key, False)
             self.state.prepare_retry()
-        self.left_loops, self.raised, self.caught, self._final = [], [], [], []
+        self.left_loops, self.raised, self.caught, self._final = [], [], [], {}
         self.hooks.close(has_returned=has_returned)

@@ -10,7 +10,15 @@ from typing import Any, Final
 from vtrr_django.domain.payloads.payload import encode_result
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.steps.errors import for_retry
-from vtrr_django.steps.records import INTERNAL, YIELDED_AT, Saved, Snapshots, refuse
+from vtrr_django.steps.records import (
+    INTERNAL,
+    YIELDED_AT,
+    Records,
+    Saved,
+    Snapshots,
+    refuse,
+    size_of,
+)
 from vtrr_django.steps.variables import StateVariable
 from vtrr_django.steps.watching.source import Caller
 
@@ -55,6 +63,7 @@ class Scope:
     older_threads: Collection[object] = ()
     is_adopted = is_concurrent = is_finished = was_left = False
     uncommitted = 0
+    _last_put: object = None
 
     def __init__(
         self,
@@ -64,6 +73,7 @@ class Scope:
     ) -> None:
         self.outer: tuple[Scope, ...] = () if parent is None else parent.chain
         self.saved = dict(saved)
+        self._size = size_of(saved) if saved else 0
         self.names: set[str] = set()
         self.failures: dict[str, list[Any]] = {}
         self.variables: dict[str, StateVariable] = {}
@@ -126,20 +136,24 @@ class Scope:
         )
 
     def put(self, name: str, saved: Saved) -> None:
-        self.saved[name] = saved
-        self.report_change()
+        """Add or replace the record of a step or a loop."""
+        before = self.saved.get(name)
+        self._size += saved.size - before.size if before else saved.size + len(name)
+        self.saved[name], self._last_put = saved, object()
+        self._report_change(name)
 
     def set_final(self, name: str, is_final: bool) -> None:
         """Decide whether a retry gets the exception that is saved under a name."""
         if (saved := self.saved.get(name)) and saved.error and saved.error.finished != is_final:
             self.put(name, replace(saved, error=replace(saved.error, finished=is_final)))
 
-    def report_change(self) -> None:
+    def _report_change(self, name: str) -> None:
         """Update the record of the loop or the call that this scope belongs to."""
         reported = None
         # This repeats if another thread has put a step meanwhile.
-        while self._on_change and not self.is_finished and reported != self.saved:
-            self._on_change(reported := self.saved.copy())
+        while self._on_change and not self.is_finished and reported is not self._last_put:
+            reported = self._last_put
+            self._on_change(Records(self.saved, self._size))
 
     def _visible_variables(self) -> Iterator[tuple[StateVariable, bool]]:
         """Yield each ``state()`` variable in reach, and whether concurrent work can change it."""
@@ -215,13 +229,10 @@ class JobScope(Scope):
         super().__init__(None, saved)
         self._changed: dict[str, None] = {}
         self._max_bytes, self._has_rows = max_bytes, bool(saved)
-        self._size = sum(len(name) + one.size for name, one in saved.items())
         self.has_progressed = False
 
-    def put(self, name: str, saved: Saved) -> None:
-        before = self.saved.get(name)
-        self._size += saved.size - before.size if before else saved.size + len(name)
-        self.saved[name], self._changed[name] = saved, None
+    def _report_change(self, name: str) -> None:
+        self._changed[name] = None
 
     def dump_value(self, name: str, value: object, replaces: str = "") -> str:
         """Encode a result or cursor, or raise ValidationError. ``replaces`` is its old text."""
