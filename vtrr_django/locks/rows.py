@@ -15,7 +15,7 @@ from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import MAX_KEYS, MAX_UNION, Cursor, placeholders
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job.locks import NEAREST_LENDERS, Request, Stage
+from vtrr_django.domain.job.locks import NEAREST_LENDERS, Request, Stage, permit_name
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import lock_requests
 from vtrr_django.engines.shared.lock_requests import NewRequest
@@ -194,7 +194,7 @@ def grant(cursor: Cursor, permits: dict[Request, int]) -> bool:
     now = _now(cursor)
     for chunk in _chunks(cursor, permits):
         cases = " ".join(f"WHEN {request.seq:d} THEN %s" for request in chunk)
-        names = [f"{request.digest}/{permits[request]}" for request in chunk]
+        names = [permit_name(request.digest, permits[request]) for request in chunk]
         permit = _Expression(f"CASE seq {cases} END", names)
         if not move(cursor, chunk, Stage.WAITING, Stage.HOLDING, permit=permit, changed_at=now):
             return False

@@ -128,6 +128,11 @@ class Request(NamedTuple):
         return Place.NEXT if self.ordered else Place.LAST
 
 
+def permit_name(digest: str, number: int) -> str:
+    """Return the stored text of one of a lock's permits."""
+    return f"{digest}/{number}"
+
+
 def next_holders(requests: Sequence[Request]) -> dict[Request, int]:
     """Given a lock's first requests in order, return those to grant with their permits' numbers.
 

@@ -10,7 +10,7 @@ from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import JobInfo, LeasedJob, NewJob
-from vtrr_django.domain.job.locks import Lock, Stage, stored_lock
+from vtrr_django.domain.job.locks import Lock, Stage, permit_name, stored_lock
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.models.tables import LOCK
 
@@ -25,6 +25,7 @@ class NewRequest(NamedTuple):
     ordered: bool
     priority: int
     stage: int = int(Stage.WAITING)
+    permit: str | None = None
     due_at: int | None = 0
     delay: int = 0
 
@@ -32,6 +33,10 @@ class NewRequest(NamedTuple):
     def of(cls, job: NewJob | LeasedJob | JobInfo, lock: Lock) -> NewRequest:
         key = job.partition_key
         return cls(job.id, key, lock.digest(key), lock.limit, lock.ordered, job.priority)
+
+    def as_first_holder(self) -> NewRequest:
+        """Return this request with the permit that a lock without holders would grant."""
+        return self._replace(stage=int(Stage.HOLDING), permit=permit_name(self.digest, 0))
 
 
 def hold(jobs: Sequence[NewJob], seconds: float) -> tuple[list[NewJob], dict[str, NewRequest]]:
@@ -52,6 +57,12 @@ def hold(jobs: Sequence[NewJob], seconds: float) -> tuple[list[NewJob], dict[str
             stored[index] = job._replace(delay=seconds, due_at=None)
         requests.setdefault(job.id, request)
     return stored, requests
+
+
+def is_requested(cursor: Cursor, digest: str) -> bool:
+    """Return whether a lock has any request, without locking it."""
+    table = LOCK + cursor.dialect.hint("vtrr_lock_order")
+    return bool(cursor.rows(f"SELECT 1 FROM {table} WHERE digest = %s LIMIT 1", [digest]))
 
 
 def insert(cursor: Cursor, queue: str, store: str | None, requests: Sequence[NewRequest]) -> None:

@@ -92,13 +92,13 @@ class SQLEngine(BuiltinEngine):
         )
         self.controls = Controls(name, self.store, self._partitions)
         self._history = History(name, config, self.store, self.changed_batches)
-        self._enqueuer = Enqueuer(name, config, self.store, self._partitions)
+        self.lock_shortcuts = lock_calls = LockCalls(self._partitions)
+        self._enqueuer = Enqueuer(name, config, self.store, self._partitions, lock_calls)
         self._leaser = Leaser(name, config, stuck)
         queue_lock = QueueLock(name, self._partitions.outdated_in)
         self._finisher = Finisher(name, config, self._history, stuck, queue_lock)
         self._reclaimer = Reclaimer(name, config, self.store, self._partitions, self._history)
         self._browser = Browser(name, self.store)
-        self.lock_shortcuts = lock_calls = LockCalls(self._partitions)
         self._exchanger = Exchange(
             self._finisher,
             self._leaser,

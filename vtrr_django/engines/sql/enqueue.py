@@ -41,6 +41,7 @@ from vtrr_django.engines.shared.duplicates import (
 from vtrr_django.engines.shared.lock_requests import NewRequest
 from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.engines.sql import key_locks
+from vtrr_django.engines.sql.lock_calls import LockCalls, sole_request
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.procedures.calls import encode_job
 from vtrr_django.models.tables import COMPLETED, FAILED, JOB, NOT_ACTIVATED, READY, SCHEDULED
@@ -91,6 +92,7 @@ class Enqueuer:
     config: QueueConfig
     store: Store
     partitions: Partitions
+    lock_calls: LockCalls
     _stored_at: float = field(default=0.0, init=False)
 
     def enqueue(self, jobs: Sequence[NewJob], shares: Mapping[str, float]) -> list[str]:
@@ -235,6 +237,9 @@ class Enqueuer:
     def _insert(
         self, cursor: Cursor, jobs: Sequence[NewJob], locks: Mapping[str, NewRequest]
     ) -> _Inserted:
+        if (sole := sole_request(jobs, locks)) and self.lock_calls.take_if_free(cursor, sole):
+            self._insert_marked(cursor, jobs[0])
+            return _Inserted(jobs, marked=True)
         if _has_keys(jobs):
             self._insert_new(cursor, jobs)
         else:
@@ -268,9 +273,13 @@ class Enqueuer:
             "shares": dict(shares),
             "locks": [locks[job.id] for job in jobs if job.id in locks],
         }
-        if (changed := self.partitions.procedures.call_once(cursor, "enqueue", request)) is None:
+        if sole := sole_request(jobs, locks):
+            request["grant"] = {"digests": [sole.digest], "new": {sole.id: None}}
+        if (reply := self.partitions.procedures.call_once(cursor, "enqueue", request)) is None:
             raise Conflict(_CONFLICT.format(self.name))
-        return _Inserted(jobs, changed=changed)
+        if sole:
+            self.lock_calls.record_granted(sole.id, reply["count"], reply["unsettled"])
+        return _Inserted(jobs, marked=reply["count"] > 0, changed=reply["changed"])
 
     @contextlib.contextmanager
     def _free_keys(self, cursor: Cursor, jobs: Sequence[NewJob]) -> Iterator[None]:

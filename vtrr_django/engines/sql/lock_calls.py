@@ -1,4 +1,4 @@
-"""Grant locks with PostgreSQL's procedures, and remember what they did during an exchange."""
+"""Grant locks during an enqueue or with a procedure, and remember what the engine has done."""
 
 from __future__ import annotations
 
@@ -6,8 +6,18 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
+from django.db import IntegrityError
+
+from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.procedures import Declined
+from vtrr_django.db.store import Conflict
+from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.lock_shortcuts import LockShortcuts
+from vtrr_django.domain.job.locks import Stage
+from vtrr_django.domain.job.stores import DATABASE_STORE
+from vtrr_django.domain.leasing.request import PREFETCH_BYTES
+from vtrr_django.engines.shared import lock_requests
+from vtrr_django.engines.shared.lock_requests import NewRequest
 from vtrr_django.engines.sql.partitions import Partitions
 
 ACQUIRED_SECONDS: Final = 1.0
@@ -17,8 +27,20 @@ _MAX_REMEMBERED: Final = 10_000
 """Released jobs leave their entries behind. Forgetting any entry only costs a few queries."""
 
 
+def sole_request(jobs: Sequence[NewJob], locks: Mapping[str, NewRequest]) -> NewRequest | None:
+    """Return the request of a call's only job, if the enqueue itself may grant that lock.
+
+    The job must be small enough to be marked. One with a key or a record may have other requests.
+    """
+    if len(jobs) > 1 or (request := locks.get((job := jobs[0]).id)) is None:
+        return None
+    if job.msg_id is not None or job.given_id or job.receipt or len(job.payload) > PREFETCH_BYTES:
+        return None
+    return request if request.stage == Stage.WAITING else None
+
+
 class LockCalls(LockShortcuts):
-    """One queue's calls of ``procedures/locks.sql``. Threads need no lock to share it."""
+    """One queue's shortcuts, most of them in ``procedures/locks.sql``. Threads can share it."""
 
     stores_requests = True
 
@@ -26,6 +48,7 @@ class LockCalls(LockShortcuts):
         self._partitions = partitions
         self._acquired: dict[str, tuple[str, float]] = {}
         self._settled: dict[str, list[str]] = {}
+        self._granted: dict[str, tuple[int, Sequence[str]]] = {}
 
     @property
     def passes_locks(self) -> bool:
@@ -34,6 +57,8 @@ class LockCalls(LockShortcuts):
     def grant(
         self, digests: Sequence[str], new: Collection[str] | None
     ) -> tuple[int, Sequence[str]]:
+        if new and len(new) == 1 and (granted := self._granted.pop(next(iter(new)), None)):
+            return granted
         partitions, began = self._partitions, time.monotonic()
         if not partitions.procedures.usable:
             return 0, digests
@@ -51,6 +76,33 @@ class LockCalls(LockShortcuts):
             partitions.notifier.record_sent(began)
         partitions.refresh(reply["outdated"] or ())
         return reply["count"], reply["unsettled"]
+
+    def take_if_free(self, cursor: Cursor, request: NewRequest) -> bool:
+        """Insert a new job's request as a holder, if its lock has no other. Return whether it did.
+
+        Others wait for its permit until the commit, so only SQLite does this in the caller's
+        transaction. PostgreSQL's procedure grants the lock instead.
+        """
+        dialect = cursor.dialect
+        if dialect.has_procedures or (cursor.in_callers_transaction and not dialect.serial):
+            return False
+        self._granted.pop(request.id, None)  # The transaction may be a second attempt.
+        if lock_requests.is_requested(cursor, request.digest):
+            return False
+        try:
+            lock_requests.insert(
+                cursor, self._partitions.name, DATABASE_STORE, [request.as_first_holder()]
+            )
+        except IntegrityError as error:
+            raise Conflict("Another job has just taken the same lock.") from error
+        self.record_granted(request.id, 1, ())
+        return True
+
+    def record_granted(self, job_id: str, count: int, unsettled: Sequence[str]) -> None:
+        """Keep what a job's enqueue has granted, as the result of the next :meth:`grant` for it."""
+        if len(self._granted) > _MAX_REMEMBERED:
+            self._granted = {}
+        self._granted[job_id] = count, unsettled
 
     def record(
         self, acquired: Mapping[str, str], settled: Mapping[str, list[str]], began: float

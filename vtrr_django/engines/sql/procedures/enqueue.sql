@@ -72,9 +72,13 @@ EXCEPTION WHEN query_canceled OR OTHERS THEN  -- See vtrr_v_recheck().
     RETURN ARRAY(SELECT jsonb_object_keys(precedences));
 END $$;
 
--- Reply with the partitions that need a refresh, or with null after a conflict.
+-- Reply with the "changed" partitions, which need a refresh, or with null after a conflict.
+-- The request's "grant" has made "count" jobs ready, and left the "unsettled" locks.
 CREATE PROCEDURE vtrr_v_enqueue(config jsonb, request jsonb, INOUT reply text)
 LANGUAGE plpgsql AS $$
+DECLARE
+    keys text[] := '{}';
+    unsettled jsonb;
 BEGIN
     :READ_COMMITTED
     IF NOT vtrr_v_insert(config, request) THEN
@@ -84,13 +88,25 @@ BEGIN
     END IF;
     COMMIT AND CHAIN;
 
-    -- The timeout may have ended that commit's wait for a standby, which is only a warning.
+    IF request -> 'grant' <> 'null' THEN
+        SET LOCAL synchronous_commit TO off;  -- If this commit is lost, maintenance repeats it.
+        BEGIN
+            SELECT * INTO keys, unsettled FROM vtrr_v_grant_each(config, request -> 'grant', true);
+        EXCEPTION WHEN query_canceled OR OTHERS THEN  -- See vtrr_v_recheck().
+            keys := '{}';
+            unsettled := request -> 'grant' -> 'digests';
+        END;
+        COMMIT AND CHAIN;
+    END IF;
+
+    -- The timeout may have ended the first commit's wait for a standby, which is only a warning.
     IF 2 * (clock_timestamp() - statement_timestamp())
         > NULLIF(current_setting('statement_timeout')::interval, '0') AND vtrr_v_can_wait()
     THEN
         PERFORM vtrr_v_wait_at_end();
     END IF;
-    reply := to_json(
+    reply := json_build_object(
+        'count', cardinality(keys), 'unsettled', unsettled, 'changed',
         vtrr_v_changed_by_jobs(config ->> 'queue', request -> 'precedences', request -> 'shares')
     );
 END $$;

@@ -4,7 +4,7 @@
 -- that needs it is "unsettled". "granted" maps the primary keys of jobs that got their locks to
 -- their partition keys.
 
--- Each request has the fields of NewRequest.
+-- Each request has the fields of NewRequest, and no permit yet.
 CREATE FUNCTION vtrr_v_insert_requests(name text, requests jsonb, now bigint)
 RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -13,7 +13,7 @@ BEGIN
         queue, store, token, changed_at
     )
     SELECT one ->> 0, one ->> 1, one ->> 2, (one -> 3)::int, (one -> 4)::boolean, (one -> 5)::int,
-        (one -> 6)::int, COALESCE((one ->> 7)::bigint, now + (one -> 8)::bigint),
+        (one -> 6)::int, COALESCE((one ->> 8)::bigint, now + (one -> 9)::bigint),
         name, :DATABASE_STORE, '', now
     FROM jsonb_array_elements(requests) one;
 END $$;
