@@ -42,10 +42,11 @@ def complete(sent: Insertion, records: Sequence[Record], *, were_returned: bool 
     members = [one.job for one in records if BATCH_MARK in one.job.payload]
     _join_batches(sent, members, replacements)
     locked = [one.job.id for one in records if stored_lock(one.job.payload)]
-    if ids := [*locked, *(job.id for job in members)]:
+    member_ids = [job.id for job in members]
+    if count := len(locked) + len(members):
         moved = {job.id: replacements[job.id] for job in members if job.id in replacements}
         store = Store(engine.config.database)
-        store.transact(partial(_hand_over, engine, ids, moved), timeouts=slow(len(ids)))
+        store.transact(partial(_hand_over, engine, locked, member_ids, moved), timeouts=slow(count))
     new = {(job.id, job.receipt) for job, at in pairs if at == job.id and type(at) is not MatchedId}
     _update_records(engine, records, new)
     if locked:  # Announcing the new jobs grants their locks.
@@ -97,10 +98,14 @@ def _join_batches(
 
 
 def _hand_over(
-    engine: Engine, ids: Collection[str], moved: Mapping[str, str | None], cursor: Cursor
+    engine: Engine,
+    locked: Collection[str],
+    members: Collection[str],
+    moved: Mapping[str, str | None],
+    cursor: Cursor,
 ) -> None:
     """Assign these jobs' lock requests and batch memberships to the engine's store."""
-    for table, column, key in ((LOCK, "id", "seq"), (MEMBER, "job_id", "id")):
+    for table, column, key, ids in ((LOCK, "id", "seq", locked), (MEMBER, "job_id", "id", members)):
         lookup = Lookup(table, column, key, f" AND store = '{UNSENT_STORE}'")
         keys = sorted(value for (value,) in lookup.rows(cursor, engine.name, ids))
         for chunk in chunked(keys, MAX_KEYS):
