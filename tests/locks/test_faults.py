@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 from django.core.management import call_command
-from django.db import transaction
+from django.db import connections, transaction
 
 from tests.contract import jobs as old_worker
 from tests.contract.stores import without_reliable_enqueue
@@ -17,10 +17,12 @@ from vtrr_django import StoreUnavailable
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import Stage
 from vtrr_django.domain.leasing.request import LeaseRequest
+from vtrr_django.engines.shared import lock_requests
 from vtrr_django.engines.sql import lock_calls
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.locks import rows
+from vtrr_django.models.tables import LOCK
 
 concurrent = pytest.mark.stores("postgres", "mariadb")
 
@@ -146,6 +148,39 @@ def test_nothing_waits_for_an_open_enqueue(store, queue, unique):
         put(queue, "B", unique=unique)
         Background(work).result()
     run(queue, "B")
+
+
+@concurrent
+def test_an_open_enqueue_does_not_take_a_free_lock(store, queue):
+    with transaction.atomic(store.alias):
+        put(queue, "B")
+        Background(lambda: put(queue, "A")).result()
+    run(queue, "A", "B")
+
+
+@pytest.mark.stores("mariadb")
+def test_an_enqueue_waits_for_a_lock_that_was_taken_since_it_was_free(queue, monkeypatch):
+    put(queue, "A")
+    monkeypatch.setattr(lock_requests, "is_requested", mock.Mock(side_effect=[False, True]))
+    put(queue, "B")
+    run(queue, "A", "B")
+
+
+@pytest.mark.stores("postgres")
+@pytest.mark.parametrize("error", ["lock_not_available", "query_canceled"])
+def test_a_grant_that_fails_after_the_commit_fails_no_enqueue(store, queue, error):
+    with connections[store.alias].cursor() as cursor:
+        cursor.execute(
+            "CREATE SEQUENCE pg_temp.grants; "
+            "CREATE FUNCTION pg_temp.fail_once() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN "
+            f"IF nextval('pg_temp.grants') = 1 THEN RAISE {error}; END IF; RETURN NEW; END $$; "
+            f"CREATE TRIGGER fails BEFORE UPDATE ON {LOCK} EXECUTE FUNCTION pg_temp.fail_once()"
+        )
+        try:
+            put(queue, "A")
+        finally:
+            cursor.execute("DROP FUNCTION pg_temp.fail_once CASCADE; DROP SEQUENCE pg_temp.grants")
+    run(queue, "A")
 
 
 @concurrent

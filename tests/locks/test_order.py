@@ -82,7 +82,7 @@ def test_jobs_with_free_locks_run_in_the_same_order_as_without(make_queues, cloc
 
 def test_a_bulk_upload_keeps_its_order_even_if_maintenance_grants_its_locks(queue):
     ids = queue.put_all(files(600)[:300])
-    with mock.patch("vtrr_django.locks.granting.Granter.grant"):
+    with mock.patch("vtrr_django.locks.granting.Granter.grant_new", return_value=set()):
         ids += queue.put_all(files(600)[300:])
     assert queue.source.repair_locks() == 300
     assert [job.id for job in queue.jobs("ready", limit=600).jobs] == ids

@@ -58,7 +58,8 @@ class NewRequests:
         if self._is_atomic:
             store(self._jobs)
             return
-        self._granter.call(rows.jobs_after, engine.name, "", 1)  # In an outage, store nothing.
+        if not self._are_saved:
+            self._granter.call(rows.jobs_after, engine.name, "", 1)  # In an outage, store nothing.
         given = [job for job in self._jobs if job.given_id and job.id in self._wanted]
         existing = engine.duplicates(given) if given else ()
         ids = set(store(self._held)).difference(existing)
@@ -74,9 +75,10 @@ class NewRequests:
         with self._granter.reporting_errors():
             # Workers start on the first chunk of a large call before the next is granted.
             wanted = sorted(self._wanted.values(), key=lambda request: -request.priority)
+            ready: set[str] = set()
             for part in chunked(wanted, CHUNK_SIZE):
-                self._granter.grant([one.digest for one in part], new={one.id for one in part})
-            for chunk in chunked(self._unsaved, MAX_KEYS):
+                ready |= self._granter.grant_new(part)
+            for chunk in chunked([one for one in self._unsaved if one.id not in ready], MAX_KEYS):
                 if waiting := self._granter.call(self._waiting, [one.id for one in chunk]):
                     self._granter.store.transact(partial(self._hold, waiting), durable=False)
 

@@ -7,7 +7,7 @@ is committed first and followed by ``grant()``, so the last of two concurrent ch
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -30,6 +30,7 @@ from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.base import Engine
+from vtrr_django.engines.shared.lock_requests import NewRequest
 from vtrr_django.engines.shared.other_stores import elsewhere, may_have
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
 from vtrr_django.locks import rows
@@ -83,6 +84,12 @@ class _Plan:
     blocking: list[Request] = field(default_factory=list)
     unfinished: set[str] = field(default_factory=set)
 
+    def may_lend(self, priority: int | None) -> bool:
+        """Return False if the holders are unchanged, and already have the new jobs' priority."""
+        if priority is None or self.permits or self.granted:
+            return True
+        return any(one.priority is None or one.priority < priority for one in self.blocking)
+
 
 @dataclass
 class Granter:
@@ -115,18 +122,39 @@ class Granter:
         not waited yet, and a lock that has room for all of its jobs counts as having been free.
         The caller itself sends ``triggered`` Celery triggers for this queue.
         """
-        ready: Counter[str] = Counter()
+        ready, _ = self._grant_all(digests, new)
+        self._dispatch(ready - Counter({self.queue.name: triggered}))
+        return ready.total()
+
+    def grant_new(self, requests: Sequence[NewRequest]) -> set[str]:
+        """Grant the locks of jobs that were just stored. Return ids that are known to be ready."""
+        digests, ids = [one.digest for one in requests], {one.id for one in requests}
+        ready, known = self._grant_all(digests, ids, max(one.priority for one in requests))
+        self._dispatch(ready)
+        return {one.id for one in known if one.queue == self.queue.name}
+
+    def _dispatch(self, ready: Mapping[str, int]) -> None:
+        for name, count in ready.items():
+            if count and (dispatcher := self.queue.sibling(name).dispatcher) is not None:
+                after_commit(self.store.alias, partial(dispatcher.dispatch, count))
+
+    def _grant_all(
+        self, digests: Iterable[str], new: Collection[str] | None, priority: int | None = None
+    ) -> tuple[Counter[str], list[Request]]:
+        """Return the number of ready jobs by queue, and those that no shortcut has made ready."""
+        ready, known = Counter[str](), []
         for chunk in chunked(list(dict.fromkeys(digests)), CHUNK_SIZE):
             count, rest = self.queue.engine.lock_shortcuts.grant(chunk, new)
             ready[self.queue.name] += count
             for page in chunked(rest, rows.PAGE_SIZE):
-                ready.update(request.queue for request in self._grant(set(page), new))
-        for name, count in (ready - Counter({self.queue.name: triggered})).items():
-            if (dispatcher := self.queue.sibling(name).dispatcher) is not None:
-                after_commit(self.store.alias, partial(dispatcher.dispatch, count))
-        return ready.total()
+                known += self._grant(set(page), new, priority)
+        ready.update(request.queue for request in known)
+        return ready, known
 
-    def _grant(self, digests: set[str], new: Collection[str] | None) -> list[Request]:
+    def _grant(
+        self, digests: set[str], new: Collection[str] | None, priority: int | None
+    ) -> list[Request]:
+        """``priority`` is the highest of the new jobs, if only those can have one to lend."""
         ready: list[Request] = []
         for _ in range(_MAX_ROUNDS):
             plan, done = self._plan(digests, new), []
@@ -137,7 +165,7 @@ class Granter:
                 except (_Outdated, IntegrityError):
                     continue
             ready += done
-            if plan.blocking:
+            if plan.blocking and plan.may_lend(priority):
                 self._lend_priorities(plan.blocking)
             if abandoned := self.review({*plan.permits, *plan.granted}.difference(done)):
                 # An interrupted purge can leave many more behind these.
