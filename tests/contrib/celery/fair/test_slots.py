@@ -1,14 +1,19 @@
 """With ``COST="runtime"``, jobs that a worker leases ahead don't spread over its pool."""
 
+import time
 from pathlib import Path
+from unittest import mock
 
 import pytest
+from kombu import Queue
 
 from tests.contrib.celery.fair.project import tasks
 from vtrr_django import tenant
+from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair import feeds
 from vtrr_django.contrib.celery.fair.feeder import Feeder
 from vtrr_django.contrib.celery.fair.options import ATTRIBUTE
+from vtrr_django.domain.job import OutcomeKind
 
 pytestmark = [pytest.mark.django_db(transaction=True, databases="__all__")]
 
@@ -24,6 +29,27 @@ def test_an_outcome_is_saved_by_the_call_that_refills_its_slot(site, monkeypatch
     assert len(site.jobs("leased")) == 1
     feed.call(0)
     assert site.jobs("leased") == []
+
+
+def test_a_refilled_pool_is_not_topped_up_until_it_runs_low(site, monkeypatch):
+    monkeypatch.setattr(feeds, "start_guarded", lambda thread: None)
+    monkeypatch.setattr("vtrr_django.contrib.celery.fair.feeder.REFILL_SECONDS", 600)
+    monkeypatch.setattr(internals, "pool_size", lambda consumer: 1)
+    fair = getattr(site.app, ATTRIBUTE)
+    feeder, consumer = Feeder(fair, lambda: None), mock.Mock(initial_prefetch_count=4)
+    consumer.task_consumer.queues = [Queue(name) for name in fair.queues()]
+    feeder.slots.consumer, feeder.slots.ahead[site.queue.name] = consumer, 9
+    for number in range(20):
+        tasks.work.delay(f"{number}")
+
+    def leased_after(ended):
+        for delivery in list(feeder.slots._all)[:ended]:
+            delivery.lease.started_at = time.monotonic()
+            delivery._finish(OutcomeKind.ACK)
+        feeder.tick()
+        return len(feeder.slots._all)
+
+    assert [leased_after(count) for count in (0, 2, 6)] == [10, 8, 10]
 
 
 @pytest.mark.extended

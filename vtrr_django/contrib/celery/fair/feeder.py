@@ -44,6 +44,9 @@ PREFETCH_SECONDS: Final = 0.1
 SHORT_SECONDS: Final = 0.25
 """Nothing is leased ahead of tasks that take longer."""
 
+REFILL_SECONDS: Final = 0.025
+"""For this long after a call, the next one waits until the jobs that were leased ahead run low."""
+
 MAINTENANCE_SECONDS: Final = 5.0
 """How long a process that is exiting waits for the maintenance steps that are running."""
 
@@ -90,7 +93,8 @@ class Feeder(BackgroundThread):
         self._idle = self._skip_idle(list(consumed.values())) if self._room else []
         turns = consumed.values() if order is None else order.serve(consumed, self)
         self._level([feed for feed in turns if feed.is_busy], now)
-        self._take_turns([feed for feed in turns if max(feed.poll_at, feed.paused_until) <= now])
+        if order is not None or not self._has_just_refilled(now):
+            self._take_turns([one for one in turns if max(one.poll_at, one.paused_until) <= now])
         self._start_suspect()
         self.slots.notify()
         if was_closed and not gate.is_closed:
@@ -102,6 +106,12 @@ class Feeder(BackgroundThread):
         if not self.slots.is_stopped:
             due.append(self._leftovers.forward(consumed_queues(consumer)))
         return min([now + POLL_SECONDS, *due])
+
+    def _has_just_refilled(self, now: float) -> bool:
+        """Return whether a call would only replace the few tasks that ended during the last one."""
+        if self._room >= 1 or self.slots.is_running_low:
+            return False
+        return any(now < feed.called_at + REFILL_SECONDS for feed in self._feeds.values())
 
     def _withdraw_paused(self) -> None:
         """Release the jobs that wait for Celery's rate limit, if their task has been paused."""

@@ -59,6 +59,11 @@ class Slots:
         """Whether no task may start. A greenlet pool's consumer stops seconds after SIGTERM."""
         return self.consumer is None or is_shutting_down()
 
+    @property
+    def is_running_low(self) -> bool:
+        """Whether at most one job is waiting for each place in the pool."""
+        return len(self._all) <= 2 * self.size
+
     # The feeder calls these methods.
 
     def held(self, prefetch_count: int) -> defaultdict[str, Fraction]:
@@ -150,7 +155,7 @@ class Slots:
 
     def on_start(self, delivery: Delivery) -> None:
         """Lease the next prefetch while the pool is busy, so that no task waits for the feeder."""
-        if self.ahead[delivery.lease.job.queue] and len(self._all) <= 2 * self.size:
+        if self.ahead[delivery.lease.job.queue] and self.is_running_low:
             self.wake_feeder()
 
     def on_end(self, delivery: Delivery) -> None:
