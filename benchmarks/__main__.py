@@ -18,6 +18,7 @@ from benchmarks import (
     chart,
     databases,
     erase,
+    features,
     fleet,
     idle,
     latency,
@@ -82,6 +83,7 @@ BENCHMARKS: dict[str, tuple[Callable[[Bench], Iterator[Result]], Sequence[str]]]
     "redis-backlog": (operations.redis_backlog, ["redis"]),
     "redis-blocking": (operations.redis_blocking, ["redis"]),
     "pages": (pages.measure, STORES),
+    "features": (features.measure, STORES),
 }
 """Each benchmark's function, and the stores that it runs on."""
 
@@ -167,16 +169,16 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--only",
         default="",
-        help="use only the parts of pages, rates, tokens, neighbors, batches, latency, replay, "
-        "simulate, shares, overlap, fleet, upload or snapshot, or the peers of throughput, pickup, "
-        "waits and locks, with this in their names; make_fair limits waits to Celery with and "
-        "without make_fair()",
+        help="use only the parts of pages, features, upload, rates, tokens, neighbors, batches, "
+        "latency, replay, simulate, shares, overlap, fleet or snapshot, or the peers of "
+        "throughput, pickup, waits and locks, with this in their names; make_fair limits waits to "
+        "Celery with and without make_fair()",
     )
     parser.add_argument(
         "--baseline",
         type=Path,
         help="another checkout to compare with in throughput, sessions, latency, locks, overlap, "
-        "fleet, idle, pickup, celery, upload and simulate",
+        "fleet, idle, pickup, celery, upload, simulate and features",
     )
     parser.add_argument(
         "--chart",

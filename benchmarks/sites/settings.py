@@ -46,7 +46,7 @@ if MODULE == "dj_queue":
     _WORKER = {"threads": 4, "prefetch_multiplier": 10, "polling_interval": 0.01}
     TASKS["default"]["OPTIONS"] = {"workers": [_WORKER], "preserve_finished_jobs": False}
 
-if MODULE in ("pages", "upload_celery", "upload_vtrr"):  # These have a new project's settings.
+if MODULE in ("pages", "features", "upload_celery", "upload_vtrr"):  # As in a new project.
     _CONTRIB = "django.contrib"
     INSTALLED_APPS += [
         f"{_CONTRIB}.{name}"
