@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
-from itertools import chain
 from typing import Any
 
 from django.db.models import Count, Exists, Min, OuterRef, Q, QuerySet
@@ -158,10 +157,6 @@ class BatchReader:
         except UnknownQueueError:
             return False
         return not other_stores.gone(engine, [(callback_id(batch_id, run or 1), store_id)])
-
-    def failed_members(self, batch_id: str) -> Iterator[BatchMember]:
-        """Yield the members that have failed."""
-        return chain.from_iterable(self.pages(batch_id, states.FAILED))
 
     def in_state(self, batch_id: object, state: int) -> QuerySet[BatchMember]:
         """Return a query for a batch's members in one state, in the order of its index."""

@@ -1,4 +1,4 @@
-"""Read the results of a batch's completed members, a few at a time."""
+"""Read a batch's completed and failed jobs, a few at a time."""
 
 from __future__ import annotations
 
@@ -20,10 +20,12 @@ from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.engines.shared.find import find_finished, is_expired
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.models import tables
-from vtrr_django.models.batches import COMPLETED, Batch, BatchMember
+from vtrr_django.models.batches import COMPLETED, FAILED, Batch, BatchMember
 
 CHUNK_SIZE: Final = 50
 """The number of results in memory at once. Each can be as large as ``MAX_RESULT_BYTES``."""
+
+_FAILURES_PER_QUERY: Final = 250
 
 
 def read_results(reader: BatchReader, batch_id: str) -> Iterator[BatchResult]:
@@ -39,6 +41,21 @@ def read_results(reader: BatchReader, batch_id: str) -> Iterator[BatchResult]:
                 if job is None or _reuses_the_id(job, batch):
                     job = _pruned_job(member, batch)
                 yield _result(reader.queue.sibling(member.queue), job, batch, now, keeps)
+
+
+def read_failures(reader: BatchReader, batch_id: str) -> Iterator[JobStatus]:
+    """Yield the failed members' jobs in the order of their ids, unless they have run again."""
+    archive = cache(lambda name: reader.queue.sibling(name).engine.archive())
+    pages = reader.pages(batch_id, FAILED)
+    for members in chain.from_iterable(chunked(page, _FAILURES_PER_QUERY) for page in pages):
+        jobs: dict[tuple[str, str], JobStatus] = {}
+        for name in {member.queue for member in members}:
+            archive(name)  # Redis may have a later run.
+            ids = [member.job_id for member in members if member.queue == name]
+            ended = set(ids) - reader.queue.sibling(name).engine.live_ids(ids)
+            failed = find_finished(reader.store, tables.FAILED, name, ended)
+            jobs |= {(name, job.id): job for job in failed}
+        yield from filter(None, (jobs.get((one.queue, one.job_id)) for one in members))
 
 
 def _read_jobs(

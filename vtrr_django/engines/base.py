@@ -649,6 +649,10 @@ class Engine(ABC):
     def job(self, job_id: str) -> JobInfo | None:
         """Return a ready, scheduled or leased job, or None."""
 
+    def jobs_by_id(self, ids: Sequence[str]) -> dict[str, JobInfo]:
+        """Return :meth:`job` for those ids that have one. Override it to avoid a query for each."""
+        return {job_id: job for job_id in ids if (job := self.job(job_id)) is not None}
+
     def find(self, job_id: str) -> JobStatus | None:
         """Return the live job with this id, or else its latest finished run.
 

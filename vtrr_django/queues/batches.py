@@ -178,8 +178,8 @@ class BatchMixin(InspectMixin):
 
 
 def failed_members(queue: BatchMixin, batch_id: str) -> Iterator[JobStatus]:
-    """Yield the failed jobs of a batch, which may be in other queues."""
-    for member in queue._batches().failed_members(batch_id):
-        job = queue.sibling(member.queue).find(member.job_id)
-        if job and job.status == "failed":
-            yield job
+    """Iterate over the failed jobs of a batch, which may be in other queues."""
+    from vtrr_django.batches.results import read_failures  # noqa: PLC0415 - it imports models
+
+    jobs = read_failures(queue._batches(), batch_id)
+    return (with_progress(queue.sibling(job.queue), job) for job in jobs)

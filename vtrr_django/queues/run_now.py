@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from itertools import compress
 from typing import Final
 
 from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import JobInfo, Outcome, OutcomeKind
 from vtrr_django.domain.job.explanation import Reason
 from vtrr_django.domain.job.locks import stored_lock
@@ -19,6 +21,8 @@ from vtrr_django.queues.inspect import InspectMixin, checked_ids
 RETRY_MARK: Final = "-retry"
 """Ends the token of a lease that is only kept for a Celery retry message."""
 
+_CHUNK_SIZE: Final = 100
+
 
 def run_all_now(
     queue: InspectMixin,
@@ -27,41 +31,44 @@ def run_all_now(
 ) -> list[str]:
     """Implement ``Queue.run_now()`` for several jobs. Return the ids of those that had a delay.
 
-    ``condition`` is checked just before each job's delay is ended.
+    ``condition`` is checked just before the delays of each chunk of jobs are ended.
     """
     if not queue.engine.has_locks:
         raise ConfigurationError(f"The ENGINE of queue {queue.name!r} doesn't support run_now().")
     wanted, snapshot = checked_ids(ids), Snapshot(queue)
-    done: list[str] = []
+    done: set[str] = set()
     with count_progress(lambda: len(done)):
-        for job_id in wanted:
-            job = queue.job(job_id)
-            if job is not None and condition(job) and _run_now(snapshot, job):
-                done.append(job_id)
-    return done
+        for chunk in chunked(wanted, _CHUNK_SIZE):
+            found = queue.engine.jobs_by_id(chunk)
+            jobs = [found[one] for one in chunk if one in found and condition(found[one])]
+            snapshot.load_locks(job for job in jobs if job.state is not State.LEASED)
+            if delayed := {job.id: job for job in jobs if _is_delayed(snapshot, job)}:
+                done.update(_make_ready(queue, delayed, partial(_end_delays, queue, delayed)))
+            leased = [job.id for job in jobs if job.state is State.LEASED]
+            if leased and (tokens := tokens_of_retry_messages(queue, leased)):
+                done.update(_make_ready(queue, tokens, partial(_retry, queue, tokens)))
+    return [job_id for job_id in wanted if job_id in done]
 
 
-def _run_now(snapshot: Snapshot, job: JobInfo) -> bool:
-    queue = snapshot.queue
+def _make_ready(
+    queue: InspectMixin, ids: Iterable[str], change: Callable[[], list[str]]
+) -> list[str]:
+    """Apply a change that returns the jobs it has made ready, and send their triggers."""
     dispatcher = queue.dispatcher  # Fail before the first write if Celery is missing.
-    if job.state is State.LEASED:
-        tokens = tokens_of_retry_messages(queue, [job.id])
-        make_ready = partial(end_retry_messages, queue, tokens) if tokens else None
-    else:
-        is_delayed = has_delay(job_reasons.obstacles(snapshot, job))
-        make_ready = partial(_end_delay, queue, job) if is_delayed else None
-    if make_ready is None:
-        return False
-    is_done = True  # In a transaction, the result is only known after the commit.
+    ready = list(ids)  # In a transaction, the result is only known after the commit.
 
     def apply() -> None:
-        nonlocal is_done
-        is_done = make_ready()
-        if is_done and dispatcher is not None:
-            after_commit(queue.engine.transaction_alias, partial(dispatcher.dispatch, 1))
+        nonlocal ready
+        ready = change()
+        if ready and dispatcher is not None:
+            after_commit(queue.engine.transaction_alias, partial(dispatcher.dispatch, len(ready)))
 
     queue.locks.after_commit(apply)
-    return is_done
+    return ready
+
+
+def _is_delayed(snapshot: Snapshot, job: JobInfo) -> bool:
+    return job.state is not State.LEASED and has_delay(job_reasons.obstacles(snapshot, job))
 
 
 def has_delay(reasons: Iterable[Reason]) -> bool:
@@ -69,10 +76,11 @@ def has_delay(reasons: Iterable[Reason]) -> bool:
     return any(reason.code in ("delayed", "snoozed", "retry") for reason in reasons)
 
 
-def _end_delay(queue: InspectMixin, job: JobInfo) -> bool:
-    if stored_lock(job.payload):
-        queue.locks.make_due(job.id)
-    return bool(queue.engine.reschedule([job.id], 0.0))
+def _end_delays(queue: InspectMixin, jobs: Mapping[str, JobInfo]) -> list[str]:
+    for job in jobs.values():
+        if stored_lock(job.payload):
+            queue.locks.make_due(job.id)
+    return queue.engine.reschedule(list(jobs), 0.0)
 
 
 def tokens_of_retry_messages(queue: InspectMixin, ids: Sequence[str]) -> dict[str, str]:
@@ -80,22 +88,23 @@ def tokens_of_retry_messages(queue: InspectMixin, ids: Sequence[str]) -> dict[st
 
     A token is read before its job, because the message replaces it when it starts the job.
     """
-    snapshot = Snapshot(queue)
-
-    def is_waiting(job_id: str, token: str) -> bool:
-        if token.endswith(RETRY_MARK):
-            return True
-        job = queue.job(job_id)  # A retry that 0.6.0 has sent only shows in the statistics.
-        return job is not None and has_delay(job_reasons.lease(snapshot, job))
-
-    tokens = queue.engine.lease_tokens(ids)
-    return {job_id: token for job_id, token in tokens.items() if is_waiting(job_id, token)}
+    snapshot, tokens = Snapshot(queue), queue.engine.lease_tokens(ids)
+    waiting = {job_id for job_id, token in tokens.items() if token.endswith(RETRY_MARK)}
+    # A retry that 0.6.0 has sent only shows in the statistics.
+    others = queue.engine.jobs_by_id([job_id for job_id in tokens if job_id not in waiting])
+    waiting |= {job.id for job in others.values() if has_delay(job_reasons.lease(snapshot, job))}
+    return {job_id: token for job_id, token in tokens.items() if job_id in waiting}
 
 
 def end_retry_messages(queue: InspectMixin, tokens: Mapping[str, str], delay: float = 0.0) -> bool:
     """Let jobs wait in the queue instead of for their Celery messages, which workers then drop."""
+    return len(_retry(queue, tokens, delay)) == len(tokens)
+
+
+def _retry(queue: InspectMixin, tokens: Mapping[str, str], delay: float = 0.0) -> list[str]:
+    """End leases with a retry, and return the ids of those that were not lost."""
     retries = [
         Outcome(kind=OutcomeKind.RETRY, job_id=job_id, token=token, delay=delay, runtime=0.0)
         for job_id, token in tokens.items()
     ]
-    return all(queue.engine.finish(retries))
+    return list(compress(tokens, queue.engine.finish(retries)))

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
-from django.conf import settings
+from benchmarks.sites.settings import REDIS_URL
 from django.contrib import admin
 from django.db import connection
 from django.urls import include, path
@@ -65,10 +65,10 @@ def _counting() -> Iterator[Counter[str]]:
 
     with contextlib.ExitStack() as stack:
         stack.enter_context(connection.execute_wrapper(count_query))
-        if settings.REDIS_URL:
+        if REDIS_URL:
             from redis import Connection  # noqa: PLC0415 - it is optional
 
-            send = Connection.send_packed_command
+            send: Any = Connection.send_packed_command
 
             def count_trip(*args: Any, **kwargs: Any) -> Any:
                 counts["round trips"] += 1

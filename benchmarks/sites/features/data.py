@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from django.apps import apps
-from django.conf import settings
+from benchmarks.sites.settings import REDIS_URL
 from django.db import connection
 
 from benchmarks.sites.features.interfaces import Admin, Http
@@ -118,7 +118,7 @@ def empty_queues() -> None:
         for model in apps.get_app_config("vtrr_django").get_models():
             if model._meta.managed and model is not SiteRecord:
                 cursor.execute(f"DELETE FROM {model._meta.db_table}")  # noqa: S608 - our names
-    if settings.REDIS_URL:
+    if REDIS_URL:
         queue.engine.commands.call("FLUSHDB")  # type: ignore[attr-defined]
     for one in (queue, limited):
         one.reclaim()

@@ -10,7 +10,7 @@ import re
 from typing import Any
 from urllib.parse import urlencode
 
-from django.conf import settings
+from benchmarks.sites.settings import VTRR
 from django.core.management import CommandError, call_command
 from django.test import Client
 
@@ -64,7 +64,7 @@ class Http:
     """A program that has the API's secret."""
 
     def __init__(self) -> None:
-        credentials = base64.b64encode(f"vtrr:{settings.VTRR['SECRET']}".encode()).decode()
+        credentials = base64.b64encode(f"vtrr:{VTRR['SECRET']}".encode()).decode()
         self._client = Client(headers={"Authorization": f"Basic {credentials}"})
 
     def get(self, path: str, **query: Any) -> None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import asdict
-from functools import cache
+from functools import cache, partial
 from typing import Any, Final
 
 from django.db.models.functions import Left
@@ -15,6 +16,7 @@ from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.explanation import badge_state, reason_rows
 from vtrr_django.batches.reading import BatchReader
+from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.models import BatchMember, FailedJob
@@ -22,6 +24,8 @@ from vtrr_django.models.batches import FAILED, PENDING
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.explain import explain_job, job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
+from vtrr_django.queues.queue import Queue
+from vtrr_django.reports.paused_jobs import is_waiting
 
 MAX_LISTED: Final = 20
 
@@ -57,10 +61,21 @@ class MemberRows:
         return [_name(one) | details.get((one.queue, one.job_id), gone) for one in members]
 
     def pending(self) -> list[dict[str, Any]]:
-        rows = [_name(one) | self._explain(one) for one in self._members(PENDING)]
+        members = self._members(PENDING)
+        jobs = cache(partial(self._live_jobs, members))
+        rows = [_name(one) | self._explain(one, jobs) for one in members]
         return sorted(rows, key=lambda row: row.get("order", (0,)))
 
-    def _explain(self, member: BatchMember) -> dict[str, Any]:
+    def _live_jobs(self, members: list[BatchMember], queue: Queue) -> dict[str, JobInfo]:
+        """Read one queue's members, and the locks that their explanations need."""
+        jobs = queue.engine.jobs_by_id([one.job_id for one in members if one.queue == queue.name])
+        if waiting := list(filter(is_waiting, jobs.values())):
+            self._snapshot(queue).load_locks(waiting)
+        return jobs
+
+    def _explain(
+        self, member: BatchMember, jobs: Callable[[Queue], dict[str, JobInfo]]
+    ) -> dict[str, Any]:
         if (queue := declared_queues().get(member.queue)) is None:
             return {}
         link = {"url": self._view.links.job(member.queue, member.job_id)}
@@ -69,7 +84,7 @@ class MemberRows:
         if self.error:
             return link
         try:
-            if (job := queue.job(member.job_id)) is None:
+            if (job := jobs(queue).get(member.job_id)) is None:
                 return {}  # It has just ended or been removed.
             explanation = explain_job(snapshot := self._snapshot(queue), job)
         except OUTAGE_ERRORS as error:

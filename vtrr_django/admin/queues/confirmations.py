@@ -17,6 +17,7 @@ from vtrr_django.admin.queues.changes import ButtonView
 from vtrr_django.admin.selected_jobs import describe_jobs
 from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.db.store import Store
+from vtrr_django.domain.job.status import JobStatus, unfinished_status
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import QueueState
 from vtrr_django.queues.by_task.names import find_task
@@ -69,7 +70,7 @@ class CancelView(ButtonView):
     def post(self, request: HttpRequest) -> HttpResponse:
         try:
             ids = checked_ids(request.POST.getlist("id"))
-            jobs = [job for job in map(self.queue.find, ids) if job and job.status == "waiting"]
+            jobs = self._waiting_jobs(ids)
         except (*OUTAGE_ERRORS, ValidationError) as error:
             self.report_error(error)
             return self.redirect_back()
@@ -93,6 +94,14 @@ class CancelView(ButtonView):
             "back_url": self.back_url,
         }
         return self.render("confirm.html", context)
+
+    def _waiting_jobs(self, ids: list[str]) -> list[JobStatus]:
+        """Read the jobs at once. Only ``find()`` knows those that are unsent or were merged."""
+        live = self.queue.engine.jobs_by_id(ids)
+        jobs = (
+            unfinished_status(live[key]) if key in live else self.queue.find(key) for key in ids
+        )
+        return [job for job in jobs if job and job.status == "waiting"]
 
 
 class RunScheduleView(QueueView):

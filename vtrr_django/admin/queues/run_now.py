@@ -50,8 +50,8 @@ class RunNowView(ButtonView):
 
     def _plan_selected(self) -> RunPlan:
         plan, snapshot = RunPlan(), Snapshot(self.queue)
-        for job_id in checked_ids(self.request.POST.getlist("id")):
-            job = self.queue.job(job_id)
+        ids = checked_ids(self.request.POST.getlist("id"))
+        for job in map(self.queue.engine.jobs_by_id(ids).get, ids):
             if job is not None and _has_delay(snapshot, job):
                 plan.jobs[job.id] = PlannedJob.of(job)
             else:

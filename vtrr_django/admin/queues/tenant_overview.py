@@ -85,6 +85,7 @@ class TenantOverviewView(AllQueuesView):
 
 def _add_reasons(probe: Probe, jobs: list[JobInfo], rows: list[dict[str, str]]) -> None:
     snapshot = Snapshot(probe.queue)
+    snapshot.load_locks(jobs)
     for job, row in zip(jobs, rows, strict=True):
         explanation = explain_job(snapshot, job)
         row["state"] = markup.state_badge(badge_state(job, explanation))

@@ -8,9 +8,11 @@ from __future__ import annotations
 import heapq
 import itertools
 import uuid
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.job.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job.states import State
@@ -39,23 +41,36 @@ class Browser:
         self._commands = commands
         self._keys = commands.keys
 
-    def find(self, job_id: str) -> JobInfo | None:
+    def find(self, ids: Sequence[str]) -> dict[str, JobInfo]:
+        found: dict[str, JobInfo] = {}
+        for chunk in chunked(ids, _SCAN_LIMIT):
+            remaining = chunk
+            for _ in range(_MAX_ATTEMPTS):
+                for state, refs in self._locate(remaining).items():
+                    found |= {job.id: job for job in read_jobs(self._commands, state, refs)}
+                if not (remaining := [job_id for job_id in remaining if job_id not in found]):
+                    break
+        return found
+
+    def _locate(self, ids: Sequence[str]) -> dict[State, list[JobRef]]:
+        """Group live jobs by their states. The payloads can be large, so this doesn't read them."""
         keys = self._keys
-        for _ in range(_MAX_ATTEMPTS):
-            expires, leased, due, waiting = self._commands.read(
-                ("ZSCORE", keys["inflight"], job_id),
-                ("HEXISTS", keys["inflight_task"], job_id),
-                ("ZSCORE", keys["scheduled"], job_id),
-                ("HEXISTS", keys["task"], job_id),
-            )
+        reads = (
+            ("ZSCORE", keys["inflight"]),
+            ("HEXISTS", keys["inflight_task"]),
+            ("ZSCORE", keys["scheduled"]),
+            ("HEXISTS", keys["task"]),
+        )
+        replies = self._commands.read(*((*read, job_id) for job_id in ids for read in reads))
+        by_state = defaultdict[State, list[JobRef]](list)
+        for job_id, reply in zip(ids, chunked(replies, len(reads)), strict=True):
+            expires, leased, due, waiting = reply
             state, score = (State.LEASED, expires) if leased else (State.SCHEDULED, due)
             if not leased and due is None:
                 state = State.READY
             if leased or waiting:
-                found = JobRef(job_id, None if score is None else float(score))
-                for info in read_jobs(self._commands, state, [found]):
-                    return info
-        return None
+                by_state[state].append(JobRef(job_id, None if score is None else float(score)))
+        return by_state
 
     def page(
         self, state: State, partition_key: str | None, after: str | None, limit: int

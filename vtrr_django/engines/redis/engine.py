@@ -582,6 +582,9 @@ class RedisEngine(BuiltinEngine):
         self._adopt()
         return inspect.partitions(self.commands, self.config, partition_key, limit)
 
+    def paused_partitions(self, partition_keys: Collection[str]) -> set[str]:
+        return inspect.paused_partitions(self.commands, list(partition_keys))
+
     def jobs(
         self,
         state: State,
@@ -595,7 +598,10 @@ class RedisEngine(BuiltinEngine):
         return self._browser.page(state, partition_key, after, limit)
 
     def job(self, job_id: str) -> JobInfo | None:
-        return self._browser.find(job_id)
+        return next(iter(self._browser.find([job_id]).values()), None)
+
+    def jobs_by_id(self, ids: Sequence[str]) -> dict[str, JobInfo]:
+        return self._browser.find(ids)
 
     def find(self, job_id: str) -> JobStatus | None:
         return self._finder.find(job_id)

@@ -81,6 +81,16 @@ def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
     return counts
 
 
+def paused_partitions(commands: Commands, keys: Sequence[str]) -> set[str]:
+    """Return those partitions that are paused. Their settings end with that flag."""
+    paused = set()
+    for chunk in chunked(keys, _SCAN_COUNT):
+        [settings] = commands.read(("HMGET", commands.keys["settings"], *chunk))
+        pairs = zip(chunk, settings, strict=True)
+        paused |= {key for key, own in pairs if text(own or b"").endswith(" 1")}
+    return paused
+
+
 def standings(
     commands: Commands, keys: Collection[str], job: LeasedJob | None
 ) -> tuple[Standings, TaskPauses]:

@@ -97,10 +97,10 @@ class Browser:
             next=write_cursor(state.name, *page[-1][0]) if more else None,
         )
 
-    def find(self, job_id: str) -> JobInfo | None:
+    def find(self, ids: Sequence[str]) -> dict[str, JobInfo]:
         by_id = Lookup(JOB, "id", _COLUMNS)
-        rows = self.store.call(lambda cursor: by_id.rows(cursor, self.name, [job_id]))
-        return self._info(_JobRow(*rows[0])) if rows else None
+        rows = self.store.call(lambda cursor: by_id.rows(cursor, self.name, ids))
+        return {job.id: self._info(job) for job in map(_JobRow._make, rows)}
 
     def _find(
         self, state: State, key: str | None, position: Sequence[Any] | None, limit: int

@@ -507,7 +507,10 @@ class SQLEngine(BuiltinEngine):
         return self._browser.page(state, partition_key, after, limit)
 
     def job(self, job_id: str) -> JobInfo | None:
-        return self._browser.find(job_id)
+        return next(iter(self._browser.find([job_id]).values()), None)
+
+    def jobs_by_id(self, ids: Sequence[str]) -> dict[str, JobInfo]:
+        return self._browser.find(ids)
 
     def find(self, job_id: str) -> JobStatus | None:
         return find_job(self.store, self.name, job_id, self.config.result_ttl)

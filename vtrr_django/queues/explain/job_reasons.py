@@ -58,9 +58,7 @@ def obstacles(snapshot: Snapshot, job: JobInfo) -> list[Reason]:
 def _lock(snapshot: Snapshot, job: JobInfo) -> Reason | None:
     if (lock := stored_lock(job.payload)) is None:
         return None
-    locks, digest = snapshot.queue.locks, lock.digest(job.partition_key)
-    own = next((one for one in locks.requests([job.id]) if one.digest == digest), None)
-    holders = [one for one in locks.of_locks([digest]).get(digest, []) if one.is_holder]
+    locks, (own, holders) = snapshot.queue.locks, snapshot.lock(job)
     is_full = len(holders) >= min([lock.limit, *(one.lock_limit for one in holders)])
     is_taken = is_full and not (own and own.is_holder)
     is_held = own is not None and own.stage in (Stage.WAITING, Stage.GRANTED)

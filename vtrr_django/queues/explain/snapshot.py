@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from functools import cache, cached_property
-from typing import Final
+from typing import Final, NamedTuple
 
 from vtrr_django.domain.job import JobInfo, PartitionStats
+from vtrr_django.domain.job.locks import Request, stored_lock
 from vtrr_django.domain.job.states import State
 from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectMixin
 
 MAX_AHEAD: Final = 100
 """How many of a tenant's ready jobs are read to find a job's position."""
+
+
+class JobLock(NamedTuple):
+    """A job's own request for its lock, and the requests that hold that lock."""
+
+    own: Request | None
+    holders: list[Request]
 
 
 class Snapshot:
@@ -23,10 +32,32 @@ class Snapshot:
         self.tenant = cache(self._tenant)
         self.first_ready = cache(self._first_ready)
         self.is_stuck = cache(self._is_stuck)
+        self._locks: dict[str, JobLock] = {}
 
     def is_due(self, job: JobInfo) -> bool:
         """Return whether a waiting job is ready, or the next lease will make it ready."""
         return job.state is State.READY or job.ready_at is None or job.ready_at <= self.now
+
+    def lock(self, job: JobInfo) -> JobLock:
+        """Return the state of a job's lock. The job must have one."""
+        self.load_locks([job])
+        return self._locks[job.id]
+
+    def load_locks(self, jobs: Iterable[JobInfo]) -> None:
+        """Read the locks of several jobs at once, so that :meth:`lock` needs no query for each."""
+        digests = {
+            job.id: lock.digest(job.partition_key)
+            for job in jobs
+            if job.id not in self._locks and (lock := stored_lock(job.payload))
+        }
+        if not digests:
+            return
+        locks = self.queue.locks
+        own = {one.id: one for one in locks.requests([*digests]) if one.digest == digests[one.id]}
+        first = locks.of_locks([*digests.values()])
+        for job_id, digest in digests.items():
+            holders = [one for one in first.get(digest, []) if one.is_holder]
+            self._locks[job_id] = JobLock(own.get(job_id), holders)
 
     def _tenant(self, key: str) -> PartitionStats:
         [stats] = self.queue.partitions(key) or [PartitionStats(partition_key=key)]
