@@ -14,6 +14,7 @@ import time
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from datetime import datetime
 from typing import Any, Final, NoReturn
 
 from vtrr_django.db.store import Store
@@ -644,6 +645,17 @@ class Engine(ABC):
 
         ``after`` must be None or a cursor from the same listing, or this raises ValidationError.
         """
+
+    def enqueue_times(
+        self, state: State, key: str | None, tasks: Collection[str], after: str | None, limit: int
+    ) -> tuple[dict[str, datetime | None], str | None]:
+        """Return the ids and enqueue times on a page of :meth:`jobs`, and the next cursor.
+
+        Unless ``tasks`` is empty, omit the jobs of other tasks. Override it to read less.
+        """
+        found = self.jobs(state, partition_key=key, after=after, limit=limit)
+        jobs = (job for job in found.jobs if not tasks or job.task_name in tasks)
+        return {job.id: job.enqueued_at for job in jobs}, found.next
 
     @abstractmethod
     def job(self, job_id: str) -> JobInfo | None:

@@ -25,7 +25,8 @@ def forecast(
     """Load what the estimates of some tenants need. ``known`` has their counts, if available."""
     tenants = [*known]
     if not known or any(tenant.ready for tenant in known):
-        tenants[:0] = queue.partitions(limit=MAX_PARTITIONS)  # Few others would have a rate.
+        # Otherwise, they must be among the largest. Few others would have a rate.
+        tenants[:0] = queue.partitions(limit=MAX_COMPARED if known else MAX_PARTITIONS)
     wanted = {*keys, *(tenant.partition_key for tenant in tenants[:MAX_COMPARED])}
     activity = queue.figures.activity(sorted(wanted))
     held = queue.locks.waiting.by_tenant(one for one in tenants if one.partition_key in wanted)

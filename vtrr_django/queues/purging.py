@@ -14,7 +14,7 @@ from vtrr_django.domain.job.progress import UNKNOWN_TIME
 from vtrr_django.domain.job.states import State
 from vtrr_django.queues import unsent
 from vtrr_django.queues.by_task.names import names_of
-from vtrr_django.queues.by_task.pages import pages
+from vtrr_django.queues.by_task.pages import enqueue_times
 from vtrr_django.queues.inspect import InspectMixin
 from vtrr_django.queues.run_now import end_retry_messages, tokens_of_retry_messages
 
@@ -81,12 +81,8 @@ def _jobs(
 ) -> Iterator[list[FoundJob]]:
     names = _names(queue, name)
     for state in states:
-        for page in pages(queue.engine, state, key):
-            yield [
-                FoundJob(job.id, job.enqueued_at or UNKNOWN_TIME, state)
-                for job in page.jobs
-                if not names or job.task_name in names
-            ]
+        for times in enqueue_times(queue.engine, state, key, names):
+            yield [FoundJob(job_id, at or UNKNOWN_TIME, state) for job_id, at in times.items()]
 
 
 def _retry_messages(

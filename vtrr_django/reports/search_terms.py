@@ -92,6 +92,8 @@ class _Value:
             return False
         if isinstance(value, str):
             return self._word.search(value.casefold()) is not None
+        if isinstance(value, int):  # Its JSON is the same text, but takes longer.
+            return self._text == str(value).casefold()
         return self._text in (json.dumps(value), str(value).casefold())
 
 

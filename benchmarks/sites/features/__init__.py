@@ -10,13 +10,13 @@ from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
-from benchmarks.sites.settings import REDIS_URL
 from django.contrib import admin
 from django.db import connection
 from django.urls import include, path
 
 from benchmarks.sites.features.cases import CASES, Case
-from benchmarks.sites.features.data import Data, empty_queues
+from benchmarks.sites.features.data import Data, empty_queues, queue
+from benchmarks.sites.settings import REDIS_URL
 from benchmarks.sites.stores import gather_statistics
 
 urlpatterns = [path("admin/", admin.site.urls), path("jobs/", include("vtrr_django.api.urls"))]
@@ -50,6 +50,7 @@ def _prepare(case: Case, size: int) -> Data:
         _unchanged.clear()
         empty_queues()
         case.fill(data := Data(size))
+        queue.reclaim()  # Workers would have done this maintenance.
         gather_statistics()
         _unchanged[case.fill] = data
     return _unchanged[case.fill]

@@ -8,13 +8,15 @@ from collections.abc import Callable
 from typing import Any
 
 from django.apps import apps
-from benchmarks.sites.settings import REDIS_URL
 from django.db import connection
 
 from benchmarks.sites.features.interfaces import Admin, Http
+from benchmarks.sites.settings import REDIS_URL
 from vtrr_django import get_queue
 from vtrr_django.domain.job import Outcome, OutcomeKind
-from vtrr_django.models import SiteRecord
+from vtrr_django.models import PartitionSample, SiteRecord
+from vtrr_django.stats.reader import HOUR
+from vtrr_django.stats.writer import TENANT_STEP
 
 queue, limited = get_queue("default"), get_queue("limited")
 
@@ -183,10 +185,22 @@ def busy(data: Data) -> None:
 
 
 def many_tenants(data: Data) -> None:
-    """Give each job its own tenant, and run as many."""
+    """Give each job its own tenant, after an hour in which as many have run."""
     items = [(f"user-{number}", item) for number, item in enumerate(data.items)]
     queue.put_each(scan.name, items)
     data.end(OutcomeKind.ACK, data.size)
+    _repeat_statistics()
     data.ids = queue.put_each(scan.name, items)
     data.tenant = items[-1][0]
     queue.lease(10, "worker")
+
+
+def _repeat_statistics() -> None:
+    """Copy each tenant's latest sample to the earlier steps of the hour."""
+    latest = {row["partition_key"]: row for row in PartitionSample.objects.order_by("at").values()}
+    samples = [
+        PartitionSample(**{**row, PartitionSample._meta.pk.name: None, "at": row["at"] - ago})
+        for ago in (step * TENANT_STEP for step in range(1, HOUR // TENANT_STEP))
+        for row in latest.values()
+    ]
+    PartitionSample.objects.bulk_create(samples, batch_size=500, ignore_conflicts=True)

@@ -10,11 +10,11 @@ import re
 from typing import Any
 from urllib.parse import urlencode
 
-from benchmarks.sites.settings import VTRR
 from django.core.management import CommandError, call_command
 from django.test import Client
 
 from benchmarks.sites.pages.visitor import staff_user
+from benchmarks.sites.settings import VTRR
 
 QUEUE_PAGE = "/admin/vtrr_django/queuestate/default/"
 

@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import heapq
 import itertools
-import uuid
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job import JobInfo, JobPage
+from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job.states import State
 from vtrr_django.engines.redis.commands import Commands
@@ -32,6 +31,9 @@ _MAX_ATTEMPTS: Final = 3
 
 _OVERLAP: Final = 50
 """How many earlier jobs can be removed between finding a rank and reading from it."""
+
+Page = tuple[list[JobRef], str | None]
+"""The jobs on a page, which have not been read yet, and the next page's cursor."""
 
 
 class Browser:
@@ -72,23 +74,18 @@ class Browser:
                 by_state[state].append(JobRef(job_id, None if score is None else float(score)))
         return by_state
 
-    def page(
-        self, state: State, partition_key: str | None, after: str | None, limit: int
-    ) -> JobPage:
+    def page(self, state: State, partition_key: str | None, after: str | None, limit: int) -> Page:
         if state is State.READY:
             return self._ready(partition_key, after, limit)
         return self._by_time(state, partition_key, after, limit)
 
-    def _ready(self, key: str | None, after: str | None, limit: int) -> JobPage:
+    def _ready(self, key: str | None, after: str | None, limit: int) -> Page:
         member, block = (b"", b"") if after is None else _parse_ready_cursor(after, key)
         members, spans = self._read_ready(key, member, block, limit + 1)
         refs = [
             JobRef(_job_id(item), None, as_text(_prefix(item)[:-1])) for item in members[:limit]
         ]
-        return JobPage(
-            jobs=read_jobs(self._commands, State.READY, refs),
-            next=_ready_cursor(members[limit - 1], spans) if len(members) > limit else None,
-        )
+        return refs, _ready_cursor(members[limit - 1], spans) if len(members) > limit else None
 
     def _read_ready(
         self, key: str | None, after: bytes, block: bytes, count: int
@@ -133,17 +130,14 @@ class Browser:
                 return
             [blocks] = self._commands.read(_range(key, b"(" + blocks[-1], highest, size))
 
-    def _by_time(self, state: State, key: str | None, after: str | None, limit: int) -> JobPage:
+    def _by_time(self, state: State, key: str | None, after: str | None, limit: int) -> Page:
         zset = self._keys["inflight" if state is State.LEASED else "scheduled"]
         position = None if after is None else read_cursor(after, state.name, float, str)
         size = limit if key is None else max(limit, _SCAN_LIMIT)
         refs = self._slice(zset, position, size + 1)
         scanned, jobs = self._pick(refs[:size], key, limit)
         last = refs[scanned - 1] if len(refs) > scanned else None
-        return JobPage(
-            jobs=read_jobs(self._commands, state, jobs),
-            next=None if last is None else write_cursor(state.name, last.score or 0.0, last.id),
-        )
+        return jobs, None if last is None else write_cursor(state.name, last.score or 0.0, last.id)
 
     def _slice(self, zset: str, position: Sequence[Any] | None, count: int) -> list[JobRef]:
         """Return ``count`` jobs after ``position``, a (score, id), even if the set is changing."""
@@ -223,7 +217,8 @@ def _parse_ready_cursor(cursor: str, key: str | None) -> tuple[bytes, bytes]:
 def _job_id(member: bytes) -> str:
     rest = member[len(_prefix(member)) + _POSITION_BYTES :]
     if rest[:1] == _IS_UUID:
-        return str(uuid.UUID(bytes=rest[1:]))
+        digits = rest[1:].hex()  # uuid.UUID takes five times as long.
+        return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
     return rest[1:].decode("utf-8", "replace")
 
 

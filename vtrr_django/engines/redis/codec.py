@@ -302,6 +302,11 @@ def _fit_column(name: str, max_length: int) -> str:
     return name.replace("\x00", "\N{REPLACEMENT CHARACTER}")[:max_length]
 
 
+def tick_time(tick: float) -> int:
+    """Convert the tick of a ready job's position to Unix microseconds."""
+    return _EPOCH + 10 * int(tick)
+
+
 def read_meta(meta: str) -> tuple[str, int, int, int, int]:
     """Parse ``meta`` into partition key, weight, priority, and enqueue and ready microseconds."""
     head, _, key = meta.partition(":")
@@ -309,7 +314,7 @@ def read_meta(meta: str) -> tuple[str, int, int, int, int]:
     if not rest:  # Written by vtrr-queue 0.2.
         return key, int(weight), 0, 0, 0
     position, _, own = rest.partition(",")
-    ready_at = _EPOCH + 10 * int(position[_PRIORITY_DIGITS:], 16)
+    ready_at = tick_time(int(position[_PRIORITY_DIGITS:], 16))
     created = int(own.partition(",")[0]) if own else ready_at
     return key, int(weight), 100 - int(position[:_PRIORITY_DIGITS], 16), created, ready_at
 

@@ -7,6 +7,7 @@ import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from datetime import datetime
 from functools import partial
 from itertools import chain, compress
 from typing import Any
@@ -47,8 +48,8 @@ from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
 from vtrr_django.engines.builtin import BuiltinEngine
-from vtrr_django.engines.redis import codec, holds, idle, inspect, unique
-from vtrr_django.engines.redis.browse import Browser
+from vtrr_django.engines.redis import codec, holds, idle, inspect, job_info, unique
+from vtrr_django.engines.redis.browse import Browser, Page
 from vtrr_django.engines.redis.client import Client, is_fake
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.engines.redis.enqueue import Enqueuer
@@ -593,9 +594,19 @@ class RedisEngine(BuiltinEngine):
         after: str | None = None,
         limit: int = 50,
     ) -> JobPage:
+        refs, cursor = self._page(state, partition_key, after, limit)
+        return JobPage(jobs=job_info.read_jobs(self.commands, state, refs), next=cursor)
+
+    def enqueue_times(
+        self, state: State, key: str | None, tasks: Collection[str], after: str | None, limit: int
+    ) -> tuple[dict[str, datetime | None], str | None]:
+        refs, cursor = self._page(state, key, after, limit)
+        return job_info.read_enqueue_times(self.commands, state, refs, tasks), cursor
+
+    def _page(self, state: State, key: str | None, after: str | None, limit: int) -> Page:
         if after is None:
             self._adopt()
-        return self._browser.page(state, partition_key, after, limit)
+        return self._browser.page(state, key, after, limit)
 
     def job(self, job_id: str) -> JobInfo | None:
         return next(iter(self._browser.find([job_id]).values()), None)

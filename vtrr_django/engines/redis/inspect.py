@@ -6,11 +6,12 @@ import heapq
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import datetime
+from itertools import islice
 from typing import Any
 
 from vtrr_django.db.fields import from_microseconds, to_microseconds
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job import Due, LeasedJob, PartitionStats, QueueStats, tenant_may_run
+from vtrr_django.domain.job import Due, LeasedJob, PartitionStats, QueueStats
 from vtrr_django.domain.job.stores import Inventory, tenant_settings
 from vtrr_django.domain.job.task_pauses import TaskPauses, decode_pauses
 from vtrr_django.domain.leasing.limits import SLACK, availability
@@ -18,11 +19,9 @@ from vtrr_django.domain.leasing.steps_turns import MAX_WAITING, Standing, Standi
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.commands import Commands
-from vtrr_django.engines.redis.rates import decode_limits
+from vtrr_django.engines.redis.partition_rows import NO_JOBS, decode_settings, read_partitions
 
 _SCAN_COUNT = 1000
-_PARTITIONS_PER_SCRIPT = 250
-_VALUES_PER_PARTITION = 11
 
 
 def depth(commands: Commands, *, count_ended: bool = False) -> QueueStats:
@@ -64,11 +63,10 @@ def due(commands: Commands, depth: QueueStats) -> Due:
 
 def is_limited(commands: Commands, config: QueueConfig, partition_key: str) -> bool:
     """Return whether a tenant is paused or has a concurrency limit, a rate or a throttle."""
-    record, _, now = map(text, commands.run("partition_stats", partition_key))
-    row = _split(record)
+    [row] = read_partitions(commands, [partition_key])
     throttled_until = read_hash(commands, "state", "throttled_until").get("throttled_until", 0)
-    limits, paused = decode_limits(row[-1], row[5]), row[6] == "1"
-    return paused or int(throttled_until) > int(now) or limits.is_limited(config, int(now))
+    is_throttled = int(throttled_until) > row.now
+    return row.settings.paused or is_throttled or row.settings.limits.is_limited(config, row.now)
 
 
 def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
@@ -79,16 +77,6 @@ def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
         for key, record in zip(chunk, records, strict=True):
             counts[key] = sum(map(int, text(record or b"").split(" ")[1:3]))
     return counts
-
-
-def paused_partitions(commands: Commands, keys: Sequence[str]) -> set[str]:
-    """Return those partitions that are paused. Their settings end with that flag."""
-    paused = set()
-    for chunk in chunked(keys, _SCAN_COUNT):
-        [settings] = commands.read(("HMGET", commands.keys["settings"], *chunk))
-        pairs = zip(chunk, settings, strict=True)
-        paused |= {key for key, own in pairs if text(own or b"").endswith(" 1")}
-    return paused
 
 
 def standings(
@@ -128,24 +116,32 @@ def partitions(
     commands: Commands, config: QueueConfig, partition_key: str | None, limit: int
 ) -> list[PartitionStats]:
     """Return the statistics of one partition, or of the ``limit`` with the most ready jobs."""
-    records = read_hash(commands, "partition", partition_key)
-    settings = read_hash(commands, "settings", partition_key)
-    limits = read_hash(commands, "limits", partition_key)
-    now = int(commands.run("stats")[6]) if limits else 0
-    keys = [
-        key
-        for key in records
-        if _has_jobs(records[key])
-        or _is_configured(settings.get(key, ""))
-        or (key in limits and decode_limits(limits[key]).is_configured(now))
-    ]
-    keys = heapq.nsmallest(limit, keys, key=lambda key: _rank(key, records[key]))
-    stats = []
-    for chunk in chunked(keys, _PARTITIONS_PER_SCRIPT):
-        *found, current, time = map(text, commands.run("partition_stats", *chunk))
-        for key, record in zip(chunk, found, strict=True):
-            stats.append(_partition_stats(config, key, _split(record), float(current), int(time)))
-    return stats
+    if partition_key is None:
+        rows = read_partitions(commands, _busiest(commands, limit))
+        return [row.stats(config) for row in rows]
+    [row] = read_partitions(commands, [partition_key])
+    return [row.stats(config)] if limit and row.is_listed else []
+
+
+def _busiest(commands: Commands, limit: int) -> list[str]:
+    """Return the keys of the partitions with jobs, followed by those that only have settings."""
+    ranks, idle = [], []
+    for key, record in read_hash(commands, "partition").items():
+        if record.startswith(NO_JOBS):
+            idle.append(key)
+        else:
+            ranks.append((-int(record.split(" ", 2)[1]), key))
+    keys = [key for _, key in heapq.nsmallest(limit, ranks)]
+    if idle and len(keys) < limit:
+        stored = read_hash(commands, "settings").keys() | read_hash(commands, "limits").keys()
+        rows = read_partitions(commands, sorted(stored.intersection(idle)))
+        keys += islice((row.key for row in rows if row.is_listed), limit - len(keys))
+    return keys
+
+
+def paused_partitions(commands: Commands, keys: Sequence[str]) -> set[str]:
+    """Return those partitions that are paused."""
+    return {row.key for row in read_partitions(commands, keys) if row.settings.paused}
 
 
 def operator_settings(commands: Commands, only: str | None = None) -> dict[str, dict[str, Any]]:
@@ -153,10 +149,9 @@ def operator_settings(commands: Commands, only: str | None = None) -> dict[str, 
     settings, limits = read_hash(commands, "settings", only), read_hash(commands, "limits", only)
     tenants = {}
     for key in settings.keys() | limits.keys():
-        share, _, limit, paused = settings.get(key, "- - - 0").split(" ")
-        own = decode_limits(limits.get(key, ""), limit)
-        number = None if share == "-" else float(share)
-        if values := tenant_settings(paused == "1", number, own.in_flight_limit, own.rate):
+        own = decode_settings(settings.get(key, ""), limits.get(key, ""))
+        limit, rate = own.limits.in_flight_limit, own.limits.rate
+        if values := tenant_settings(own.paused, own.share, limit, rate):
             tenants[key] = values
     return tenants
 
@@ -173,51 +168,5 @@ def inventory(commands: Commands) -> Inventory:
     )
 
 
-def _split(record: str) -> list[str]:
-    """Split a partition's space-separated statistics. The last value may itself contain spaces."""
-    return record.split(" ", _VALUES_PER_PARTITION - 1)
-
-
-def _partition_stats(
-    config: QueueConfig, key: str, row: Sequence[str], current: float, now: int
-) -> PartitionStats:
-    leased, ready, scheduled, share, declared, limit, paused, has_next, at, since, limits = row
-    virtual_time = float(at)
-    fields = decode_limits(limits, limit).describe(config, now)
-    # A partition stays in `blocked` until the next lease.
-    has_job = has_next == "1" or bool(int(ready) and fields.get("available_at"))
-    held = paused == "1", fields.get("rate_limited")
-    return PartitionStats(
-        partition_key=key,
-        ready=int(ready),
-        scheduled=int(scheduled),
-        leased=int(leased),
-        share=float(declared if share == "-" else share),
-        paused=paused == "1",
-        oldest_ready_at=_timestamp(since),
-        virtual_time=virtual_time,
-        lag=max(0.0, virtual_time - current),
-        candidate=has_job and tenant_may_run(*held, fields["limit"], int(leased)),
-        **fields,
-    )
-
-
 def _timestamp(microseconds: str) -> datetime | None:
     return from_microseconds(int(microseconds)) if microseconds else None
-
-
-def _has_jobs(record: str) -> bool:
-    return record.split(" ")[:3] != ["0", "0", "0"]
-
-
-def _is_configured(settings: str) -> bool:
-    """Return whether an operator changed a setting. A share from SHARES doesn't count."""
-    if not settings:
-        return False
-    share, _, limit, paused = settings.split(" ")
-    return (share, limit, paused) != ("-", "-", "0")
-
-
-def _rank(key: str, record: str) -> tuple[bool, int, str]:
-    leased, ready, scheduled, *_ = map(int, record.split(" ")[:3])
-    return leased + ready + scheduled == 0, -ready, key

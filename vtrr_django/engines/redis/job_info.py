@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import datetime
+from itertools import compress
 from typing import Any, NamedTuple
 
 from vtrr_django.db.fields import from_microseconds
@@ -37,13 +38,37 @@ def read_jobs(commands: Commands, state: State, found: Sequence[JobRef]) -> list
     if not found:
         return []
     keys, ids = commands.keys, [ref.id for ref in found]
-    task = "inflight_task" if state is State.LEASED else "task"
-    replies = commands.read(*(("HMGET", keys[key], *ids) for key in (task, *_HASHES)))
+    replies = commands.read(*(("HMGET", keys[key], *ids) for key in (_tasks_of(state), *_HASHES)))
     return [
         decode_job(commands.queue, state, ref, task, records)
         for ref, task, *records in zip(found, *replies, strict=True)
         if task is not None
     ]
+
+
+def read_enqueue_times(
+    commands: Commands, state: State, found: Sequence[JobRef], tasks: Collection[str]
+) -> dict[str, datetime | None]:
+    """Return when jobs were enqueued. Only ``tasks``, if it has any, needs their payloads."""
+    ids = [ref.id for ref in found]
+    if ids and tasks:
+        [stored] = commands.read(("HMGET", commands.keys[_tasks_of(state)], *ids))
+        ids = list(compress(ids, (codec.split_task(as_text(one))[0] in tasks for one in stored)))
+    if not ids:
+        return {}
+    [metas] = commands.read(("HMGET", commands.keys["meta"], *ids))
+    times = {
+        job_id: _timestamp(_read_meta(as_text(meta), "")[3])
+        for job_id, meta in zip(ids, metas, strict=True)
+        if meta is not None
+    }
+    # A job without that record has usually been removed, but it may also be corrupt.
+    others = [JobRef(job_id) for job_id in ids if job_id not in times]
+    return times | {job.id: job.enqueued_at for job in read_jobs(commands, state, others)}
+
+
+def _tasks_of(state: State) -> str:
+    return "inflight_task" if state is State.LEASED else "task"
 
 
 def decode_job(

@@ -15,7 +15,6 @@ from vtrr_django.domain.job import JobInfo, JobPage
 from vtrr_django.domain.job.cursor import bad_cursor, read_cursor, write_cursor
 from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.values import MAX_PRIORITY, MIN_PRIORITY
 from vtrr_django.engines.shared.lookups import Lookup
 from vtrr_django.models.tables import JOB, NOT_ACTIVATED
 
@@ -171,14 +170,19 @@ class Browser:
         """Return the negated priorities of a partition's scheduled jobs, by one index lookup each.
 
         DISTINCT would scan all the jobs, and so would each step of a recursive query on MariaDB.
+        Planning a lookup for every possible priority is slow, so this finds their range first.
         """
-        probe = (
+        select = (
             f"SELECT precedence FROM {JOB}{self.store.dialect.hint(_PARTITION_SCHEDULED.index)} "
-            "WHERE queue = %s AND state = %s AND partition_key = %s AND precedence = %s LIMIT 1"
+            "WHERE queue = %s AND state = %s AND partition_key = %s"
         )
-        values = range(-MAX_PRIORITY, -MIN_PRIORITY + 1)
-        rows = self._union([(probe, [self.name, State.SCHEDULED, key, value]) for value in values])
-        return [precedence for (precedence,) in rows]
+        params = [self.name, State.SCHEDULED, key]
+        ends = [(f"{select} ORDER BY precedence {way} LIMIT 1", params) for way in ("ASC", "DESC")]
+        if not (found := {precedence for (precedence,) in self._union(ends)}):
+            return []
+        probe, between = f"{select} AND precedence = %s LIMIT 1", range(min(found) + 1, max(found))
+        rows = self._union([(probe, [*params, value]) for value in between])
+        return [*found, *(precedence for (precedence,) in rows)]
 
     def _union(self, statements: Sequence[tuple[str, Sequence[Any]]]) -> list[Row]:
         found: list[Row] = []

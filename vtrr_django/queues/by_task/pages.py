@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from datetime import datetime
 from typing import Final
 
 from vtrr_django.domain.job import JobPage
@@ -19,4 +20,16 @@ def pages(
     while True:
         yield (page := engine.jobs(state, partition_key=key, after=after, limit=PAGE_SIZE))
         if (after := page.next) is None:
+            return
+
+
+def enqueue_times(
+    engine: Engine, state: State, key: str | None, tasks: Collection[str]
+) -> Iterator[dict[str, datetime | None]]:
+    """Like :func:`pages`, but only yield ids and enqueue times, optionally of some tasks' jobs."""
+    after = None
+    while True:
+        times, after = engine.enqueue_times(state, key, tasks, after, PAGE_SIZE)
+        yield times
+        if after is None:
             return
