@@ -167,7 +167,7 @@ def test_batch_with_pending_and_failed_jobs(queue, client, few_queries):
     batch, _ = Tasks(queue).batch("fail", *["ok"] * 3 * MAX_LISTED)
     assert queue.fail(queue.lease(1)[0], "no")
 
-    with few_queries(EXPLAINING + MAX_LISTED + 2):  # The stages take two.
+    with few_queries(EXPLAINING + 3):  # The stages take two, and the pending jobs one.
         assert "Estimated" in get_page(client, queue_url(queue, "batch", batch)).text
 
 

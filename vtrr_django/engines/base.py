@@ -545,6 +545,13 @@ class Engine(ABC):
     def depth(self) -> QueueStats:
         """Count only live jobs. The completed and failed counts are 0."""
 
+    def status(self) -> QueueStats:
+        """Like :meth:`depth`, but the numbers of waiting jobs and partitions may be left at 0.
+
+        Override it if counting those takes longer as the backlog grows.
+        """
+        return self.depth()
+
     @classmethod
     def depths(cls, engines: Sequence[Engine]) -> list[QueueStats]:
         """Return :meth:`depth` for each engine."""

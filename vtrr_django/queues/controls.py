@@ -149,7 +149,7 @@ class ControlMixin(BatchMixin):
         key = checks.check_partition_key(partition_key, "partition_key", required=False)
         if not (tenants := self.partitions(key)):
             return None
-        found, _ = forecast(self, self.engine.depth(), [key], tenants)
+        found, _ = forecast(self, self.engine.status(), [key], tenants)
         return found.estimate(key)
 
     # Jobs

@@ -39,5 +39,5 @@ def estimate_batches(
     """Return the estimates of unfinished batches by id, with a fixed number of queries."""
     if not (unfinished := [batch for batch in batches if batch.pending]):
         return {}
-    found, _ = forecast(queue, queue.engine.depth(), {batch.partition_key for batch in unfinished})
+    found, _ = forecast(queue, queue.engine.status(), {batch.partition_key for batch in unfinished})
     return {batch.id: found.estimate(batch.partition_key, batch) for batch in unfinished}

@@ -115,8 +115,7 @@ class InspectMixin(BaseQueue):
 
         This doesn't query the history, so the fields for finished jobs are zero or empty.
         """
-        stats, limiter = self.engine.depth(), self.limits.limiter
-        return stats if limiter is None else limiter.add_status(stats)
+        return with_rate(self, self.engine.depth())
 
     def stats(self) -> dict[str, Any]:
         """Return the queue's counts and most recent runs and failures.
@@ -166,6 +165,12 @@ class InspectMixin(BaseQueue):
     async def astats(self) -> dict[str, Any]:
         """Asynchronous version of :meth:`stats`."""
         return await sync_to_async(self.stats)()
+
+
+def with_rate(queue: BaseQueue, stats: QueueStats) -> QueueStats:
+    """Add the effect of the queue's ``RATE`` to its engine's statistics."""
+    limiter = queue.limits.limiter
+    return stats if limiter is None else limiter.add_status(stats)
 
 
 def with_progress(queue: BaseQueue, job: _Job) -> _Job:

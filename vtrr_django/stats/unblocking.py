@@ -32,8 +32,10 @@ def startable_seconds(queue: QueueStats, tenant: PartitionStats | None = None) -
 def is_blocked(engine: Engine, partition_key: str | None) -> bool:
     """Return whether a pause or limit blocks a tenant's waiting jobs, or (None) the queue's."""
     if partition_key is None:
-        depth = engine.depth()
-        return (depth.paused or depth.rate_limited) and _has_waiting(depth)
+        status = engine.status()
+        if not (status.paused or status.rate_limited):
+            return False
+        return status.oldest_ready_at is not None or _has_waiting(engine.depth())
     return any(
         _has_waiting(tenant) and not tenant.may_run
         for tenant in engine.partitions(partition_key=partition_key, limit=1)
@@ -42,7 +44,7 @@ def is_blocked(engine: Engine, partition_key: str | None) -> bool:
 
 def is_unblocked(engine: Engine, partition_key: str | None) -> bool:
     """Return whether the blocked jobs can now run, and no other jobs have waited long."""
-    depth = engine.depth()
+    depth = engine.status()
     if depth.paused:
         return False
     if partition_key is None:
@@ -59,7 +61,7 @@ def is_unblocked(engine: Engine, partition_key: str | None) -> bool:
         and tenant.partition_key != partition_key
         and startable_seconds(depth, tenant) > _LONG_WAIT_SECONDS
         for tenant in engine.partitions(
-            limit=max(1, min(depth.partitions_waiting, _MAX_PARTITIONS))
+            limit=max(1, min(engine.depth().partitions_waiting, _MAX_PARTITIONS))
         )
     )
 

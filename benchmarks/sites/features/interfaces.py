@@ -54,10 +54,10 @@ class Admin:
             action = re.search(r'<form[^>]* action="([^"]+)"', form)
             url = html.unescape(action[1]) if action else url
             pairs = re.findall(r'type="(?:hidden|submit)" name="(\w+)" value="([^"]*)"', form)
-            response = self._client.post(url, {name: html.unescape(text) for name, text in pairs})
-            page = _text(response)
-            if "/run/" in (url := response.headers.get("Location", url)):
-                page = _text(self._client.get(url))
+            fields = {name: html.unescape(text) for name, text in pairs if name != "stop"}
+            page = _text(response := self._client.post(url, fields))
+            if "/failedjob/run/" in (location := response.headers.get("Location", "")):
+                page = _text(self._client.get(location))  # The progress of a bulk action.
 
 
 class Http:

@@ -85,7 +85,7 @@ class ActionView(ButtonView):
 
     def _stats(self) -> PartitionStats | QueueStats:
         if self.key is None:
-            return self.queue.engine.depth()
+            return self.queue.engine.status()
         [stats] = self.queue.partitions(self.key) or [PartitionStats(partition_key=self.key)]
         return stats
 

@@ -103,7 +103,9 @@ class JobListView(BaseJobListView):
                 page = self._jobs_of_worker(worker, self.key, after)
             else:
                 page = self._next_jobs(state, after)
-            depth, message = queue.engine.depth(), ""
+            may_be_mistyped = self.key and not page.jobs  # Only that check needs the counts.
+            depth = queue.engine.depth() if may_be_mistyped else queue.engine.status()
+            message = ""
             self.paused = paused_ids(queue, depth, filter(is_waiting, page.jobs))
         except (*OUTAGE_ERRORS, ValidationError) as error:
             page, depth, message = JobPage(jobs=[]), None, str(error)

@@ -54,7 +54,7 @@ class JobSearchView(QueueView):
                     search.scan(cursors or dict.fromkeys(states))
                 finally:  # The waiting jobs that were found are listed without the history.
                     if waiting := list(filter(is_waiting, search.jobs)):
-                        paused = paused_ids(self.queue, self.queue.engine.depth(), waiting)
+                        paused = paused_ids(self.queue, self.queue.engine.status(), waiting)
             if key and not (search.scanned or cursors):
                 notes += self.unknown_tenant_notes(key, self.queue.engine.depth())
             if key is None and typed["q"].strip() and not search.jobs:

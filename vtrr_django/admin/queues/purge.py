@@ -70,7 +70,7 @@ class PurgeView(BaseActionView):
         return self.render("purge.html", context)
 
     def _describe(self) -> dict[str, Any]:
-        now = self.queue.engine.depth().now or datetime.now(UTC)
+        now = self.queue.engine.status().now or datetime.now(UTC)
         jobs, is_complete = self._find_jobs()
         ready = sum(job.state is State.READY for job in jobs)
         plan = PurgePlan.of(jobs, now) if is_complete else PurgePlan(len(jobs), now)

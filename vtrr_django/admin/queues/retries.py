@@ -67,7 +67,7 @@ class RetryListView(BaseRetryView):
         search = RetrySearch(self.queue, self.key, self.task)
         jobs, snapshot = search.find(cursors), search.snapshot
         if self.key and not (jobs or cursors):
-            notes += self.unknown_tenant_notes(self.key, snapshot.depth)
+            notes += self.unknown_tenant_notes(self.key, self.queue.engine.depth())
         held, self.paused = held_ids(self, jobs), paused_ids(self.queue, snapshot.depth, jobs)
         return self.list_context("retries", jobs) | {
             "notes": notes + _unrecognized_notes(search.unrecognized),

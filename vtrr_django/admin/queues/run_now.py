@@ -61,7 +61,7 @@ class RunNowView(ButtonView):
     def _run_chunk(self, plan: RunPlan) -> HttpResponse:
         ids = list(islice(plan.jobs, chunks.CHUNK_SIZE))
         self.earlier_result = _ended(plan.done) if plan.done else ""
-        depth, found = self.queue.engine.depth(), dict[str, JobInfo]()
+        depth, found = self.queue.engine.status(), dict[str, JobInfo]()
 
         def should_run(job: JobInfo) -> bool:
             found[job.id] = job

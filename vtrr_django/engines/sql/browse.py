@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -68,6 +69,7 @@ _PARTITION_READY = _Listing(State.READY, "vtrr_job_line", _BY_PRIORITY)
 _PARTITION_SCHEDULED = _Listing(State.SCHEDULED, "vtrr_job_line", _BY_DUE)
 
 _COLUMNS = ", ".join(_JobRow._fields)
+_WITHOUT_PAYLOAD = _COLUMNS.replace("payload", "'' AS payload")
 
 
 _Entry = tuple[Row, _JobRow | None]
@@ -84,17 +86,27 @@ class Browser:
     def page(
         self, state: State, partition_key: str | None, after: str | None, limit: int
     ) -> JobPage:
+        jobs, cursor = self._page(state, partition_key, after, limit, _COLUMNS)
+        return JobPage(jobs=list(map(self._info, jobs)), next=cursor)
+
+    def enqueue_times(
+        self, state: State, key: str | None, tasks: Collection[str], after: str | None, limit: int
+    ) -> tuple[dict[str, datetime | None], str | None]:
+        jobs, cursor = self._page(state, key, after, limit, _WITHOUT_PAYLOAD)
+        wanted = (job for job in jobs if not tasks or job.task_name in tasks)
+        return {job.id: from_microseconds(job.created_at) for job in wanted}, cursor
+
+    def _page(
+        self, state: State, key: str | None, after: str | None, limit: int, columns: str
+    ) -> tuple[list[_JobRow], str | None]:
         order = _LISTINGS[state].order
         position = None if after is None else read_cursor(after, state.name, *order.values())
-        if position and state is State.READY and partition_key not in (None, position[0]):
+        if position and state is State.READY and key not in (None, position[0]):
             raise bad_cursor(after)
-        found = self._find(state, partition_key, position, limit + 1)
+        found = self._find(state, key, position, limit + 1, columns)
         page = found[:limit]
-        more = len(found) > limit
-        return JobPage(
-            jobs=[self._info(job) for _, job in page if job is not None],
-            next=write_cursor(state.name, *page[-1][0]) if more else None,
-        )
+        cursor = write_cursor(state.name, *page[-1][0]) if len(found) > limit else None
+        return [job for _, job in page if job is not None], cursor
 
     def find(self, ids: Sequence[str]) -> dict[str, JobInfo]:
         by_id = Lookup(JOB, "id", _COLUMNS)
@@ -102,16 +114,21 @@ class Browser:
         return {job.id: self._info(job) for job in map(_JobRow._make, rows)}
 
     def _find(
-        self, state: State, key: str | None, position: Sequence[Any] | None, limit: int
+        self,
+        state: State,
+        key: str | None,
+        position: Sequence[Any] | None,
+        limit: int,
+        columns: str,
     ) -> list[_Entry]:
         if key is not None and state is State.SCHEDULED:
-            return self._find_scheduled(key, position, limit)
+            return self._find_scheduled(key, position, limit, columns)
         listing, fixed = _LISTINGS[state], {} if key is None else {"partition_key": key}
         if key is not None and state is State.READY:
             listing, position = _PARTITION_READY, position and position[1:]
         position_of = attrgetter(*_LISTINGS[state].order)
         jobs: list[_JobRow] = []
-        for sql, params in self._statements(listing, _COLUMNS, fixed, position):
+        for sql, params in self._statements(listing, columns, fixed, position):
             jobs += map(_JobRow._make, self.store.read(sql, [*params, limit - len(jobs)]))
             if len(jobs) == limit:
                 break
@@ -144,14 +161,15 @@ class Browser:
             )
             yield sql, [self.name, listing.state, *equal.values(), *greater.values()]
 
-    def _find_scheduled(self, key: str, position: Sequence[Any] | None, limit: int) -> list[_Entry]:
-        columns = ", ".join(_BY_DUE)
+    def _find_scheduled(
+        self, key: str, position: Sequence[Any] | None, limit: int, columns: str
+    ) -> list[_Entry]:
         statements = [
             (sql, [*params, limit])
             for precedence in self._precedences(key)
             for sql, params in self._statements(
                 _PARTITION_SCHEDULED,
-                columns,
+                ", ".join(_BY_DUE),
                 {"partition_key": key, "precedence": precedence},
                 position,
             )
@@ -160,7 +178,7 @@ class Browser:
         if not chosen:
             return []
         rows = self.store.read(
-            f"SELECT {_COLUMNS} FROM {JOB} WHERE seq IN {placeholders(chosen)} AND state = %s",
+            f"SELECT {columns} FROM {JOB} WHERE seq IN {placeholders(chosen)} AND state = %s",
             [*(seq for _, seq in chosen), State.SCHEDULED],
         )
         jobs = {job.seq: job for job in map(_JobRow._make, rows)}

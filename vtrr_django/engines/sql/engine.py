@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from datetime import datetime
 from functools import partial
 from typing import Any
 
@@ -447,6 +448,11 @@ class SQLEngine(BuiltinEngine):
         self._remember(depth.task_pauses)
         return depth
 
+    def status(self) -> QueueStats:
+        status = inspect.status(self.store, self.name)
+        self._remember(status.task_pauses)
+        return status
+
     @classmethod
     def depths(cls, engines: Sequence[Engine]) -> list[QueueStats]:
         store = Store(engines[0].config.database)
@@ -505,6 +511,11 @@ class SQLEngine(BuiltinEngine):
         limit: int = 50,
     ) -> JobPage:
         return self._browser.page(state, partition_key, after, limit)
+
+    def enqueue_times(
+        self, state: State, key: str | None, tasks: Collection[str], after: str | None, limit: int
+    ) -> tuple[dict[str, datetime | None], str | None]:
+        return self._browser.enqueue_times(state, key, tasks, after, limit)
 
     def job(self, job_id: str) -> JobInfo | None:
         return next(iter(self._browser.find([job_id]).values()), None)

@@ -36,7 +36,12 @@ def depths(store: Store, names: Sequence[str]) -> list[QueueStats]:
     return [stats for chunk in chunked(names, _QUEUES_PER_QUERY) for stats in _depths(store, chunk)]
 
 
-def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
+def status(store: Store, name: str) -> QueueStats:
+    """Like :func:`depths`, but only count the leased jobs."""
+    return next(_depths(store, [name], f" AND state = {LEASED}"))
+
+
+def _depths(store: Store, names: Sequence[str], where: str = "") -> Iterator[QueueStats]:
     clock = store.dialect.clock
     queues = ", ".join(
         f"(SELECT paused FROM {QUEUE} WHERE queue = %s) AS paused_{n}, "
@@ -51,7 +56,7 @@ def _depths(store: Store, names: Sequence[str]) -> Iterator[QueueStats]:
     rows = store.read(
         f"SELECT parts.*, queues.*, {tasks} FROM (SELECT {clock} AS now, {queues}) queues "
         f"LEFT JOIN (SELECT name, state, SUM(jobs), COUNT(*) FROM (SELECT {queue} AS name, state, "
-        f"COUNT(*) AS jobs FROM {JOB} WHERE queue IN {placeholders(names)} "
+        f"COUNT(*) AS jobs FROM {JOB} WHERE queue IN {placeholders(names)}{where} "
         f"GROUP BY {groups}, partition_key) by_partition GROUP BY name, state) parts ON 1 = 1",
         [
             *names,

@@ -67,7 +67,7 @@ def _pause_task(queue: Queue, name: str) -> str:
 def _is_paused(queue: Queue, key: str | None) -> bool:
     try:
         if key is None:
-            return queue.engine.depth().paused
+            return queue.engine.status().paused
         return any(tenant.paused for tenant in queue.partitions(key))
     except StoreUnavailable:
         return False

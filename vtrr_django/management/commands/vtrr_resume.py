@@ -76,7 +76,7 @@ def _resume_task(queue: Queue, name: str) -> str:
     if not (is_paused(queue, pauses, name) or pauses.resume_id):
         return f"Nothing changed, because task {name} in queue {queue.name} is not paused."
     result = f"Resumed task {name} in queue {queue.name}."
-    if queue.engine.depth().paused:
+    if queue.engine.status().paused:
         result += " The queue is still paused. To resume it, run vtrr_resume without --task."
     return result
 
@@ -85,7 +85,7 @@ def _needs_resuming(queue: Queue, key: str | None) -> bool:
     try:
         if key is not None:
             return any(tenant.paused or tenant.throttled_until for tenant in queue.partitions(key))
-        stats, limiter = queue.engine.depth(), queue.limits.limiter
+        stats, limiter = queue.engine.status(), queue.limits.limiter
         return bool(stats.paused or stats.is_throttled or (limiter and limiter.has_debt()))
     except StoreUnavailable:
         return True
@@ -93,7 +93,7 @@ def _needs_resuming(queue: Queue, key: str | None) -> bool:
 
 def _tenant_hints(queue: Queue, keys: Sequence[str]) -> Iterator[str]:
     """Yield what still holds back these tenants' jobs."""
-    stats = queue.engine.depth()
+    stats = queue.engine.status()
     if stats.paused or stats.is_throttled:
         state = "paused" if stats.paused else describe_throttle(stats)
         yield (
@@ -107,7 +107,7 @@ def _tenant_hints(queue: Queue, keys: Sequence[str]) -> Iterator[str]:
 
 def _queue_hints(queue: Queue) -> Iterator[str]:
     """Yield what still holds back the jobs of a queue, and of those that share its rate."""
-    if recovery := describe_recovery(queue.name, queue.engine.depth()):
+    if recovery := describe_recovery(queue.name, queue.engine.status()):
         yield recovery
     waiting = [tenant for tenant in queue.partitions() if tenant.ready or tenant.scheduled]
     held = [tenant for tenant in waiting if tenant.paused or tenant.throttled_until]
@@ -125,5 +125,5 @@ def _queue_hints(queue: Queue) -> Iterator[str]:
     if (rate := queue.config.rate) is not None:
         yield f"The rate of {rate.rate} still applies to queue {queue.name}."
         for name in rate.queues:
-            if throttle := describe_throttle(get_queue(name).engine.depth()):
+            if throttle := describe_throttle(get_queue(name).engine.status()):
                 yield f"Queue {name} shares the rate, and is still {throttle}."

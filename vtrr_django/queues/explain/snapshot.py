@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from vtrr_django.domain.job import JobInfo, PartitionStats
 from vtrr_django.domain.job.locks import Request, stored_lock
 from vtrr_django.domain.job.states import State
-from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectMixin
+from vtrr_django.queues.inspect import MAX_PER_PAGE, InspectMixin, with_rate
 
 MAX_AHEAD: Final = 100
 """How many of a tenant's ready jobs are read to find a job's position."""
@@ -24,10 +24,13 @@ class JobLock(NamedTuple):
 
 
 class Snapshot:
-    """One queue's state. Each part is read once, when it is first needed."""
+    """One queue's state. Each part is read once, when it is first needed.
+
+    ``depth`` doesn't count the waiting jobs, so that other tenants' backlogs cost nothing.
+    """
 
     def __init__(self, queue: InspectMixin) -> None:
-        self.queue, self.depth = queue, queue.depth()
+        self.queue, self.depth = queue, with_rate(queue, queue.engine.status())
         self.now = self.depth.now or datetime.now(UTC)
         self.tenant = cache(self._tenant)
         self.first_ready = cache(self._first_ready)
