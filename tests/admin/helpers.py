@@ -75,6 +75,7 @@ LIMITS = {
     "purge_clock": "vtrr_django.admin.queues.purge.monotonic",
     "purge_page": "vtrr_django.queues.by_task.pages.PAGE_SIZE",
     "task_resume_seconds": "vtrr_django.admin.queues.actions.RESUME_SECONDS",
+    "run_chunk": "vtrr_django.queues.run_now._CHUNK_SIZE",
     "search_page": "vtrr_django.reports.job_search.PAGE_SIZE",
     "search_pages": "vtrr_django.reports.job_search.MAX_PAGES",
     "search_characters": "vtrr_django.reports.job_search.MAX_CHARACTERS",

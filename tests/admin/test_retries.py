@@ -215,7 +215,11 @@ def test_it_reports_that_more_retries_match_than_one_action_runs(queue, root, li
 
 
 @pytest.mark.parametrize("successes", [2, 3])
-def test_an_outage_reports_how_many_jobs_were_run(queue, root, small_steps, monkeypatch, successes):
+def test_an_outage_reports_how_many_jobs_were_run(
+    queue, root, small_steps, limits, monkeypatch, successes
+):
+    limits(run_chunk=1)  # The outage can then begin in the middle of a request.
+
     def reschedule(ids, delay):
         if len(scheduled(queue)) == 5 - successes:
             raise StoreUnavailable("The store is down.")

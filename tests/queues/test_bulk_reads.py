@@ -23,6 +23,11 @@ MANY = 40
 
 
 @pytest.fixture
+def queue(make_queue):
+    return make_queue()
+
+
+@pytest.fixture
 def round_trips(store, queue, monkeypatch):
     """A function that returns a call's result, and its number of queries and Redis requests."""
     requests, execute = [], Commands._execute

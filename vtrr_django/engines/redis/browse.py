@@ -57,16 +57,14 @@ class Browser:
     def _locate(self, ids: Sequence[str]) -> dict[State, list[JobRef]]:
         """Group live jobs by their states. The payloads can be large, so this doesn't read them."""
         keys = self._keys
-        reads = (
-            ("ZSCORE", keys["inflight"]),
-            ("HEXISTS", keys["inflight_task"]),
-            ("ZSCORE", keys["scheduled"]),
-            ("HEXISTS", keys["task"]),
+        expiries, due_times, *flags = self._commands.read(
+            ("ZMSCORE", keys["inflight"], *ids),
+            ("ZMSCORE", keys["scheduled"], *ids),
+            *(("HEXISTS", keys[key], one) for one in ids for key in ("inflight_task", "task")),
         )
-        replies = self._commands.read(*((*read, job_id) for job_id in ids for read in reads))
         by_state = defaultdict[State, list[JobRef]](list)
-        for job_id, reply in zip(ids, chunked(replies, len(reads)), strict=True):
-            expires, leased, due, waiting = reply
+        rows = zip(ids, expiries, due_times, chunked(flags, 2), strict=True)
+        for job_id, expires, due, (leased, waiting) in rows:
             state, score = (State.LEASED, expires) if leased else (State.SCHEDULED, due)
             if not leased and due is None:
                 state = State.READY
