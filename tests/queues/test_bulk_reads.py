@@ -32,9 +32,9 @@ def round_trips(store, queue, monkeypatch):
     """A function that returns a call's result, and its number of queries and Redis requests."""
     requests, execute = [], Commands._execute
 
-    def record(*args):
+    def record(*args, **kwargs):
         requests.append(None)
-        return execute(*args)
+        return execute(*args, **kwargs)
 
     monkeypatch.setattr(Commands, "_execute", record)
 
@@ -69,6 +69,7 @@ def test_a_batchs_failures(queue, round_trips):
     assert trips <= 8
 
 
+@pytest.mark.stores("postgres", "redis")  # On SQLite, it is fastest to update each row by itself.
 def test_running_retries_early(queue, round_trips):
     ids = add_retries(queue, *"ab" * MANY)
 

@@ -299,12 +299,18 @@ def _partition_rows(
 
 def _counts(store: Store, queue: str, key: str | None, limit: int) -> dict[str, dict[str, Any]]:
     """Count the jobs of one partition, or of the ``limit`` that have the most ready jobs."""
-    where, params = ("", [queue]) if key is None else (" AND partition_key = %s", [queue, key])
+    jobs, params = f"{JOB} WHERE queue = %s", [queue]
+    if key is not None:  # The index has the state first, so all jobs would be read without it.
+        jobs = (
+            f"{JOB}{store.dialect.hint('vtrr_job_line')} WHERE queue = %s "
+            f"AND state IN ({SCHEDULED}, {READY}, {LEASED}) AND partition_key = %s"
+        )
+        params.append(key)
     rows = store.read(
         f"SELECT partition_key, COUNT(CASE WHEN state = {READY} THEN 1 END) AS ready, "
         f"COUNT(CASE WHEN state = {SCHEDULED} THEN 1 END), "
         f"COUNT(CASE WHEN state = {LEASED} THEN 1 END), "
-        f"MIN(CASE WHEN state = {READY} THEN scheduled_at END) FROM {JOB} WHERE queue = %s{where} "
+        f"MIN(CASE WHEN state = {READY} THEN scheduled_at END) FROM {jobs} "
         f"GROUP BY partition_key ORDER BY ready DESC, partition_key LIMIT {limit:d}",
         params,
     )
