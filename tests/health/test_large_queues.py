@@ -38,12 +38,18 @@ def sample(queue, name):
 @pytest.mark.parametrize("view", [health, public_metrics])
 def test_a_repeated_request_does_not_read_the_tenants(store, queue, view):
     put(queue.engine, *map(str, range(recent.LARGE_JOBS)))
-    costs = []
+    costs, listings = [], []
     for _ in range(2):
-        with work_of(store, queue.engine) as work:
+        spy = mock.patch.object(queue.engine, "partitions", wraps=queue.engine.partitions)
+        with spy as partitions, work_of(store, queue.engine) as work:
             get(view)
         costs.append(sum(work))
-    assert costs[1] < 100 < recent.LARGE_JOBS < costs[0]
+        listings.append(partitions.call_count)
+    assert costs[1] < 100 < costs[0]
+    if store.name == "redis":  # One of its commands reads many tenants.
+        assert listings[1] == 0 < listings[0]
+    else:
+        assert costs[0] > recent.LARGE_JOBS
 
 
 def test_only_the_gauges_of_a_large_queue_are_a_few_seconds_old(queue, clock):
