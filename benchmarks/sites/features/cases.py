@@ -124,7 +124,7 @@ reads("a tenant's overview", admin=lambda d: d.admin.get("/queuestate/all/tenant
 reads("ready jobs", Python=lambda d: queue.jobs(), admin=lambda d: d.admin.get("jobs/ready/"))
 reads(
     "a small tenant's scheduled jobs",
-    Python=lambda d: queue.for_tenant(d.tenants[20]).jobs("waiting"),
+    Python=lambda d: queue.for_tenant(d.tenants[9]).jobs("waiting"),
     admin=lambda d: d.admin.get("jobs/scheduled/", partition=d.tenants[9]),
 )
 reads("all of a tenant's jobs", Python=_list_all)
