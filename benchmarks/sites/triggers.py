@@ -9,11 +9,13 @@ from celery import Celery
 from django.conf import settings
 
 from benchmarks.sites import jobs
-from vtrr_django import get_queue
+
+django.setup()  # The settings choose the checkout from which vtrr_django is imported.
+
+from vtrr_django import get_queue  # noqa: E402
 
 TENANTS = 20
 
-django.setup()
 app = Celery("benchmark", broker=settings.REDIS_URL)
 app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True)
 queue = get_queue("default")
