@@ -43,6 +43,11 @@ class Prefetch:
         self._running = ""
         self._is_recorded = False
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether its deadline has passed, and nothing is left to break up."""
+        return self.deadline <= time.monotonic() and not (self.waiting or self.completed)
+
     def start_next(self) -> Lease | None:
         """Return the next job, unless it is too late for that."""
         with self.lock:
@@ -178,8 +183,8 @@ class PrefetchWatcher:
             self._end_abandoned()
         # A drain sets its deadline before it reads _due, so no prefetch is missed.
         self._due = math.inf
-        held = [one for one in self._prefetches.copy() if one.waiting or one.completed]
-        self._due = min((prefetch.deadline for prefetch in held), default=math.inf)
+        deadlines = [one.deadline for one in self._prefetches.copy() if not one.has_ended]
+        self._due = min(deadlines, default=math.inf)
         return min(self._due, self._save_pending())
 
     def _end_abandoned(self) -> None:

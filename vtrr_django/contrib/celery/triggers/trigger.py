@@ -55,9 +55,9 @@ def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
     if pool.is_prefork():
         pool.soft_limit.install()
     slot, pool_gate = Slot(), None if eager else _pool_gate()
-    drain = None if eager else DRAIN.get()
+    drain = None if eager or task.request.called_directly else DRAIN.get()
     signal_state = pool.soft_limit.enter(0.0 if drain is None else drain.elapsed)
-    tokens = TASK.set(task), RUNNING.set(None)
+    tokens = TASK.set(task), RUNNING.set(None), DRAIN.set(None)  # The job may call a trigger.
     try:
         with ExitStack() as stack:
             if eager:
@@ -70,6 +70,7 @@ def run_trigger(task: Any, retried: Mapping[str, Any] | None) -> None:
             pool_gate.leave(slot)
         TASK.reset(tokens[0])
         RUNNING.reset(tokens[1])
+        DRAIN.reset(tokens[2])
         pool.soft_limit.leave(signal_state)
 
 
