@@ -63,7 +63,7 @@ ENGINE_OPTIONS: Mapping[str, Parser] = {
     "URL": parsers.url,
     "HASH_TAG": parsers.boolean,
     "MIN_REPLICAS": parsers.integer(0, MAX_INT32),
-    "DRAIN_SECONDS": parsers.seconds(0),
+    "DRAIN_SECONDS": parsers.seconds(0, optional=True),
 }
 """Keys that only some engines or runners read; kept in ``QueueConfig.options``."""
 

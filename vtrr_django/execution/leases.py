@@ -327,7 +327,7 @@ class LeaseTracker:
 
         try:
             reply = self.source.with_grace(send) if count and self.grants_grace else send()
-        except StoreUnavailable:
+        except (StoreUnavailable, SystemExit):  # Celery's handler of SIGTERM raises the second.
             for lease in finished:
                 lease.unanswered = True
             if count:

@@ -54,6 +54,7 @@ class Monitor(BackgroundThread):
         watches: The watched jobs, by lease token.
         requests: The ``enqueued_at`` of each job of the queue that should stop, by id.
         has_run_members: Whether a member of a batch has started.
+        paused_at: When this process last paused or throttled anything while a job was running.
         slices: The resumable jobs, or None if the queue cannot have any.
     """
 
@@ -67,7 +68,7 @@ class Monitor(BackgroundThread):
         self.enabled = self.has_run_members = False
         self.watches: dict[str, JobWatch] = {}
         self.requests: Mapping[str, datetime] = {}
-        self._polled_at = self._wait_until = self._due = -math.inf
+        self.paused_at = self._polled_at = self._wait_until = self._due = -math.inf
         store = source.step_store()
         self.slices = None if store is None else Slices(store, source.config.time_slice)
         self._calls: SimpleQueue[tuple[Callable[[], Any], SimpleQueue[Any]]] = SimpleQueue()
@@ -116,7 +117,8 @@ class Monitor(BackgroundThread):
         return result
 
     def on_pause(self) -> None:
-        """Check for paused tenants now, so that resumable jobs yield without delay."""
+        """Keep prefetched jobs from starting, and let resumable jobs yield without delay."""
+        self.paused_at = time.monotonic()
         if self.slices is not None:
             self.slices.due = 0.0
             self.wake()

@@ -368,8 +368,11 @@ def _log_refusal(lease: Lease, runnable: Runnable, reason: str) -> None:
 
 
 def _is_unpaused(lease: Lease) -> bool:
-    """If the job's task is paused, set the job aside and return False."""
+    """Release a job that was leased before a pause, or set aside that of a paused task."""
     source, job = lease.tracker.source, lease.job
+    if lease.received_at < lease.tracker.monitor.paused_at:
+        lease.outcome = lease.release_outcome()
+        return False
     if not source.may_be_paused(job):
         return True
     with lease.tracker.setup.store_connections():

@@ -56,8 +56,7 @@ class ControlMixin(BatchMixin):
     def pause(self, partition_key: Key = ALL_TENANTS) -> None:
         """Pause the queue, or one tenant. No new jobs will start, and resumable jobs yield."""
         self.limits.pause(changed_tenant(partition_key))
-        for listener in set(LISTENERS.copy().values()):
-            listener.on_pause()
+        _announce_pause()
 
     def resume(self, partition_key: Key = ALL_TENANTS) -> None:
         """Resume the queue, or one tenant, after :meth:`pause` or :meth:`throttle`."""
@@ -103,6 +102,7 @@ class ControlMixin(BatchMixin):
         """
         seconds = check_throttle(seconds)
         self.limits.throttle(changed_tenant(partition_key), seconds)
+        _announce_pause()
 
     async def athrottle(self, seconds: Duration | str, partition_key: Key = ALL_TENANTS) -> None:
         """Asynchronous version of :meth:`throttle`."""
@@ -343,3 +343,9 @@ class ControlMixin(BatchMixin):
             for job, fresh_id in zip(failed, new_job_ids(len(failed)), strict=True)
         ]
         return store(self, copies, exempt=Exempt.BACKLOG | Exempt.RERUN | Exempt.SETTINGS)
+
+
+def _announce_pause() -> None:
+    """Notify the workers of this process, because one of their jobs may be the caller."""
+    for listener in set(LISTENERS.copy().values()):
+        listener.on_pause()

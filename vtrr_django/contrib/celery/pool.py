@@ -23,6 +23,7 @@ from billiard import get_start_method
 from billiard.exceptions import SoftTimeLimitExceeded as CelerySoftTimeLimitExceeded
 from billiard.process import current_process
 from celery import signals
+from celery.utils.dispatch import Signal
 from kombu.utils.compat import detect_environment
 
 from vtrr_django import exceptions
@@ -57,6 +58,9 @@ _WARM, _COLD = 1, 2
 shared_file: int | None = None
 """A file that the pool's processes share. In a spawned pool, it starts with that byte."""
 
+shutdown_announced: Final = Signal(name="vtrr_shutdown_announced")
+"""Sent in the main process once the pool can see a shutdown, and before its tasks are ended."""
+
 _pool_id = ""
 
 _INHERITED: Final = "vtrr_inherited"
@@ -77,7 +81,8 @@ def _on_worker_init(sender: Any = None, **kwargs: Any) -> None:
         flag = NamedTemporaryFile(prefix="vtrr-")  # noqa: SIM115 - it lasts as long as the worker
         atexit.register(flag.close)
         flag.truncate(1)
-        _shutting_down = mmap.mmap(flag.fileno(), 1)
+        shared_file = flag.fileno()
+        _shutting_down = mmap.mmap(shared_file, 1)
         queues = list(sender.app.amqp.queues.consume_from)
         sender.app.conf[_INHERITED] = _worker_limits, queues, flag.name, _pool_id
     elif shared_file is None and os.name == "posix":
@@ -100,10 +105,12 @@ def _on_process_init(**kwargs: Any) -> None:
 
 def _on_shutting_down(**kwargs: Any) -> None:
     _shutting_down[0] = _shutting_down[0] or _WARM
+    shutdown_announced.send(None)
 
 
 def _on_cold_shutdown() -> None:
     _shutting_down[0] = _COLD
+    shutdown_announced.send(None)
 
 
 signals.worker_init.connect(_on_worker_init, weak=False)

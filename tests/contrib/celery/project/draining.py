@@ -4,6 +4,7 @@ import os
 import signal
 import threading
 import time
+from functools import partial
 from pathlib import Path
 
 from celery import signals
@@ -38,14 +39,15 @@ def _block(self, label):
         raise
 
 
-def _kill_after_leasing(self, label):
+def _kill_after_leasing(self, label, number=signal.SIGKILL):
     engine = self.vtrr_queue.engine
     exchange = engine.exchange
 
     def killing(lease_request):
         reply = exchange(lease_request)
         if reply.jobs:
-            os.kill(os.getpid(), signal.SIGKILL)
+            engine.exchange = exchange
+            os.kill(os.getpid(), number)
         return reply
 
     engine.exchange = killing
@@ -91,6 +93,9 @@ _STEPS.update(
         "lose the store": _lose_the_store,
         "set tenant": _set_tenant,
         "meet": _meet,
+        "pause": lambda self, label: self.vtrr_queue.pause(),
+        "throttle": lambda self, label: self.vtrr_queue.throttle(600),
+        "terminate after leasing": partial(_kill_after_leasing, number=signal.SIGTERM),
     }
 )
 

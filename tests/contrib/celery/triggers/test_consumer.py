@@ -135,7 +135,7 @@ def test_no_lease_is_held_when_a_trigger_is_interrupted(queue, monkeypatch):
     @queue.task
     def job(self: Any) -> None: ...
 
-    def interrupt(self: Any) -> bool:
+    def interrupt(self: Any, outcome: Any) -> bool:
         raise SoftTimeLimitExceeded
 
     monkeypatch.setattr(trigger._Trigger, "_can_go_on", interrupt)

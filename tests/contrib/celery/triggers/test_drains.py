@@ -212,10 +212,32 @@ def test_only_the_running_job_of_a_killed_process_counts_a_timeout(start, store)
         assert Counter(words[2] for words in site.journal.said("start")) == {0: JOBS, 1: 1}
 
 
-def test_a_process_that_is_killed_while_it_leases_counts_no_timeout(start):
+@pytest.mark.parametrize("how", ["kill", "terminate"])
+def test_a_process_that_ends_while_it_leases_counts_no_timeout(start, how):
     with start("-c", "1") as site:
-        amid(site, "kill after leasing")
-        site.heard("failure")
+        amid(site, f"{how} after leasing")
+        wait_until_left(site, 0)
+        assert runs(site) == {1: JOBS}
+        assert len({entry.pid for entry in site.journal.entries() if entry.what == "start"}) == 2
+
+
+def test_a_cold_shutdown_saves_and_releases_the_prefetch_of_a_long_job(start):
+    with start("-c", "1") as site:
+        amid(site, "block")
+        site.process.signal(signal.SIGQUIT)
+        site.process.end()
+        stats, ended = site.queue("plain").engine.stats(), len(site.journal.said("end"))
+        assert (stats.leased, stats.ready) == (1, JOBS - ended - 1)
+
+
+@pytest.mark.parametrize("how", ["pause", "throttle"])
+def test_no_prefetched_job_starts_after_a_job_has_paused_the_queue(start, how):
+    with start("-c", "1") as site:
+        amid(site, how)
+        until(lambda: not site.queue("plain").engine.stats().leased, "the jobs to be released")
+        names = [entry.what for entry in site.journal.entries()]
+        assert "start" not in names[names.index("amid") :]
+        site.queue("plain").resume()
         wait_until_left(site, 0)
         assert runs(site) == {1: JOBS}
 

@@ -20,6 +20,7 @@ from vtrr_django.connections import DjangoHooks
 from vtrr_django.connections.shared import ConnectionTurns
 from vtrr_django.contrib.celery.internals import (
     current_app,
+    is_terminating,
     pool_size,
     warn_if_untested,
     widen_result_pipe,
@@ -180,6 +181,14 @@ class Consumer:
         for turns in self._turns:
             turns.close()
 
+    def release_unstarted(self) -> None:
+        """End the leases that remain after SIGTERM has interrupted a call to the store."""
+        try:
+            self.tracker.release_all()
+            self.tracker.recover()
+        except Exception as error:  # noqa: BLE001 - the leases expire instead
+            self.tracker.outage.failed(error)
+
     def flush(self, deadline: float = 0.0) -> None:
         """Save pending outcomes and statistics.
 
@@ -278,6 +287,8 @@ def _on_shutdown(**kwargs: object) -> None:
     deadline = time.monotonic() + MAINTENANCE_SECONDS
     consumers = list(_consumers.values())
     for consumer in consumers:
+        if is_prefork() and is_terminating():
+            consumer.release_unstarted()
         consumer.flush(deadline)
     # A process that is being replaced does more, because its successor may live no longer.
     replaced = is_prefork() and not is_shutting_down()

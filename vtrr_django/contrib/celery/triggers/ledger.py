@@ -24,6 +24,9 @@ MAX_LEASES: Final = 32
 FROZEN_SECONDS: Final = 0.1
 """How long a process gets to break up its own prefetch."""
 
+STOP_SECONDS: Final = 0.2
+"""How long a shutdown waits for that."""
+
 KEPT_SECONDS: Final = 600.0
 """How long a dead process's entry is kept, if none of the others can end its leases."""
 
@@ -55,6 +58,12 @@ class Entry(NamedTuple):
     completed: dict[str, float]
     deadline: float
     is_leasing: bool
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether its process is alive, and has more to do than to run one job."""
+        has_work = self.is_leasing or self.waiting or self.completed or not self.running
+        return bool(has_work) and _is_alive(self.pid)
 
     @property
     def is_abandoned(self) -> bool:
@@ -100,6 +109,16 @@ def entries() -> list[Entry]:
 def find(prefix: str) -> Entry | None:
     """Return the entry of the trigger with this token prefix, if it went on to another job."""
     return next((entry for entry in entries() if entry.prefix == prefix), None)
+
+
+def _wait_for_drains(**kwargs: object) -> None:
+    """Let drains end their prefetches, before a cold shutdown interrupts them at any line."""
+    deadline = time.monotonic() + STOP_SECONDS
+    while time.monotonic() < deadline and any(entry.is_busy for entry in entries()):
+        time.sleep(0.005)
+
+
+pool.shutdown_announced.connect(_wait_for_drains, weak=False)
 
 
 def _own_entry() -> Entry | None:

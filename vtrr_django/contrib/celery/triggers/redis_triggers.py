@@ -55,7 +55,7 @@ class _Publisher:
         self._stack = ExitStack()
         self._connection = self._stack.enter_context(redis_connection(self._channel))
         self._counts: dict[str, tuple[Any, int]] = {}
-        self._templates: dict[tuple[Any, ...], _Template] = {}
+        self._templates: dict[tuple[str, str], _Template] = {}
         self._may_send = (
             conf.task_protocol == 2
             and not conf.task_send_sent_event
@@ -70,14 +70,14 @@ class _Publisher:
             count = self._counts[celery_queue] = commands, len(lists)
         return sum(execute_commands(self._connection, *count))
 
-    def send(self, count: int, name: str, celery_queue: str, options: dict[str, Any]) -> bool:
+    def send(self, count: int, name: str, celery_queue: str) -> bool:
         if not self._may_send:
             return False
-        key = (name, celery_queue, *sorted(options.items()))
+        key = name, celery_queue
         template = self._templates.get(key)
         if template is None:
             try:
-                template = self._templates[key] = self._template(name, celery_queue, options)
+                template = self._templates[key] = self._template(name, celery_queue)
             except Exception:
                 logger.debug(
                     "Could not build a trigger template. Using Celery's producer instead.",
@@ -90,10 +90,10 @@ class _Publisher:
         execute_commands(self._connection, push, 1)
         return True
 
-    def _template(self, name: str, celery_queue: str, options: dict[str, Any]) -> _Template:
+    def _template(self, name: str, celery_queue: str) -> _Template:
         """Let Celery and kombu build a trigger, and capture it instead of sending it."""
         app, task_id = self._app, uuid()
-        message = app.amqp.create_task_message(task_id, name, (), {}, ignore_result=True, **options)
+        message = app.amqp.create_task_message(task_id, name, (), {}, ignore_result=True)
         pushes = capture_pushes(self._channel)
         self._producer.publish(
             message.body,
@@ -126,15 +126,13 @@ def count_triggers(app: Any, celery_queue: str) -> int | None:
     return _with_publisher(app, lambda publisher: publisher.count_triggers(celery_queue))
 
 
-def send(task: Any, celery_queue: str, count: int = 1, **options: Any) -> bool:
-    """Send triggers with these message options. Return False if the fast path is unavailable."""
+def send(task: Any, celery_queue: str, count: int = 1) -> bool:
+    """Send triggers. Return False if the fast path is unavailable."""
     if signals.before_task_publish.receivers or signals.after_task_publish.receivers:
         return False
 
     return (
-        _with_publisher(
-            task.app, lambda publisher: publisher.send(count, task.name, celery_queue, options)
-        )
+        _with_publisher(task.app, lambda publisher: publisher.send(count, task.name, celery_queue))
         or False
     )
 

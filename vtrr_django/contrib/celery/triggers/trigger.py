@@ -115,8 +115,9 @@ class _Trigger:
                     if self._gate is None or self._gate.admit(self._slot, lease, self._max_wait):
                         self._runner.run(lease)
                     attempt, outcome = RUNNING.get(), lease.outcome
+                    goes_on = self._can_go_on(outcome)
                     finished, lease = lease, None
-                    lease = self._finish(finished, attempt, goes_on=self._can_go_on())
+                    lease = self._finish(finished, attempt, goes_on=goes_on)
                     outcome = finished.outcome  # It failed if the store rejected its result.
                     if self._shared and attempt is not None:
                         with sessions_of(finished.job.partition_key):
@@ -245,10 +246,12 @@ class _Trigger:
         request.retries = leases[0].job.delivery_count
         return leases[0]
 
-    def _can_go_on(self) -> bool:
+    def _can_go_on(self, outcome: Outcome | None) -> bool:
         """Return whether this trigger may run another job. An eager one has no successor."""
         if self._drain is None:
             return self._eager
+        if outcome is None or outcome.kind is OutcomeKind.RELEASE:
+            return False
         is_closed = self._gate is not None and self._gate.is_closed
         return not (is_closed or pool.is_shutting_down() or self._tracker.waits_for_database)
 
