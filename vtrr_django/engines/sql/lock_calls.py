@@ -32,7 +32,7 @@ def sole_request(jobs: Sequence[NewJob], locks: Mapping[str, NewRequest]) -> New
 
     The job must be small enough to be marked. One with a key or a record may have other requests.
     """
-    if len(jobs) > 1 or (request := locks.get((job := jobs[0]).id)) is None:
+    if len(jobs) != 1 or (request := locks.get((job := jobs[0]).id)) is None:
         return None
     if job.msg_id is not None or job.given_id or job.receipt or len(job.payload) > PREFETCH_BYTES:
         return None
