@@ -134,5 +134,5 @@ if "receivers" in WANTED:
 if "task_received" in WANTED:
     signals.task_received.connect(lambda **kwargs: None, weak=False)
 
-if "long drains" in WANTED:
+if "long_drains" in WANTED:
     request.DRAIN_SECONDS = request.LATEST_START = 60

@@ -8,7 +8,9 @@ from contextlib import contextmanager
 import pytest
 
 from tests.races.waiting import until
+from vtrr_django.contrib.celery import pool
 from vtrr_django.contrib.celery.broker import KILL
+from vtrr_django.contrib.celery.triggers import ledger
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
@@ -73,12 +75,12 @@ def starts_between(site, earlier, later):
 
 
 @pytest.mark.parametrize(
-    ("pool", "wanted"),
+    ("kind", "wanted"),
     [("prefork", ""), ("prefork", "several"), ("threads", ""), ("solo", "")],
 )
-def test_each_job_has_its_own_request_signals_and_sentry_scope(start, pool, wanted):
-    prefetch = "100" if pool == "threads" else "4"  # Otherwise, a thread pool idles.
-    options = "-P", pool, "-c", "2", "--prefetch-multiplier", prefetch
+def test_each_job_has_its_own_request_signals_and_sentry_scope(start, kind, wanted):
+    prefetch = "100" if kind == "threads" else "4"  # Otherwise, a thread pool idles.
+    options = "-P", kind, "-c", "2", "--prefetch-multiplier", prefetch
     with start(*options, wanted=f"receivers {wanted}") as site:
         enqueue(site, ["set tenant"])
         ids = {words[3] for words in site.heard("start", count=JOBS)}
@@ -112,10 +114,11 @@ def test_celery_reports_a_hard_limit_under_the_jobs_own_request_id(start):
 
 def test_earlier_jobs_do_not_use_up_a_jobs_time_limits(start):
     """The limits are 1 and 2 seconds. A longer drain than the default would exceed them."""
-    with start("-c", "1", queues=["hard"], wanted="long drains") as site:
+    with start("-c", "1", queues=["hard"], wanted="long_drains") as site:
         enqueue(site, ["sleep", 0.05], queue="hard", count=60)
-        site.heard("end", count=60)
+        wait_until_left(site, 0, "hard")
         assert site.journal.said("failure") == []
+        assert triggers(site) < 30
 
 
 @pytest.mark.parametrize(
@@ -190,13 +193,13 @@ def test_two_busy_queues_take_turns_job_by_job(start):
     with start("-c", "1", queues=["plain", "other"]) as site:
         site.enqueue("plain", "first", ["wait", str(flag := site.flag())])
         site.heard("start", "first")
-        site.tasks["other"].queue("a", [{"args": ["other"]}] * 50)
+        site.tasks["other"].queue("a", [{"args": ["other", ["sleep", 0.06]]}] * 20)
         enqueue(site, ["sleep", 0.001], count=3000)
         flag.touch()
-        site.heard("start", "other", count=50)
+        site.heard("start", "other", count=20)
         labels = site.journal.first_words("start")
         last = max(index for index, label in enumerate(labels) if label == "other")
-        assert last < 50 * 4  # A drain has about 30 of these jobs.
+        assert last < 20 * 8  # A drain has about 30 of these jobs.
 
 
 @pytest.mark.parametrize("store", ["redis", "sqlite", "postgres", "mariadb"])
@@ -228,6 +231,17 @@ def test_a_cold_shutdown_saves_and_releases_the_prefetch_of_a_long_job(start):
         site.process.end()
         stats, ended = site.queue("plain").engine.stats(), len(site.journal.said("end"))
         assert (stats.leased, stats.ready) == (1, JOBS - ended - 1)
+
+
+def test_a_shutdown_waits_for_a_drain_that_is_leasing_but_not_for_its_job(monkeypatch):
+    running = ledger.Entry(os.getpid(), "queue", "prefix", "id", "token", [], {}, 0.0, False)
+    leasing = running._replace(running="", is_leasing=True)
+    states = [[leasing], [leasing], [running], []]
+    monkeypatch.setattr(ledger, "entries", lambda: states.pop(0))
+    monkeypatch.setattr(ledger, "STOP_SECONDS", 60)
+    monkeypatch.setattr(pool, "_shutting_down", bytearray(1))
+    pool._on_cold_shutdown()
+    assert states == [[]]
 
 
 @pytest.mark.parametrize("how", ["pause", "throttle"])
