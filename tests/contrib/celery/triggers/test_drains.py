@@ -194,12 +194,12 @@ def test_two_busy_queues_take_turns_job_by_job(start):
         site.enqueue("plain", "first", ["wait", str(flag := site.flag())])
         site.heard("start", "first")
         site.tasks["other"].queue("a", [{"args": ["other", ["sleep", 0.06]]}] * 20)
-        enqueue(site, ["sleep", 0.001], count=3000)
+        enqueue(site, ["sleep", 0.01], count=1000)
         flag.touch()
         site.heard("start", "other", count=20)
         labels = site.journal.first_words("start")
         last = max(index for index, label in enumerate(labels) if label == "other")
-        assert last < 20 * 8  # A drain has about 30 of these jobs.
+        assert last < 20 * 4  # A drain has about five of these jobs.
 
 
 @pytest.mark.parametrize("store", ["redis", "sqlite", "postgres", "mariadb"])
