@@ -28,7 +28,8 @@ def start(open_site, monkeypatch):
         monkeypatch.setenv("VTRR_TEST_DRAINING", wanted)
         with open_site(store, broker, dict.fromkeys(queues, ONLY_TRIGGERS | settings)) as site:
             modules = f"{PROJECT}.draining" + (f",{PROJECT}.many" if "several" in wanted else "")
-            site.process = site.worker("--include", modules, *options)
+            celerys_default = "--prefetch-multiplier", "4"
+            site.process = site.worker("--include", modules, *celerys_default, *options)
             yield site
 
     return start
@@ -189,8 +190,9 @@ def test_other_queues_a_new_tenant_and_a_shutdown_do_not_wait_for_a_backlog(star
         assert site.triggers("plain") >= 1
 
 
-def test_two_busy_queues_take_turns_job_by_job(start):
-    with start("-c", "1", queues=["plain", "other"]) as site:
+@pytest.mark.parametrize("multiplier", ["1", "4"])
+def test_two_busy_queues_take_turns_job_by_job(start, multiplier):
+    with start("-c", "1", "--prefetch-multiplier", multiplier, queues=["plain", "other"]) as site:
         site.enqueue("plain", "first", ["wait", str(flag := site.flag())])
         site.heard("start", "first")
         site.tasks["other"].queue("a", [{"args": ["other", ["sleep", 0.06]]}] * 20)
@@ -199,7 +201,20 @@ def test_two_busy_queues_take_turns_job_by_job(start):
         site.heard("start", "other", count=20)
         labels = site.journal.first_words("start")
         last = max(index for index, label in enumerate(labels) if label == "other")
-        assert last < 20 * 4  # A drain has about five of these jobs.
+        assert last < 20 * 3  # A drain has about four of these jobs.
+
+
+def test_no_trigger_drains_while_a_received_message_of_another_queue_waits(start):
+    with start("-c", "1", "--prefetch-multiplier", "20", queues=["plain", "other"]) as site:
+        site.enqueue("plain", "first", ["wait", str(flag := site.flag())])
+        site.heard("start", "first")
+        site.tasks["plain"].queue("a", [{"args": [label]} for label in range(JOBS)])
+        until(lambda: triggers(site) == 1 + 8, "the queue's triggers to be received")
+        site.enqueue("other", "other")
+        until(lambda: triggers(site) == 1 + 8 + 1, "the other trigger to be received")
+        flag.touch()
+        site.heard("start", "other")
+        assert site.journal.first_words("start").index("other") == 1 + 8
 
 
 @pytest.mark.parametrize("store", ["redis", "sqlite", "postgres", "mariadb"])

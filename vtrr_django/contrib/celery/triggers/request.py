@@ -27,6 +27,7 @@ from vtrr_django.contrib.celery.pool import get_time_limits, has_processes, repl
 from vtrr_django.contrib.celery.triggers import drain, ledger
 from vtrr_django.contrib.celery.triggers.calls import is_call
 from vtrr_django.contrib.celery.triggers.crashes import KILL_SECONDS, token_prefix
+from vtrr_django.queues.queue import Queue
 from vtrr_django.schedules.beat_tasks import shared_trigger
 from vtrr_django.worker.prefetch_size import PREFETCH_SECONDS
 
@@ -50,9 +51,10 @@ class TriggerRequest(Request):  # type: ignore[misc]
     Attributes:
         trigger_id: The message's id. Once a drain has reached another job, ``id`` is that job's.
         is_custom: Whether the class also has the project's own ``Request`` as a base.
+        follows_other: Whether the worker's previous message was not a trigger of the same queue.
     """
 
-    is_custom = False
+    is_custom = follows_other = False
     _drains = False
     _hard_limit: float | None = None
 
@@ -106,7 +108,9 @@ class TriggerRequest(Request):  # type: ignore[misc]
         if pool.is_green or is_isolated(pool):  # Each message gets its own context.
             return False
         if has_processes(pool) and get_event_loop() is not None:
-            return all(map(self._is_interchangeable, waiting_requests()))
+            # With a prefetch multiplier of 1, another queue's backlog only shows by taking turns.
+            queues = set(map(_triggered_queue, waiting_requests()))
+            return not self.follows_other and queues <= {self.task.vtrr_queue}
         return len(self.app.amqp.queues.consume_from) == 1  # Other messages could wait unseen.
 
     def _is_observed(self) -> bool:
@@ -114,10 +118,6 @@ class TriggerRequest(Request):  # type: ignore[misc]
         events = self.eventer
         sends_events = events and events.enabled and (not events.groups or "task" in events.groups)
         return bool(sends_events or self.is_custom or other_receivers(signals.task_received))
-
-    def _is_interchangeable(self, other: Any) -> bool:
-        is_trigger = isinstance(other, TriggerRequest) and other.is_trigger
-        return is_trigger and other.task.vtrr_queue is self.task.vtrr_queue
 
     def on_accepted(self, pid: int, time_accepted: float) -> None:
         """Let ``inspect`` and ``revoke()`` find a long job at the end of a drain."""
@@ -158,6 +158,24 @@ class TriggerRequest(Request):  # type: ignore[misc]
 
 class SharedRequest(TriggerRequest):
     """A trigger that can run any task's job, so no task's own ``Request`` class applies to it."""
+
+
+def _triggered_queue(request: Any) -> Queue | None:
+    is_trigger = isinstance(request, TriggerRequest) and request.is_trigger
+    return request.task.vtrr_queue if is_trigger else None
+
+
+_previous_queue: Queue | None = None
+
+
+def _on_received(request: Any, **kwargs: Any) -> None:
+    global _previous_queue  # noqa: PLW0603 - a process has one worker
+    if (queue := _triggered_queue(request)) is not None:
+        request.follows_other = queue is not _previous_queue
+    _previous_queue = queue
+
+
+signals.task_received.connect(_on_received, weak=False)
 
 
 def _is_trigger(request: Any) -> bool:
