@@ -26,11 +26,12 @@ from vtrr_django.domain.settings.config import Prefetch as Prefetching
 from vtrr_django.execution.leases import Lease
 from vtrr_django.queues.queue import Queue
 from vtrr_django.signals import job_finished
+from vtrr_django.worker.prefetch_size import PREFETCH_SECONDS
 
-PREFETCH_WORK_SECONDS: Final = 0.005
-"""How long the jobs of one prefetch may take together.
+SHORT_JOB_SECONDS: Final = 0.0025
+"""Longer jobs are leased one at a time.
 
-Longer jobs would gain little, and would use up a concurrency limit while they wait.
+They would gain little, and would use up a concurrency limit while they wait.
 """
 
 DRAIN: ContextVar[Drain | None] = ContextVar("vtrr_drain", default=None)
@@ -152,7 +153,7 @@ class Drain:
             return 1  # A lost host would fail the waiting jobs, or make them suspects.
         most = ledger.MAX_LEASES if config.prefetch is Prefetching.BY_TIME else config.prefetch
         seconds = max(time.monotonic() - last.received_at, 1e-6) / self._size
-        fitting = int(PREFETCH_WORK_SECONDS / seconds)
+        fitting = int(PREFETCH_SECONDS / 2 / seconds) if seconds < SHORT_JOB_SECONDS else 1
         return max(1, min(2 * self._consumer.prefetch_size, fitting, most, ledger.MAX_LEASES))
 
     def _after_leasing(self, finished: Lease) -> None:
