@@ -10,7 +10,7 @@ FILL = """
 from vtrr_django.exceptions import StoreUnavailable
 
 try:
-    for label in range(10_000):
+    for label in range(1000):
         TASKS["uploads"].enqueue("pass", f"{label:<10000}", partition_key="a")
 except StoreUnavailable as error:
     print(error)

@@ -28,6 +28,8 @@ def start(open_site, monkeypatch):
         monkeypatch.setenv("VTRR_TEST_DRAINING", wanted)
         with open_site(store, broker, dict.fromkeys(queues, ONLY_TRIGGERS | settings)) as site:
             modules = f"{PROJECT}.draining" + (f",{PROJECT}.many" if "several" in wanted else "")
+            if store in ("postgres", "mariadb"):  # On a busy machine, connecting outlasts a drain.
+                site.plan.celery["db_reuse_max"] = 1000
             celerys_default = "--prefetch-multiplier", "4"
             site.process = site.worker("--include", modules, *celerys_default, *options)
             yield site
