@@ -13,6 +13,7 @@ from vtrr_django import get_queue
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.domain.job.states import State
+from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.models import Job
 from vtrr_django.queues.queue import Queue
 
@@ -61,7 +62,9 @@ def ack_and_lease(queue: Queue, leased: list[LeasedJob], n: int) -> list[LeasedJ
         Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token, runtime=0.001)
         for job in leased
     ]
-    return queue.source.finish_and_lease(acks, n, worker_id="benchmark")[1]
+    return queue.source.exchange(
+        LeaseRequest(acks, n, "benchmark", queue.config.lease_seconds)
+    ).jobs
 
 
 def _row(number: int) -> dict[str, Any]:

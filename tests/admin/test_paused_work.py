@@ -5,7 +5,6 @@ import pytest
 from tests.admin.helpers import both_engines, get_page, queue_url
 from tests.contract.jobs import put
 from tests.contract.stores import every_store
-from tests.engines.test_released_methods import wrapper_of
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -41,13 +40,6 @@ def test_a_paused_job_is_not_shown_as_ready(queue, root, paused):
         running: ["Running"],
     }
     assert states(root, queue, "search", q=other) == {other: others or ["Ready"]}
-
-
-def test_a_custom_engine_shows_a_paused_tenants_jobs(queue, root, monkeypatch):
-    paused, other = put(queue.engine, "acme", "globex")
-    queue.pause("acme")
-    monkeypatch.setattr(type(queue), "engine", wrapper_of(queue.engine))
-    assert states(root, queue, "jobs", "ready") == {paused: ["Paused"], other: []}
 
 
 @pytest.fixture

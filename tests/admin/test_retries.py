@@ -25,7 +25,7 @@ from tests.admin.html import numbers
 from tests.contract.jobs import all_pages, ids_of, put
 from tests.contract.stores import SQL_STORES, every_store
 from tests.contract.test_statistics import analyze
-from tests.engines.test_released_methods import wrapper_of
+from tests.engine_calls import lease_from
 from tests.locks import helpers as locks
 from vtrr_django.domain.job.states import State
 from vtrr_django.exceptions import StoreUnavailable
@@ -235,20 +235,12 @@ def test_an_outage_reports_how_many_jobs_were_run(
 def test_a_celery_retry_that_is_missing_from_the_statistics_is_reported(make_queue, root):
     queue = make_queue(CELERY_QUEUE="celery")
     put(queue.engine, "retried", "running")
-    queue.engine.lease(1, worker_id="w", lease_seconds=86_400)
-    queue.engine.lease(1, worker_id="w", lease_seconds=queue.config.lease_seconds)
+    lease_from(queue.engine, 1, worker_id="w", lease_seconds=86_400)
+    lease_from(queue.engine, 1, worker_id="w", lease_seconds=queue.config.lease_seconds)
 
     page = get_page(root, queue_url(queue, "retries"))
     assert (listed(page), numbers(page.one(".vtrr-note").text)) == ([], [1])
     assert messages(root.post(queue_url(queue, "run_retries"))) == [("info", 1)]
-
-
-def test_a_custom_engine_lists_retries_but_cannot_run_them(queue, root, monkeypatch):
-    retries = add_retries(queue, "acme")
-    monkeypatch.setattr(type(queue), "engine", wrapper_of(queue.engine))
-
-    assert listed(get_page(root, queue_url(queue, "retries"))) == retries
-    assert "run_now()" in error_message(confirm_run(root, find_all(root, queue)))
 
 
 def test_errors_and_running_need_their_permissions(queue, root, staff):

@@ -18,6 +18,7 @@ from tests.admin.helpers import (
 from tests.admin.test_history_lists import assert_lists
 from tests.contract.jobs import put
 from tests.contract.stores import every_store
+from tests.engine_calls import lease_from
 from vtrr_django.models import FailedAttempt
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -94,7 +95,7 @@ def test_an_error_that_the_job_does_not_store_is_found_in_its_attempts(queue, ro
 def test_a_celery_retry_that_keeps_its_lease_is_found(make_queue, root):
     queue = make_queue(CELERY_QUEUE="celery")
     [job_id] = put(queue.engine, "acme")
-    [job] = queue.engine.lease(1, worker_id="w", lease_seconds=86_400)
+    [job] = lease_from(queue.engine, 1, worker_id="w", lease_seconds=86_400)
     attempt = {"queue": queue.name, "job_id": job_id, "at": queue.depth().now}
     FailedAttempt.objects.create(**attempt, reason=UNAVAILABLE)
 

@@ -18,7 +18,7 @@ from tests.admin.helpers import (
 )
 from tests.batches.helpers import Tasks
 from tests.contract.jobs import put
-from vtrr_django import StoreUnavailable
+from vtrr_django import ConfigurationError, StoreUnavailable
 from vtrr_django.models import Batch
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -91,8 +91,8 @@ def test_a_misspelled_name_gets_a_suggestion_and_changes_nothing(queue, root, in
 
 
 def test_a_pause_that_could_not_hold_is_refused(queue, root, invoices):
-    with mock.patch.object(type(queue.engine), "set_aside_cursor", None):
-        assert "doesn't support pausing a task" in error_message(do(root, queue, "pause_task"))
+    with mock.patch.object(queue.source.pauser, "check", side_effect=ConfigurationError("broker")):
+        assert "broker" in error_message(do(root, queue, "pause_task"))
     assert logged() == []
 
 

@@ -11,6 +11,7 @@ from django.test.utils import CaptureQueriesContext
 
 from tests.aging import age_history, bigint
 from tests.contract.jobs import ids_of
+from tests.engine_calls import prune_engine
 from tests.errors import invalid
 from vtrr_django import get_queue
 from vtrr_django.batches import reading, results
@@ -133,7 +134,7 @@ def test_results_are_kept_until_the_callback_has_ended(make_queue, monkeypatch):
     def kept_for_two_days():
         wait_two_days(queue)
         for _ in range(3):
-            queue.engine.prune(2)
+            prune_engine(queue.engine, 2)
         return stored.filter(queue=queue.name).count()
 
     double.enqueue("no member", partition_key="a")

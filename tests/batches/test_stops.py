@@ -10,8 +10,8 @@ from tests.management.manage import call
 from vtrr_django import Propagator, current_job
 from vtrr_django.domain.job import LEASE_TIMEOUT, Outcome, OutcomeKind
 from vtrr_django.domain.job.progress import STOPPED
-from vtrr_django.reports.activity import count_history
 from vtrr_django.signals import job_finished, job_reclaimed
+from vtrr_django.stats.reader import count_history
 from vtrr_django.testing import run_jobs
 
 pytestmark = [

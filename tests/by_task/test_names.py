@@ -5,7 +5,7 @@ import pytest
 from tests.backend import tasks as django_tasks
 from tests.backend.helpers import on
 from tests.contract.jobs import put
-from vtrr_django import ConfigurationError, Queue, ValidationError
+from vtrr_django import Queue, ValidationError
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -65,11 +65,3 @@ def test_a_django_task_is_known_before_its_first_job(shop, settings, monkeypatch
     monkeypatch.setattr("tests.app.tasks.echo", declared, raising=False)
     shop.queue.pause_task("echo")
     assert shop.queue.paused_tasks() == [declared.module_path]
-
-
-def test_a_custom_engine_can_purge_but_not_pause(shop, monkeypatch):
-    monkeypatch.setattr(shop.queue.engine, "set_aside_cursor", None)
-    shop.invoices([1])
-    with pytest.raises(ConfigurationError, match="doesn't support pausing a task"):
-        shop.pause()
-    assert shop.queue.purge_task(shop.invoice) == 1

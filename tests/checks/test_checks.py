@@ -79,7 +79,7 @@ def test_without_settings_nothing_is_wrong():
     assert found() == []
 
 
-# -- E001 to E004: VTRR itself -----------------------------------------------------------
+# -- E001 to E003: VTRR itself -----------------------------------------------------------
 
 
 def test_e001_settings_are_wrong():
@@ -110,24 +110,10 @@ def test_e002_unknown_database():
     assert message.obj == "settings.VTRR['QUEUES']['q']['DATABASE']"
 
 
-@pytest.mark.parametrize("path", ["nowhere.Engine", "vtrr_django.Motor"])
-def test_e003_engine_that_cannot_be_imported(path):
-    message = only(ENGINE=path)
-    assert message.id == "vtrr.E003"
-    assert path in message.msg
-    assert "'orm'" in str(message.hint)
-
-
-@pytest.mark.parametrize("path", ["vtrr_django.get_queue", "vtrr_django.Queue"])
-def test_e004_class_that_is_not_an_engine(path):
-    message = only(ENGINE=path)
-    assert message.id == "vtrr.E004"
-    assert path in message.msg
-
-
-def test_an_engine_of_ones_own():
-    engine = type(get_queue("default").engine)
-    assert found(ENGINE=f"{engine.__module__}.{engine.__name__}") == []
+def test_e003_engine_that_cannot_be_imported(monkeypatch):
+    monkeypatch.setitem(sys.modules, "vtrr_django.engines.redis.engine", None)
+    [message] = [one for one in check(ENGINE="redis") if one.id == "vtrr.E003"]
+    assert "vtrr-django[redis]" in message.hint
 
 
 # -- E005 to E008, W001: databases ---------------------------------------------------------

@@ -17,6 +17,7 @@ from django.urls import include, path
 from tests.api.server import running_server
 from tests.api.signing import SECRET
 from tests.client.fakes import Note
+from tests.engine_calls import finish_and_lease
 from tests.management.output import numbers
 from tests.races.threads import Background
 from tests.runners.project.jobs import request_id, using_value
@@ -241,7 +242,7 @@ def test_any_server_process_reports_and_counts_a_remote_job(pair, listen):
     [job] = pair.remote.lease()
     pair.local.recorder = Recorder()
     outcome = Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token, runtime=0.0)
-    assert pair.remote.finish_and_lease([outcome], 1, worker_id="w") == ([True], [])
+    assert finish_and_lease(pair.remote, [outcome], 1, worker_id="w") == ([True], [])
     [sent] = [call.kwargs for call in receiver.call_args_list]
     assert (sent["task_name"], sent["weight"], sent["runtime"]) == ("Note", 3, 0.0)
     pair.local.measure()

@@ -14,6 +14,7 @@ import pytest
 
 from tests.client.fakes import Answer, Fault, Mail, lost, says, silent, unsent
 from tests.clock import Clock as Still
+from tests.engine_calls import finish_and_lease
 from tests.errors import invalid
 from vtrr_django import exceptions
 from vtrr_django.client import RemoteQueue, leases, transport
@@ -275,10 +276,10 @@ def test_a_workers_backoff_is_separate_from_lease_calls(api, queue, how, clock):
     queue.wait = 2.0
     api.faults.extend([full(clock, 30)] * 3)
     assert lease(queue, how, wait=1) == []
-    assert queue.finish_and_lease([], 1, worker_id="w") == ([], [])
+    assert finish_and_lease(queue, [], 1, worker_id="w") == ([], [])
     assert api.waits() == [1, 0, 2]
     queue.publish(Mail("a"))
-    assert queue.finish_and_lease([], 1, worker_id="w") == ([], [])
+    assert finish_and_lease(queue, [], 1, worker_id="w") == ([], [])
     assert len(lease(queue, how, wait=1)) == 1
 
 
@@ -325,5 +326,5 @@ def test_a_worker_learns_the_rates_wait_and_does_not_sleep_longer(api, queue, cl
     queue.wait = 2.0
     api.faults.append(limited(clock, 0.5))
     assert queue.exchange(LeaseRequest([], 1, "w")).wait == Wait(0.375, whole_queue=True)
-    queue.finish_and_lease([], 1, worker_id="w")
+    finish_and_lease(queue, [], 1, worker_id="w")
     assert clock.pauses == [0.375]

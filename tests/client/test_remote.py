@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.client.fakes import Mail, lost, no_thread, says, unsent
+from tests.engine_calls import finish_and_lease
 from tests.errors import invalid
 from vtrr_django import exceptions
 from vtrr_django.client import RemoteQueue
@@ -136,7 +137,7 @@ def test_many_outcomes_are_sent_in_bounded_requests(api, queue):
     queue.publish_many([Mail("a")] * 251)
     jobs = [job for _ in range(3) for job in queue.lease(100)]
     del api.seen[:]
-    done, more = queue.finish_and_lease([outcome(job) for job in jobs[:250]], 5, worker_id="w")
+    done, more = finish_and_lease(queue, [outcome(job) for job in jobs[:250]], 5, worker_id="w")
     assert done == [True] * 250
     assert not more
     assert [len(one.body["outcomes"]) for one in api.seen] == [100, 100, 50]
@@ -152,8 +153,8 @@ def test_a_workers_requests_are_not_retried_by_the_transport(api, queue, n):
     [job] = queue.lease()
     del api.seen[:]
     for verb in (
-        lambda: queue.finish_and_lease([outcome(job)], n, worker_id="w"),
-        lambda: queue.finish_and_lease([], 1, worker_id="w"),
+        lambda: finish_and_lease(queue, [outcome(job)], n, worker_id="w"),
+        lambda: finish_and_lease(queue, [], 1, worker_id="w"),
         lambda: queue.renew_many([Renewal(job_id=job.id, token=job.token)]),
     ):
         api.faults.append(unsent)
@@ -166,8 +167,8 @@ def test_an_idle_claim_waits_at_the_server_and_the_client_longer(api):
     queue = api.queue(timeout=3)
     queue.publish_many([Mail("a")] * 2)
     queue.wait = 2.0
-    _, jobs = queue.finish_and_lease([], 1, worker_id="w")
-    queue.finish_and_lease([outcome(jobs[0])], 1, worker_id="w")
+    _, jobs = finish_and_lease(queue, [], 1, worker_id="w")
+    finish_and_lease(queue, [outcome(jobs[0])], 1, worker_id="w")
     claim, finish = api.seen[1:]
     assert (claim.body["wait"], claim.read_timeout) == (2.0, 5.0)
     assert "wait" not in finish.body["claim"]

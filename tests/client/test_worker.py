@@ -9,6 +9,7 @@ import pytest
 
 from tests.client.fakes import says, silent, unsent
 from tests.clock import Clock
+from tests.engine_calls import finish_and_lease
 from tests.races.waiting import until
 from tests.worker.fakes import Running
 from vtrr_django import ConfigurationError
@@ -126,17 +127,17 @@ def test_a_worker_asks_again_when_the_server_says(api, monkeypatch):
     queue.wait = 2.0
     api.faults.append(says(200, {"jobs": [], "retry_after": 1}))
     for _ in range(2):
-        assert queue.finish_and_lease([], 1, worker_id="w") == ([], [])
+        assert finish_and_lease(queue, [], 1, worker_id="w") == ([], [])
     assert pauses == [1]
     assert len(api.seen) == 2  # later, but not instead
 
     api.faults.append(says(200, {"jobs": [], "retry_after": 30}))
     for _ in range(5):
-        queue.finish_and_lease([], 1, worker_id="w")
+        finish_and_lease(queue, [], 1, worker_id="w")
     assert pauses[1:] == [2.0] * 4  # no longer than it would have waited
     assert len(api.seen) == 3
     queue.wait = 0.0  # a burst
-    queue.finish_and_lease([], 1, worker_id="w")
+    finish_and_lease(queue, [], 1, worker_id="w")
     assert len(api.seen) == 4
 
 
@@ -160,16 +161,3 @@ def test_a_worker_of_several_queues_does_not_wait(api):
 def test_an_invalid_wait_is_refused(api, wait):
     with pytest.raises(ConfigurationError, match="wait"):
         api.queue().worker(wait=wait)
-
-
-def test_a_worker_calls_a_subclass_that_overrides_finish_and_lease(api):
-    queue, counts = api.queue(), []
-
-    class Counting(RemoteQueue):
-        def finish_and_lease(self, outcomes, n, *, worker_id):
-            counts.append(n)
-            return super().finish_and_lease(outcomes, n, worker_id=worker_id)
-
-    queue.__class__ = Counting
-    assert queue.worker(burst=True).run().succeeded == 0
-    assert counts[0] == 1

@@ -29,6 +29,7 @@ from tests.combined import explanations, losses
 from tests.combined.attempts import Attempt, obey
 from tests.combined.clock import Clock
 from tests.combined.locks import LOCKS, LockRules
+from tests.engine_calls import failed_ids
 from vtrr_django import Discard, JobStopped, JobYielded, QuotaExceeded, Snooze, current_job
 from vtrr_django.batches.finishing import Batches
 from vtrr_django.domain.job import batch_status
@@ -455,7 +456,11 @@ class Machine(RuleBasedStateMachine):
     # Operators
 
     def _failed(self):
-        return [job.id for job in self.queue.engine.dead_letters() if job.task_name == "work"]
+        return [
+            job.id
+            for job in self.queue.engine.dead_letters(failed_ids(self.queue.engine))
+            if job.task_name == "work"
+        ]
 
     def _accept_again(self, old, job_id, owners, resumes=False):
         work, expires = work_of(old.partition_key, old.kwargs), '"expires"' in old.payload

@@ -11,6 +11,7 @@ from django.db import transaction
 
 from tests.batches.helpers import Tasks
 from tests.contract.stores import STORES
+from tests.engine_calls import lease_from
 from vtrr_django import QuotaExceeded, Snooze
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.job import Outcome, OutcomeKind, room
@@ -363,7 +364,7 @@ def test_cancelling_its_batch_reaches_a_waiting_job(site):
 def test_a_stop_during_a_check_ends_the_job_although_there_is_no_room(site):
     job_id = site.waiter()
     site.queue.engine.reschedule([job_id], 0)
-    [job] = site.queue.engine.lease(1, worker_id="w", lease_seconds=60)
+    [job] = lease_from(site.queue.engine, 1, worker_id="w", lease_seconds=60)
     assert site.queue.stop(job_id) == "requested"
     site.queue.source.startable([job])
     site.check_again(job_id)

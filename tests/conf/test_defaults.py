@@ -59,7 +59,6 @@ def test_a_queues_own_server_replaces_the_inherited_one():
     [
         (REDIS, {"ENGINE": "orm"}),
         ({"CELERY_QUEUE": True, "DRAIN_SECONDS": 1, "RECLAIM_QUEUE": "r"}, {"CELERY_QUEUE": False}),
-        ({"RELIABLE_ENQUEUE": True}, {"ENGINE": "shop.Engine"}),
         ({"PARTITION_RETENTION": 5}, {"COMPLETED_RETENTION": 0}),
     ],
 )

@@ -5,7 +5,7 @@ from decimal import Decimal
 
 import pytest
 
-from vtrr_django import Queue, RetryPolicy, conf
+from vtrr_django import RetryPolicy, conf
 from vtrr_django.checks.settings import check_settings
 from vtrr_django.exceptions import ConfigurationError
 
@@ -21,7 +21,6 @@ def parse_queue(**values):
         ("LEASE_SECONDS", timedelta(minutes=2), 120),
         ("RECLAIM_INTERVAL", Decimal("0.1"), 0.1),
         ("ENGINE", "Redis\n", "redis"),
-        ("ENGINE", "shop.MyEngine", "shop.MyEngine"),
         ("COST", "RUNTIME", "runtime"),
         ("HEARTBEAT", "False", False),
         ("RERUN_FINISHED_IDS", "on", True),
@@ -97,12 +96,6 @@ def test_all_errors_are_reported_together(settings):
     assert all(part in line for part, line in zip(expected, lines, strict=True))
     assert [message.msg for message in check_settings()] == lines
     assert isinstance(caught.value.__cause__, ImportError)
-
-
-def test_the_released_path_of_the_sql_engine():
-    config = parse_queue(ENGINE="vtrr_django.engines.orm.engine.OrmEngine")
-
-    assert type(Queue("q", config).engine) is type(Queue("q", parse_queue()).engine)
 
 
 @pytest.fixture

@@ -11,6 +11,7 @@ from django.db import connections
 
 from tests.contract.jobs import all_pages, drain, end, ids_of, job, put, take
 from tests.contract.stores import SQL_STORES, every_store, one_sql_store
+from tests.engine_calls import lease_from
 from tests.errors import invalid
 from tests.races.threads import Background
 from vtrr_django.domain.job import OutcomeKind
@@ -160,7 +161,7 @@ def test_leased_jobs_come_as_their_leases_run_out(store):
     engine = store.engine()
     put(engine, *["a", "%"] * 60)
     for number, seconds in enumerate((300.0, 30.0, 3000.0)):
-        assert len(engine.lease(30, worker_id=f"w {number}", lease_seconds=seconds)) == 30
+        assert len(lease_from(engine, 30, worker_id=f"w {number}", lease_seconds=seconds)) == 30
     found = all_pages(engine, LEASED, limit=7)
     assert [one.worker_id for one in found] == ["w 1"] * 30 + ["w 0"] * 30 + ["w 2"] * 30
     assert len(set(ids_of(found))) == 90

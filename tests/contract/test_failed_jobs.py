@@ -12,6 +12,7 @@ from django.test.utils import CaptureQueriesContext
 
 from tests.contract.jobs import drain, end, haunt, job, kill, put, take
 from tests.contract.stores import Store, every_store, one_sql_store
+from tests.engine_calls import failed_ids, lease_from
 from tests.races.waiting import until
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.engines.base import Engine
@@ -44,7 +45,7 @@ def test_discarded_letters_are_gone_and_the_others_stay(store):
     assert len(store.history(engine.name)["completed"]) == 1
     assert len(store.history(other.name)["failed"]) == 1
     assert engine.stats().failed == 3
-    assert set(engine.requeue()) == left
+    assert set(engine.requeue(failed_ids(engine))) == left
 
 
 @pytest.mark.extended
@@ -137,7 +138,7 @@ def test_a_job_that_was_put_off_is_ready_since_it_was_due_again(store, kind):
 def test_a_reclaimed_job_is_ready_since_it_came_back(store):
     engine = store.engine()
     put(engine, "a")
-    [first] = engine.lease(1, worker_id="w", lease_seconds=SHORT)
+    [first] = lease_from(engine, 1, worker_id="w", lease_seconds=SHORT)
     again = soon(engine)
     assert (again.id, again.timeouts) == (first.id, 1)
     assert ready_at(again) - ready_at(first) >= AT_LEAST
@@ -160,7 +161,7 @@ def test_a_requeued_job_is_ready_since_then(store):
     put(engine, "a")
     [first] = take(engine)
     assert end(engine, first, OutcomeKind.FAIL, reason="r")
-    assert engine.requeue() == [first.id]
+    assert engine.requeue(failed_ids(engine)) == [first.id]
     [again] = take(engine)
     assert ready_at(again) > ready_at(first)
 
@@ -171,7 +172,7 @@ def test_a_partition_comes_back_with_the_share_declared_for_it(store):
     [second] = kill(engine, "b")
     assert engine.requeue([first], shares={"a": 3.0, "b": 9.0}) == [first]
     assert [one.share for one in engine.partitions(partition_key="a")] == [3.0]
-    assert engine.requeue(shares={"b": 2.0}) == [second]
+    assert engine.requeue(failed_ids(engine), shares={"b": 2.0}) == [second]
     assert [one.share for one in engine.partitions(partition_key="b")] == [2.0]
 
 
@@ -181,9 +182,8 @@ def test_more_letters_are_requeued_than_one_transaction_takes(store):
     ids: list[str] = []
     for _ in range(21):
         ids += kill(engine, *["a"] * 100)
-    assert [one.id for one in engine.dead_letters(limit=150)] == ids[:150]
-    assert engine.requeue(limit=2050) == ids[:2050]
-    assert [one.id for one in engine.dead_letters()] == ids[2050:]
+    assert engine.requeue(ids[:2050]) == ids[:2050]
+    assert [one.id for one in engine.dead_letters(failed_ids(engine))] == ids[2050:]
     assert engine.depth().ready == 2050
 
 
@@ -208,8 +208,8 @@ def test_a_letter_with_the_msg_id_of_a_live_job_comes_back_without_it(store):
     rewrite(store, engine, first, msg_id="other")
     [live] = put(engine, "a", msg_id="m")
     rewrite(store, engine, second, msg_id="m")
-    assert engine.requeue() == [first, second, third]
-    assert engine.dead_letters() == []
+    assert engine.requeue(failed_ids(engine)) == [first, second, third]
+    assert engine.dead_letters(failed_ids(engine)) == []
     assert msg_ids(engine) == {live: "m", first: "other", second: None, third: None}
 
 
@@ -261,9 +261,8 @@ def test_failed_jobs_behind_a_batch_of_live_ones_are_requeued_too(store, monkeyp
     ids = kill(engine, *"aaa")
     live = put(engine, *["c"] * 11)
     haunt(store, engine, ids[0], live)
-    assert engine.requeue(limit=2) == ids[:2]
-    assert engine.requeue() == ids[2:]
-    assert engine.requeue() == engine.dead_letters() == []
+    assert engine.requeue(failed_ids(engine)) == ids
+    assert engine.requeue(failed_ids(engine)) == engine.dead_letters(failed_ids(engine)) == []
     assert (engine.depth().ready, engine.stats().failed) == (14, 0)
     assert [one.id for one in drain(engine) if one.id in ids] == ids
 
@@ -367,5 +366,5 @@ def test_a_failed_job_that_is_back_in_the_queue_is_skipped(store, make_queue, op
         assert queue.job(result).parent_id == failed
     else:
         assert result == failed
-        assert engine.dead_letters() == []
+        assert engine.dead_letters(failed_ids(engine)) == []
     assert set(store.live(queue.name)) - {result} == set(live)

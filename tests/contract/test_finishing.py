@@ -21,6 +21,7 @@ from tests.contract.jobs import (
     take,
 )
 from tests.contract.stores import every_store, one_sql_store
+from tests.engine_calls import finish_and_lease, prune_engine
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.job.states import State
 
@@ -298,8 +299,8 @@ def test_a_job_put_off_for_no_time_can_be_the_next_of_the_same_call(store):
     engine = store.engine()
     [job_id] = put(engine, "a")
     [leased] = take(engine)
-    done, again = engine.finish_and_lease(
-        [outcome(OutcomeKind.RETRY, leased)], 1, worker_id="w", lease_seconds=LEASE_SECONDS
+    done, again = finish_and_lease(
+        engine, [outcome(OutcomeKind.RETRY, leased)], 1, worker_id="w", lease_seconds=LEASE_SECONDS
     )
     assert done == [True]
     assert [(one.id, one.delivery_count) for one in again] == [(job_id, 1)]
@@ -369,8 +370,8 @@ def test_history_is_trimmed_to_its_retention_and_live_jobs_stay(store):
     for one in leased[12:]:
         end(engine, one, OutcomeKind.FAIL, reason="r")
     store.age(engine.name)
-    assert engine.prune(batch=3) == {"completed": 7, "failed": 2}
-    assert engine.prune(batch=3) == {"completed": 0, "failed": 0}
+    assert prune_engine(engine, 3) == {"completed": 7, "failed": 2}
+    assert prune_engine(engine, 3) == {"completed": 0, "failed": 0}
     kept = store.history(engine.name)
     assert [row["id"] for row in kept["completed"]] == ids[7:12]
     assert [row["id"] for row in kept["failed"]] == ids[14:16]
@@ -390,7 +391,7 @@ def test_what_has_just_ended_is_not_trimmed(store, younger):
     ack_all(engine, others)
     end(engine, last, OutcomeKind.FAIL, reason="r")
     gone = min(4, 3 + younger - 5)
-    assert engine.prune(batch=2) == {"completed": gone, "failed": 0}
+    assert prune_engine(engine, 2) == {"completed": gone, "failed": 0}
     kept = store.history(engine.name)
     assert [row["id"] for row in kept["completed"]] == ids[gone:-1]
     again = [job("a", id=job_id, given_id=True) for job_id in ids]
@@ -443,8 +444,8 @@ def test_ack_and_lease_next_in_one_call(store):
     engine = store.engine(partition_limit=1)
     put(engine, "a", "a", "b")
     [first] = take(engine)
-    done, leased = engine.finish_and_lease(
-        [outcome(OutcomeKind.ACK, first)], 5, worker_id="w", lease_seconds=LEASE_SECONDS
+    done, leased = finish_and_lease(
+        engine, [outcome(OutcomeKind.ACK, first)], 5, worker_id="w", lease_seconds=LEASE_SECONDS
     )
     assert done == [True]
     assert sorted(one.partition_key for one in leased) == ["a", "b"]

@@ -63,5 +63,5 @@ def test_a_late_call_promotes_and_leases_but_does_not_reclaim(store):
     store.advance(engine.name, 3600)
     passed = time.monotonic() - 1
     assert [one.id for one in exchange(engine, 2, reclaim_deadline=passed).jobs] == due
-    assert engine.reclaim_before(passed) == []
+    assert engine.reclaim(deadline=passed) == []
     assert len(engine.reclaim()) == 1

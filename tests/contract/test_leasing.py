@@ -10,6 +10,7 @@ from django.db import connections
 
 from tests.contract.jobs import ack_all, drain, end, job, outcome, put, take
 from tests.contract.stores import every_store, one_sql_store
+from tests.engine_calls import finish_and_lease, prune_engine
 from vtrr_django.domain.job import OutcomeKind
 
 pytestmark = [one_sql_store, pytest.mark.quick_stores("postgres", "mariadb")]
@@ -201,7 +202,7 @@ def test_prefetched_jobs_that_are_released_keep_their_turns(store, backlogs, bat
     put(engine, *backlogs, weight=2)
     _, *prefetched = take(engine, batch)
     outcomes = [outcome(OutcomeKind.RELEASE, one, runtime=0.0) for one in prefetched]
-    _, first = engine.finish_and_lease(outcomes, leasing, worker_id="w", lease_seconds=60)
+    _, first = finish_and_lease(engine, outcomes, leasing, worker_id="w", lease_seconds=60)
     again = first + take(engine, len(prefetched) - leasing)
     assert [one.id for one in again] == [one.id for one in prefetched]
 
@@ -215,10 +216,10 @@ def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
         put(engine, *["a"] * 6, *[f"t{i}" for i in range(8)], "set")
         order = [one.partition_key for one in take(engine, 12)]
         if prune:
-            engine.prune()
+            prune_engine(engine)
         put(engine, *["t1", "t2", "new", "set", "set", "set"], *["a"] * 3)
         if prune:
-            engine.prune()
+            prune_engine(engine)
         order += [one.partition_key for one in drain(engine)]
         return " ".join(order)
 
@@ -229,7 +230,7 @@ def test_pruning_forgets_idle_tenants_and_changes_nobodys_turn(store):
     drain(engine, 50)
     put(engine, "t1")
     assert len(store.remembered(engine.name)) == 41
-    engine.prune(batch=7)
+    prune_engine(engine, 7)
     assert store.remembered(engine.name) == {"set", "t1"}
     assert {one.partition_key for one in engine.partitions()} == {"set", "t1"}
     [idle] = engine.partitions(partition_key="set")

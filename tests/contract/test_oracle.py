@@ -22,6 +22,7 @@ from hypothesis.stateful import (
 from tests.contract.jobs import LEASE_SECONDS, all_pages, job, outcome, take_prefetches
 from tests.contract.oracle import TRANSITIONS, FairQueue
 from tests.contract.stores import Store, one_sql_store
+from tests.engine_calls import finish_and_lease
 from vtrr_django.domain.job import LeasedJob, NewJob, OutcomeKind, Renewal
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.leasing.fairness import MAX_LEAD_SECONDS
@@ -238,7 +239,8 @@ class Machine(RuleBasedStateMachine):
         live = data.draw(st.sampled_from(self._leased()))
         assert live.leased is not None
         self._before_charge(live)
-        done, leased = self.engine.finish_and_lease(
+        done, leased = finish_and_lease(
+            self.engine,
             [outcome(OutcomeKind.ACK, live.leased, runtime=runtime)],
             1,
             worker_id="w",

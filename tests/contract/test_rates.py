@@ -6,13 +6,11 @@ from django.test.utils import CaptureQueriesContext
 
 from tests.contract.jobs import drain, end, exchange, outcome, put, take
 from tests.contract.stores import SQL_STORES, every_store, one_sql_store
+from tests.engine_calls import prune_engine
 from vtrr_django.domain.job import Due, OutcomeKind
 from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import check_rate, stored_rate
-from vtrr_django.engines.base import Engine
-from vtrr_django.engines.sql.engine import SQLEngine
-from vtrr_django.exceptions import ConfigurationError
 
 pytestmark = one_sql_store
 
@@ -160,11 +158,11 @@ def test_pruning_does_not_refill_a_bucket_or_forget_a_limit(store):
     drain(engine)
     engine.set_rate("own", rate("5/s"))
     engine.throttle("throttled", 1800)
-    engine.prune()
+    prune_engine(engine)
     assert store.remembered(engine.name) == {"spent", "own", "throttled"}
     assert [one.partition_key for one in engine.partitions()] == ["own", "throttled"]
     store.advance(engine.name, 3600)
-    engine.prune()
+    prune_engine(engine)
     assert store.remembered(engine.name) == {"own"}
 
 
@@ -226,18 +224,6 @@ def test_blocked_tenants_add_no_statements_to_an_empty_poll(store):
     assert len(queries) <= 5, [query["sql"] for query in queries]
     store.advance(engine.name, 3600)
     assert len(drain(engine, 50)) >= 150
-
-
-@pytest.mark.stores("sqlite")
-def test_an_engine_without_rates_refuses_them(store):
-    class Custom(SQLEngine):
-        limits_rates = False
-        throttle = Engine.throttle
-
-    with pytest.raises(ConfigurationError, match="doesn't support PARTITION_RATE"):
-        Custom("custom", store.engine(partition_rate=rate("1/s")).config)
-    with pytest.raises(ConfigurationError, match=r"doesn't support throttle\(\)"):
-        Custom("custom", store.engine().config).throttle(None, 1)
 
 
 @every_store

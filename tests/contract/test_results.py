@@ -8,6 +8,7 @@ from django.db.models import F
 
 from tests.contract.jobs import LEASE_SECONDS, ack_all, drain, end, job, put, take
 from tests.contract.stores import every_store, one_sql_store
+from tests.engine_calls import failed_ids, prune_engine
 from vtrr_django.domain import attempts
 from vtrr_django.domain.job import LEASE_TIMEOUT, OutcomeKind
 from vtrr_django.models import CompletedJob, JobResult
@@ -90,7 +91,7 @@ def test_a_result_is_kept_without_any_history(store):
     [job_id] = put(engine, "a")
     end(engine, take(engine)[0], result="7")
     assert engine.find(job_id).result == 7
-    engine.prune()
+    prune_engine(engine)
     assert engine.find(job_id).result == 7
     assert store.history(engine.name)["completed"] == []
 
@@ -106,7 +107,7 @@ def test_a_result_expires_although_its_job_is_in_the_history(store):
     assert (engine.find(old).status, engine.find(old).has_result) == ("completed", False)
     store.engine_named(engine.name, result_ttl=None).prune()
     assert rows.count() == 2
-    engine.prune()
+    prune_engine(engine)
     assert [row.id for row in rows] == [new]
 
 
@@ -140,7 +141,7 @@ def test_retries_and_expired_leases_are_logged(store, kind):
     assert log_of(engine.find(job_id)) == expected
     engine.archive()
     assert log_of(engine.find(job_id)) == expected
-    if engine.requeue():
+    if engine.requeue(failed_ids(engine)):
         assert log_of(take(engine)[0]) == []
 
 

@@ -10,6 +10,7 @@ from tests.aging import age_history
 from tests.contract.jobs import drain, ids_of, kill, put
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import every_store
+from tests.engine_calls import prune_engine
 from vtrr_django import ConfigurationError, conf
 from vtrr_django.client.local import local_queue
 from vtrr_django.domain.settings.config import QueueConfig
@@ -95,7 +96,7 @@ def test_repeated_calls_keep_exactly_what_the_settings_specify(make_queue, monke
         seen[key] += 1
         if not age or seen.total() <= keep or (seen[key] <= 3 and age < 7 * DAY):
             expected.add(str(number))
-    removed = sum(queue.engine.prune(4)["completed"] for _ in range(7))
+    removed = sum(prune_engine(queue.engine, 4)["completed"] for _ in range(7))
     assert set(completed(queue).values_list("id", flat=True)) == expected
     assert removed == len(jobs) - len(expected)
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.contract.jobs import end, job, put, take
 from tests.contract.stores import SQL_STORES, Store
+from tests.engine_calls import prune_engine
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.engines.base import Engine
 from vtrr_django.models import Partition
@@ -52,13 +53,13 @@ def test_a_partition_whose_only_job_comes_back_later(store, kind):
     engine.enqueue([job("a")], {"a": 5.0})
     [leased] = take(engine)
     assert end(engine, leased, kind, delay=60.0)
-    engine.prune()
+    prune_engine(engine)
     assert store.remembered(engine.name) == {"a"}
     fall_due(store, engine)
     assert share_of(engine) == 5.0
     [again] = take(engine)
     assert end(engine, again)
-    engine.prune()
+    prune_engine(engine)
     assert store.remembered(engine.name) == set(), "it had to be kept while its job was scheduled"
 
 

@@ -21,6 +21,7 @@ from tests.contract.jobs import (
 )
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
+from tests.engine_calls import finish_and_lease
 from tests.locks import helpers as locks
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.store import Store
@@ -32,13 +33,13 @@ from vtrr_django.domain.payloads.payload import change_options
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.engines.shared.history_pages import HistoryPages
-from vtrr_django.models import BatchMember, CompletedJob, Partition, RuntimeAverage
+from vtrr_django.models import BatchMember, CompletedJob, Partition
 from vtrr_django.models.batches import MEMBER
-from vtrr_django.models.tables import AVERAGE, COMPLETED, FAILED, JOB, LOCK, PARTITION, RESULT
+from vtrr_django.models.tables import COMPLETED, FAILED, JOB, LOCK, PARTITION, RESULT
 
 pytestmark = pytest.mark.stores(*SQL_STORES)
 
-TABLES = (JOB, PARTITION, COMPLETED, FAILED, RESULT, AVERAGE, MEMBER, LOCK)
+TABLES = (JOB, PARTITION, COMPLETED, FAILED, RESULT, MEMBER, LOCK)
 FLOOD = 1500
 BATCH = "b" * 36
 RATE = check_rate("1/h", "rate")
@@ -93,7 +94,7 @@ def flooded(store, statistics):
         other = store.engine(cost="runtime")
         put(other, *"abcd" * 25)
         ack_all(other, take(other, 100))
-        for model in (CompletedJob, Partition, RuntimeAverage):
+        for model in (CompletedJob, Partition):
             model.objects.using(store.alias).all().delete()
         if statistics == "two rows":
             put(other, "a", "a", "a", "a")
@@ -102,7 +103,6 @@ def flooded(store, statistics):
     put(engine, *["large"] * FLOOD, "a", "b", "c")
     put(engine, *["large"] * FLOOD, delay=3600.0)
     insert_copies(store, Partition(queue=engine.name), "partition_key")
-    insert_copies(store, RuntimeAverage(queue=engine.name, seconds=1), "partition_key")
     insert_copies(store, BatchMember(queue=engine.name, batch=BATCH), "job_id")
     times = dict.fromkeys(["created_at", "ready_at", "completed_at"], datetime.now(UTC))
     insert_copies(store, CompletedJob(queue=engine.name, **times), "id")
@@ -152,7 +152,7 @@ def use(store, engine):
         take_turns(engine, first)
         engine.grant_grace(1.0, 300.0)
         acks = [outcome(OutcomeKind.ACK, one, result="1") for one in (first, *others)]
-        leased = engine.finish_and_lease(acks, 4, worker_id="w", lease_seconds=LEASE_SECONDS)[1]
+        leased = finish_and_lease(engine, acks, 4, worker_id="w", lease_seconds=LEASE_SECONDS)[1]
         kinds = (OutcomeKind.RETRY, OutcomeKind.RELEASE, OutcomeKind.FAIL)
         assert all(end(engine, one, kind) for one, kind in zip(leased, kinds, strict=False))
         assert engine.find(first.id).status == "completed"

@@ -33,7 +33,7 @@ class Slots:
         self.slices[job.partition_key] += 1
         self.runtimes[job.token] += SLICE
         runtime = self.runtimes[job.token]
-        if self.queue.source.steps().take_turn(job, runtime):
+        if self.queue.source.step_store().take_turn(job, runtime):
             assert end(self.engine, job, OutcomeKind.RELEASE, runtime=runtime, yielded=True)
             self.running[slot], self.yields = None, self.yields + 1
             self.fill()
@@ -101,7 +101,7 @@ def test_only_one_job_may_yield_for_a_waiting_one(store, make_queue, cost, monke
     monkeypatch.setattr("vtrr_django.queues.leasing.step_rows.CLAIM_MICROSECONDS", 3600 * 10**6)
     queue = make_queue(COST=cost)
     put(queue.engine, *"abc")
-    jobs, rows = take(queue.engine, 3), queue.source.steps()
+    jobs, rows = take(queue.engine, 3), queue.source.step_store()
     put(queue.engine, "new")
     assert [rows.take_turn(job, SLICE) for job in jobs] == [True, None, None]
     monkeypatch.setattr(

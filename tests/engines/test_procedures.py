@@ -12,7 +12,8 @@ from django.core.management import call_command
 from django.db import OperationalError, connections, transaction
 from django.test.utils import CaptureQueriesContext
 
-from tests.contract.jobs import LEASE_SECONDS, drain, ids_of, outcome, put, take
+from tests.contract.jobs import drain, ids_of, outcome, put, take
+from tests.engine_calls import finish_and_lease
 from tests.races.threads import Background
 from tests.races.waiting import until
 from tests.store_fixtures import forget_procedures
@@ -21,6 +22,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.leasing.rate_bucket import Refund, Reservation, SharedBucket, Wakeup
 from vtrr_django.domain.settings.rates import check_queue_rate, check_rate, stored_rate
+from vtrr_django.engines.sql.procedures import source
 from vtrr_django.engines.sql.procedures.source import install, prefix
 from vtrr_django.limits.rate_buckets import BucketRow
 from vtrr_django.models import RateBucket
@@ -107,6 +109,21 @@ def test_a_role_needs_no_more_than_before(store, connection, caplog):
     finally:
         run(connection, f"RESET ROLE; GRANT EXECUTE ON PROCEDURE {routine} TO PUBLIC")
         run(connection, f"DROP OWNED BY {role}; DROP ROLE {role}")
+
+
+@pytest.mark.extended
+def test_a_new_version_keeps_the_previous_one_and_the_latest_release(store, connection):
+    versions = "SELECT DISTINCT left(proname, 14) FROM pg_proc WHERE proname ~ '^vtrr_'"
+    released, oldest, previous = source._LATEST_RELEASE, "vtrr_00000001_", "vtrr_00000000_"
+    with transaction.atomic(store.alias):
+        run(connection, f"DROP PROCEDURE {prefix()}finish_and_lease")
+        for version in (released, oldest, previous):
+            run(connection, f"CREATE PROCEDURE {version}lease() LANGUAGE sql AS 'SELECT 1'")
+            run(connection, f"CREATE SEQUENCE {version}commits")
+        install(store.alias)
+        assert {name for (name,) in run(connection, versions)} == {released, previous, prefix()}
+        assert run(connection, f"SELECT to_regclass('{oldest}commits')") == [(None,)]
+        transaction.set_rollback(True, store.alias)
 
 
 @pytest.mark.extended
@@ -200,7 +217,7 @@ def test_a_table_that_is_locked_after_the_commit_hides_no_lease(store, connectio
     engine = store.engine(cost="runtime")
     ids = put(engine, "a", "b")
     acks = [outcome(OutcomeKind.ACK, take(engine)[0])]
-    call = partial(engine.finish_and_lease, acks, 1, worker_id="w", lease_seconds=LEASE_SECONDS)
+    call = partial(finish_and_lease, engine, acks, 1, worker_id="w")
     with transaction.atomic(store.alias):
         run(connection, f"SELECT FROM {QUEUE} FOR UPDATE")
         leasing = Background(call)

@@ -1,6 +1,7 @@
 import pytest
 
 from tests.contract.jobs import outcome, put
+from tests.engine_calls import finish_and_lease
 from vtrr_django.domain.job import OutcomeKind
 
 pytestmark = pytest.mark.stores("sqlite", "redis")
@@ -17,4 +18,4 @@ def test_only_the_attempt_that_was_saved_is_confirmed_and_only_once(store, make_
     queue.engine.finish(outcomes)  # The queue never gets this reply.
     assert not queue.renew(new)
     for expected in ([False, True], [False, False]):
-        assert queue.source.finish_and_lease(outcomes, 0, worker_id="w")[0] == expected
+        assert finish_and_lease(queue.source, outcomes, 0, worker_id="w")[0] == expected

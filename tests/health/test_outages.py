@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import sys
 from collections.abc import Sequence
 from unittest.mock import Mock
 
@@ -240,8 +241,9 @@ def test_a_queue_that_settings_do_not_declare():
     assert [one.id for one in report.findings] == ["settings"]
 
 
-def test_an_engine_that_cannot_be_imported(settings):
-    settings.VTRR = {"QUEUES": {"q": {"ENGINE": "no.such.Engine"}}}
+def test_an_engine_that_cannot_be_imported(settings, monkeypatch):
+    monkeypatch.setitem(sys.modules, "vtrr_django.engines.redis.engine", None)
+    settings.VTRR = {"QUEUES": {"q": {"ENGINE": "redis"}}}
     store = findings(get_queue("q"))["store"]
     assert store.status == "critical"
-    assert "'no.such.Engine'" in store.sentence
+    assert "ENGINE 'redis' needs a package" in store.sentence

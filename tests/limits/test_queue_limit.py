@@ -12,8 +12,6 @@ from tests.worker.fakes import running
 from vtrr_django import ConfigurationError
 from vtrr_django.conf import parse
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.health.probe import overviews
 from vtrr_django.health.startable import startable_jobs
 from vtrr_django.health.status import queue_notes, state_summary
@@ -33,11 +31,6 @@ def test_invalid_settings_are_refused(queue):
 )
 def test_the_default_max_concurrency_does_not_lower_it(more, slots):
     assert parse({"QUEUES": {"q": {"LIMIT": 12, **more}}}).queues["q"].max_concurrency == slots
-
-
-def test_an_engine_that_would_ignore_it_is_refused():
-    with pytest.raises(ConfigurationError, match="doesn't support LIMIT"):
-        type("Custom", (SQLEngine,), {"limits_queue": False})("q", QueueConfig(limit=3))
 
 
 @pytest.mark.stores("sqlite")

@@ -9,6 +9,7 @@ from django.db import transaction
 from django.utils.http import http_date
 
 from tests.contract.stores import STORES, every_store, one_sql_store
+from tests.engine_calls import finish_and_lease
 from tests.errors import invalid
 from tests.races.roles import Note, enqueue_notes
 from vtrr_django import ConfigurationError, JobExpired, Snooze, StoreUnavailable, get_queue
@@ -111,7 +112,7 @@ def test_outcomes_are_saved_while_the_rates_database_is_down(make_queue, monkeyp
 
     monkeypatch.setattr(BucketRow, "change", fail)
     ack = Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token)
-    assert queue.source.finish_and_lease([ack], 1, worker_id="w") == ([True], [])
+    assert finish_and_lease(queue.source, [ack], 1, worker_id="w") == ([True], [])
     with pytest.raises(StoreUnavailable):
         queue.lease()
 

@@ -8,6 +8,7 @@ import pytest
 from django.db import transaction
 
 from tests.contract.jobs import outcome
+from tests.engine_calls import finish_and_lease
 from tests.locks.helpers import put, take
 from tests.races.waiting import until
 from tests.starvation.workers import working
@@ -21,7 +22,7 @@ def one_slot(queue, count):
     """Run this many jobs as a worker with one slot would, and return their labels."""
     labels, outcomes = [], []
     for _ in range(count):
-        _, [job] = queue.source.finish_and_lease(outcomes, 1, worker_id="w")
+        _, [job] = finish_and_lease(queue.source, outcomes, 1, worker_id="w")
         assert queue.source.start_unique(job) == job
         labels.append(job.args[0])
         outcomes = [outcome(OutcomeKind.ACK, job, has_lock="lock" in (job.options or ()))]

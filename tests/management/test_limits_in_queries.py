@@ -6,7 +6,7 @@ from django.db import connections
 from tests.management.manage import run_burst
 from tests.management.project import install
 from vtrr_django import get_queue
-from vtrr_django.models import RuntimeAverage
+from vtrr_django.models import Partition
 
 pytestmark = [pytest.mark.extended, pytest.mark.psycopg2, pytest.mark.pymysql]
 
@@ -14,7 +14,7 @@ TASKS = """
     import threading
     from django.db import connections, transaction
     from vtrr_django import SoftTimeLimitExceeded
-    from vtrr_django.models import RuntimeAverage
+    from vtrr_django.models import Partition
     from vtrr_django.signals import job_started
 
     alias, sessions = get_queue().config.database, threading.local()
@@ -61,14 +61,14 @@ TASKS = """
         except SoftTimeLimitExceeded:
             assert (session(), connections[alias].get_autocommit()) == (sessions.id, True)
             key = f"{kind} {self.request.id}"
-            RuntimeAverage(queue="saved", partition_key=key, seconds=1).save(using=alias)
+            Partition(queue="saved", partition_key=key).save(using=alias)
 
     @get_queue().task(soft_time_limit=0.5, atomic=True)
     def in_transaction(self):
         try:
             query("SELECT pg_sleep(2)")
         except SoftTimeLimitExceeded:
-            RuntimeAverage(queue="saved", partition_key="atomic", seconds=1).save(using=alias)
+            Partition(queue="saved", partition_key="atomic").save(using=alias)
 
     @get_queue().task(soft_time_limit=0.5, time_limit=8, atomic=True)
     def in_savepoint(self):
@@ -76,7 +76,7 @@ TASKS = """
             with transaction.atomic(alias):
                 slow_query()
         except SoftTimeLimitExceeded:
-            RuntimeAverage(queue="saved", partition_key="savepoint", seconds=1).save(using=alias)
+            Partition(queue="saved", partition_key="savepoint").save(using=alias)
 """
 KINDS = ["queries", "transactions"] * 3 + ["rows", "slow_query", "callback"]
 
@@ -94,7 +94,7 @@ def test_the_job_saves_its_row_in_the_same_session(store, settings, tmp_path, ps
     env = install(tmp_path, tasks=TASKS) | {"PSYCOPG_IMPL": psycopg_build}
     get_queue().put_all([{"task": "own_app.tasks.work", "args": [kind]} for kind in KINDS])
     ended = run_burst(tmp_path, f"--concurrency={slots}", vtrr=settings.VTRR, env=env)
-    rows = RuntimeAverage.objects.using(store.alias).filter(queue="saved")
+    rows = Partition.objects.using(store.alias).filter(queue="saved")
     assert sorted(row.partition_key.split()[0] for row in rows) == sorted(KINDS), ended.err
 
 
@@ -106,5 +106,5 @@ def test_a_query_in_a_transaction_gets_longer_to_finish(store, settings, tmp_pat
     )
     env = install(tmp_path, tasks=TASKS)
     ended = run_burst(tmp_path, "--concurrency=2", vtrr=settings.VTRR, env=env)
-    rows = RuntimeAverage.objects.using(store.alias).filter(queue="saved")
+    rows = Partition.objects.using(store.alias).filter(queue="saved")
     assert sorted(row.partition_key for row in rows) == ["atomic", "savepoint"], ended.err

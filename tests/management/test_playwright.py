@@ -6,7 +6,7 @@ import pytest
 
 from tests.management.manage import run_burst
 from tests.management.project import enqueue, install
-from vtrr_django.models import CompletedJob, RuntimeAverage
+from vtrr_django.models import CompletedJob, Partition
 
 pytestmark = [
     pytest.mark.extended,
@@ -19,7 +19,7 @@ TASKS = """
     from django.db import transaction
     from playwright.sync_api import sync_playwright
     from vtrr_django import SoftTimeLimitExceeded
-    from vtrr_django.models import Job, RuntimeAverage
+    from vtrr_django.models import Job, Partition
 
     queue, folder = get_queue(), pathlib.Path(os.environ["FOLDER"])
 
@@ -67,12 +67,12 @@ TASKS = """
             log("add", message.value.text)
 
         with sync_playwright() as playwright:
-            page, rows = new_page(playwright), RuntimeAverage.objects.filter(queue="rows")
-            for number, queryset in enumerate([rows, rows.order_by("-seconds")]):
+            page, rows = new_page(playwright), Partition.objects.filter(queue="rows")
+            for number, queryset in enumerate([rows, rows.order_by("-share")]):
                 for row in self.iterate(f"rows {number}", queryset):
                     self.step("row", lambda: row)
-                    self.step("add", add, page, row.seconds)
-                    if row.seconds == 20 and not self.request.retries:
+                    self.step("add", add, page, row.share)
+                    if row.share == 20 and not self.request.retries:
                         self.retry(countdown=0)
 
     @queue.task(soft_time_limit=1)
@@ -112,8 +112,8 @@ def test_a_project_that_allows_unsafe_queries_keeps_its_transactions(run_jobs):
 
 
 def test_steps_and_loops_work_beside_a_browser(run_jobs):
-    for seconds in (10, 20, 30):
-        RuntimeAverage.objects.create(queue="rows", partition_key=str(seconds), seconds=seconds)
+    for share in (10, 20, 30):
+        Partition.objects.create(queue="rows", partition_key=str(share), share=share)
     assert run_jobs("steps") == [f"add {number}" for number in (11, 21, 31, 31, 21, 11)]
 
 

@@ -223,7 +223,7 @@ def test_reclaim_brings_back_every_lease_that_ran_out(shop, monkeypatch):
     put(shop, 5)
     expire(shop.mails.lease(5))
     reclaim = shop.mails.engine.reclaim
-    monkeypatch.setattr(shop.mails.engine, "reclaim_before", lambda deadline: reclaim(2))
+    monkeypatch.setattr(shop.mails.engine, "reclaim", lambda deadline: reclaim(2))
     out = call("vtrr_reclaim")
     assert [numbers(line_with(out, name)) for name in ("mails", "uploads")] == [[5], [0]]
     assert counts(shop.mails, "ready", "claimed") == [5, 0]

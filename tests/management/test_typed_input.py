@@ -80,7 +80,6 @@ def test_every_spelling_of_the_tenant(only_mails, name):
         assert "'2'" in call(*command, flag, "2")
     for keyword in ("tenant", "partition"):
         assert "'2'" in call(*command, **{keyword: 2})
-    assert parse(*command, "--t").traceback
 
 
 @pytest.mark.parametrize("command", ["vtrr_share", "vtrr_erase"])

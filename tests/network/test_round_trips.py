@@ -7,6 +7,7 @@ import pytest
 from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
+from tests.engine_calls import finish_and_lease
 from tests.network.conftest import SECONDS
 from tests.relay import Link
 from vtrr_django.domain.job import Outcome, OutcomeKind
@@ -111,7 +112,7 @@ def test_no_transaction_is_open_while_a_reply_travels(site, config):
         [job] = site.queue.lease()
         for kind in OutcomeKind:
             outcome = Outcome(kind=kind, job_id=job.id, token=job.token)
-            done, [job] = site.queue.source.finish_and_lease([outcome], 1, worker_id="w")
+            done, [job] = finish_and_lease(site.queue.source, [outcome], 1, worker_id="w")
             assert done == [True]
         ack = Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token)
         with (

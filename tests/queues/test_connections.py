@@ -8,6 +8,7 @@ import pytest
 from django.db import OperationalError, connections, transaction
 
 from tests.contract.stores import SQL_STORES
+from tests.engine_calls import finish_and_lease
 from tests.races.roles import Note
 from vtrr_django.connections import DjangoHooks, pool_size
 from vtrr_django.domain.job import Outcome, OutcomeKind
@@ -82,7 +83,7 @@ def test_a_connection_lost_after_the_commit_loses_neither_acks_nor_leases(
     finished = listen(job_finished, queue)
     caplog.clear()
     with connections[store.alias].execute_wrapper(lose):
-        done, leased = queue.source.finish_and_lease(acks, n, worker_id="w")
+        done, leased = finish_and_lease(queue.source, acks, n, worker_id="w")
     assert done == [True, True]
     assert len(leased) == n
     assert [call.kwargs["job_id"] for call in finished.call_args_list] == [one.id for one in first]

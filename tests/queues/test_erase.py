@@ -13,7 +13,6 @@ from tests.errors import invalid
 from tests.races.threads import Background
 from vtrr_django import StoreUnavailable, get_queue
 from vtrr_django.domain.job.erasure import Erasure
-from vtrr_django.engines.base import Engine
 from vtrr_django.models import FailedAttempt, JobResult, QueueSample
 
 pytestmark = one_sql_store
@@ -274,22 +273,6 @@ def test_a_job_can_erase_any_tenant_but_its_own(store, make_queue):
     erase.enqueue(partition_key="system")
     queue.worker(burst=True).run()
     assert store.history(queue.name)["failed"] == []
-
-
-@pytest.mark.stores("sqlite")
-def test_a_custom_engine_loses_its_failed_jobs_and_settings(make_queue, monkeypatch):
-    queue = make_queue()
-    monkeypatch.setattr(type(queue.engine), "erase", Engine.erase)
-    monkeypatch.setattr(type(queue.engine), "erase_partition", Engine.erase_partition)
-    put(queue.engine, "acme", "acme", "acme")
-    failed, running = queue.lease(2)
-    queue.fail(failed, "broken")
-    queue.set_partition("acme", share=2, limit=3)
-
-    assert queue.erase("acme") == Erasure(done=False, waiting=1, failed=1, running=(running.id,))
-    assert queue.partitions()[0].paused
-    queue.release(running)
-    assert queue.erase("acme").done
 
 
 @pytest.mark.stores("redis")

@@ -21,7 +21,7 @@ from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
 from vtrr_django.enqueuing.insertion import Insertion
 from vtrr_django.enqueuing.unsent.saving import SavedCall
-from vtrr_django.models import BatchAddition, JobKey, RuntimeAverage, UnsentJob
+from vtrr_django.models import BatchAddition, JobKey, UnsentJob
 from vtrr_django.schedules.run import ScheduleRun
 from vtrr_django.steps.records import Saved
 
@@ -51,7 +51,7 @@ WITHOUT_TENANT_DATA = {
 }
 IN_A_REBUILD = {key for key in KEYS if key.startswith("old_")}
 """``erase()`` finishes a rebuild, which deletes these."""
-REPLACED_BY_REDIS = {"Job", "Partition", "RuntimeAverage"}
+REPLACED_BY_REDIS = {"Job", "Partition"}
 
 _READ = {
     "string": ("GET",),
@@ -129,10 +129,6 @@ def use_everything(store, queue, key, admin):
         engine.commands.call("HSET", engine.commands.keys["average"], key, "")
         engine.commands.call("HSET", engine.commands.keys["outbox_spared"], f":{key}", "1-0 ")
         engine.commands.call("ZADD", engine.commands.keys["load"], 9, "So that it is kept up")
-    else:
-        RuntimeAverage.objects.using(store.alias).create(
-            queue=queue.name, partition_key=key, seconds=1
-        )
     add("running")
     queue.lease(1, "dead")
     store.lapse(queue.name, "dead")
@@ -140,8 +136,8 @@ def use_everything(store, queue, key, admin):
     queue.source.save_progress(
         [Report(running.id, running.token, running.enqueued_at, key, (1, 2, key))]
     )
-    assert queue.source.steps().save([(running, {key: Saved(json.dumps(key))})])
-    assert queue.source.steps().claim(Standing(key, 1.0, 1.0, head_id=key))
+    assert queue.source.step_store().save([(running, {key: Saved(json.dumps(key))})])
+    assert queue.source.step_store().claim(Standing(key, 1.0, 1.0, head_id=key))
     queue.stop(running.id)
     add_batch(queue, key)
     add("scheduled", delay=3600, priority=5)

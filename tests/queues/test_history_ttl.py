@@ -14,7 +14,6 @@ from tests.queues.test_erase_everything import dump, holding
 from vtrr_django import ConfigurationError, Discard, conf, tenant
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Store
-from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.redis import engine as redis_engine
 from vtrr_django.engines.redis import outbox
 from vtrr_django.engines.sql.engine import SQLEngine
@@ -314,11 +313,3 @@ def test_the_setting_is_global_and_a_queue_can_override_it():
 def test_a_value_that_would_break_idempotent_enqueues_is_refused(seconds):
     with pytest.raises(ConfigurationError, match=r"HISTORY_TTL.*None or .* seconds from 120 to"):
         conf.parse({"HISTORY_TTL": seconds})
-
-
-def test_an_engine_with_its_own_history_refuses_the_setting():
-    class Custom(SQLEngine):
-        has_batches = False
-
-    with pytest.raises(ConfigurationError, match="doesn't support HISTORY_TTL"):
-        Custom("custom", QueueConfig(history_ttl=TTL))

@@ -324,7 +324,7 @@ def test_tasks_of_an_undeclared_queue_can_be_imported():
 @pytest.mark.parametrize(
     ("config", "message"),
     [
-        *(({"ENGINE": one}, "ENGINE") for one in ("no.such.E", "json.JSONDecoder", "json.nothing")),
+        ({"ENGINE": "shop.engines.Custom"}, "ENGINE.*Must be 'orm' or 'redis'"),
         ({"DATABASE": "nope"}, "DATABASE.*nope"),
     ],
 )
@@ -347,8 +347,6 @@ def test_the_length_of_a_lease_has_bounds(queue, seconds):
     queue.put_all([{"task": "a"}])
     with pytest.raises(ValidationError, match="lease_seconds"):
         queue.lease(lease_seconds=seconds)
-    with pytest.raises(ValidationError, match="lease_seconds"):
-        queue.source.finish_and_lease([], 1, worker_id="w", lease_seconds=seconds)
     [job] = queue.lease()
     with pytest.raises(ValidationError, match="lease_seconds"):
         queue.renew(job, lease_seconds=seconds)

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.clock import Clock
+from tests.engine_calls import lease_from
 from vtrr_django import Snooze
 from vtrr_django.models import CompletedJob
 from vtrr_django.signals import job_finished, job_retried
@@ -56,7 +57,7 @@ def test_a_job_that_another_process_leased_is_reported(make_queue, listen):
     queue = make_queue()
     finished = listen(job_finished, queue)
     queue.put_all([JOB] * 2)
-    first, second = queue.engine.lease(2, worker_id="other", lease_seconds=60)
+    first, second = lease_from(queue.engine, 2, worker_id="other", lease_seconds=60)
     queue.ack(first, runtime=2)
     queue.ack(second)
     assert usage(finished) == [("t", "acme", 3, 2), ("t", "acme", 3, None)]

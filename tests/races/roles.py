@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import pytest
 from django.db import transaction
 
+from tests.engine_calls import finish_and_lease
 from tests.races.breakpoints import wrap_step
 from tests.races.child import Part
 from tests.races.faults import shorten_timeouts
@@ -69,7 +70,7 @@ def consume_in_one_trip(part: Part, *, n: int = 1) -> None:
     while True:
         last = part.sees("drain")
         acks = [Outcome(kind=OutcomeKind.ACK, job_id=j.id, token=j.token) for j in held]
-        done, held = part.queue.source.finish_and_lease(acks, n, worker_id=f"trips-{part.number}")
+        done, held = finish_and_lease(part.queue.source, acks, n, worker_id=f"trips-{part.number}")
         assert all(done)
         for job in held:
             part.say("run", job.id)

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from django.db import connections, transaction
 
+from tests.engine_calls import finish_and_lease
 from tests.races.roles import Note, Rollback, enqueue_notes
 from tests.races.stores import many_writers, one_writer, other_levels, unhindered
 from tests.races.threads import Background, open_transaction
@@ -100,7 +101,7 @@ def _fresh_lease(queue: Queue) -> LeasedJob:
 
 def _ack_all(queue: Queue, jobs: list[LeasedJob]) -> list[bool]:
     acks = [Outcome(kind=OutcomeKind.ACK, job_id=job.id, token=job.token) for job in jobs]
-    return queue.source.finish_and_lease(acks, 0, worker_id="w")[0]
+    return finish_and_lease(queue.source, acks, 0, worker_id="w")[0]
 
 
 VERBS: dict[str, Callable[[Queue], Callable[[], Any]]] = {

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
+from tests.engine_calls import lease_from
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind, Renewal
 from vtrr_django.engines.base import Engine
 
@@ -116,7 +117,7 @@ class Simulation:
         return seconds * self.dice.uniform(0.5, 1.5)
 
     def _start_next(self) -> None:
-        [lease] = self.engine.lease(1, worker_id="simulated", lease_seconds=_LEASE_SECONDS)
+        [lease] = lease_from(self.engine, 1, worker_id="simulated", lease_seconds=_LEASE_SECONDS)
         job = self.jobs[int(lease.id)]
         job.start = time, jobs, heavy_jobs = self.now
         self.now = Progress(time, jobs + 1, heavy_jobs + job.tenant.startswith("heavy"))

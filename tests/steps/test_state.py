@@ -118,7 +118,7 @@ def test_steps_are_pruned_with_their_job(store, queue):
 def test_a_failed_job_in_the_outbox_keeps_its_steps(store, queue):
     job_id = queue.task(recording([])).enqueue(fail=True, partition_key="a")
     assert [run_slice(queue).outcome.kind.value for _ in range(2)] == ["release", "fail"]
-    queue.source.steps().prune()
+    queue.source.step_store().prune()
     assert saved_ids(store) == {job_id}
 
 

@@ -7,7 +7,6 @@ from tests.batches.helpers import Tasks
 from tests.contract.stores import every_store
 from tests.steps.test_state import recording, run_slice
 from vtrr_django.domain.job.progress import STOPPED
-from vtrr_django.engines.base import Engine
 from vtrr_django.signals import job_finished
 from vtrr_django.testing import run_jobs
 
@@ -85,10 +84,3 @@ def test_a_job_that_is_leased_meanwhile_is_left_to_its_worker(store, queue, monk
     queue.stop(job_id)
     assert (queue.find(job_id).status, finished.call_count) == ("running", 0)
     assert "stop" in leased[0].options
-
-
-def test_with_a_custom_engine_it_fails_at_its_next_lease(store, queue, monkeypatch):
-    monkeypatch.setattr(type(queue.engine), "fail_ready", Engine.fail_ready)
-    job_id = yielded(queue, queue.task(recording([])))
-    assert (queue.stop(job_id), queue.find(job_id).status) == ("requested", "waiting")
-    assert (run_jobs(queue).stopped, queue.find(job_id).stopped) == (1, True)

@@ -22,7 +22,7 @@ from tests.unsent.helpers import (
     records,
     unsent,
 )
-from vtrr_django import ConfigurationError, StoreUnavailable, conf, get_queue
+from vtrr_django import StoreUnavailable, conf, get_queue
 from vtrr_django.contrib.prometheus import VTRRCollector
 from vtrr_django.health import check_health
 from vtrr_django.models import LockRequest
@@ -232,12 +232,6 @@ def test_a_job_that_redis_has_is_not_overdue_before_maintenance_confirms_it(queu
 @pytest.mark.parametrize("more", [{}, {"DATABASE": "jobs"}, {"ENQUEUE_ON_COMMIT": False}])
 def test_it_is_the_default_for_redis(more):
     assert conf.parse({"QUEUES": {"q": {"ENGINE": "redis", **more}}}).queues["q"].reliable_enqueue
-
-
-def test_a_custom_engine_cannot_keep_the_promise():
-    assert not conf.parse({"QUEUES": {"q": {"ENGINE": "my.Engine"}}}).queues["q"].reliable_enqueue
-    with pytest.raises(ConfigurationError, match=r"\['RELIABLE_ENQUEUE'\]: Only the built-in"):
-        conf.parse({"QUEUES": {"q": {"ENGINE": "my.Engine", "RELIABLE_ENQUEUE": True}}})
 
 
 @once

@@ -196,9 +196,6 @@ class MemorySource(JobSource):
 
     # -- JobSource -----------------------------------------------------------------
 
-    def finish_and_lease(self, outcomes, n, *, worker_id):
-        raise NotImplementedError("Workers call exchange().")
-
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         outcomes, n = request.outcomes, request.count
         with self._lock:

@@ -5,6 +5,7 @@ import threading
 import pytest
 from django.db import transaction
 
+from tests.engine_calls import lease_from
 from tests.worker.fakes import MemorySource, Running, burst, tune, wait_until
 from vtrr_django import Snooze, get_queue, signals
 from vtrr_django.exceptions import StoreUnavailable
@@ -65,7 +66,7 @@ def test_run_jobs_runs_the_on_commit_callbacks_of_receivers(
     )
     task.enqueue(partition_key="a")
     if signal == "job_reclaimed":
-        queue.engine.lease(1, worker_id="dead", lease_seconds=0)
+        lease_from(queue.engine, 1, worker_id="dead", lease_seconds=0)
     run_jobs(queue)
     assert [queue.find(job_id).status for job_id in enqueued] == ["completed"]
 

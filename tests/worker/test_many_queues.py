@@ -168,14 +168,14 @@ class TestMaintenance:
         for group in (queues[:1], queues[1:]):
             (run := maintenance(group))()
             for queue in group:
-                calls.watch(queue.engine, "reclaim_before")
+                calls.watch(queue.engine, "reclaim")
             totals = QueueTotals.objects.using(store.history_alias)
             totals.update(sampled_at=ago(minutes=2), pruned_at=ago(minutes=2))
             with CaptureQueriesContext(connections[store.history_alias]) as queries:
                 run(*STEPS.keys() - {"inventory"})
             counts.append(len(queries))
         assert counts[1] <= counts[0]
-        assert calls["reclaim_before"] == 1
+        assert calls["reclaim"] == 1
 
     def test_idle_queues_keep_their_statistics(self, store, make_queues, monkeypatch):
         monkeypatch.setattr(idle._Times, "is_cleanup_minute", False)

@@ -120,7 +120,7 @@ def _with_grace(queue: Queue, send: Exchange, request: LeaseRequest) -> LeaseRep
 
 def _lease(queue: Queue, request: LeaseRequest, wait: float) -> LeaseReply:
     queue.recorder.seen(request.worker_id)
-    reply = _with_grace(queue, queue.source.lease, replace(request, lease_only=True))
+    reply = _with_grace(queue, queue.source.lease, request)
     if not reply.jobs and wait:
         maintain(queue)
     return reply

@@ -19,7 +19,7 @@ from vtrr_django.api.schema import (
 from vtrr_django.domain.job.status import Status
 from vtrr_django.health import STATUSES
 from vtrr_django.health.status import QUEUE_STATES, TENANT_STATES
-from vtrr_django.reports.activity import MAX_HISTORY_COUNT
+from vtrr_django.stats.reader import MAX_HISTORY_COUNT
 
 RETRY_AFTER: Final = (
     "Seconds to wait before polling again. Present only if no job was available and the request "

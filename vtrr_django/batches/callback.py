@@ -28,9 +28,10 @@ _IGNORED = ("id", "msg_id", "parent_id", "priority", *options_with(Trait.UNIQUE)
 
 def check_supported(queue: BaseQueue, other: BaseQueue, path: str) -> None:
     """Raise a ValidationError if a batch of ``queue`` cannot have jobs in ``other``."""
-    if other.holds_for or not other.engine.has_batches:
-        cause = "make_fair()" if other.holds_for else "a custom ENGINE"
-        raise ValidationError(path, f"Queue {other.name!r} uses {cause}, so it can't have batches.")
+    if other.holds_for:
+        raise ValidationError(
+            path, f"Queue {other.name!r} uses make_fair(), so it can't have batches."
+        )
     if other.config.database != queue.config.database:
         raise ValidationError(
             path,

@@ -85,7 +85,7 @@ def _cancel_held(store: Store, batch_id: str, ids: Mapping[BaseQueue, list[str]]
 
 
 def _cancel(engine: Engine, store: Store, batch_id: str, ids: Sequence[str]) -> int:
-    own, shared = _withdraw(engine, batch_id, ids) if engine.merges_jobs else (ids, [])
+    own, shared = _withdraw(engine, batch_id, ids)
     if shared:
         members = BatchMember.objects.using(store.alias).filter(batch=batch_id, state=PENDING)
         members = members.filter(queue=engine.name, job_id__in=shared)

@@ -9,7 +9,6 @@ from typing import Any
 
 from django.core.checks import CheckMessage, Error
 
-from vtrr_django import conf
 from vtrr_django.checks.utils import configured_queues, queue_path, without_repeats
 from vtrr_django.enqueuing.base import engine_class
 from vtrr_django.enqueuing.isolation import current_isolation
@@ -19,17 +18,13 @@ from vtrr_django.queues.queue import get_queue
 
 @without_repeats
 def check_engines(**kwargs: Any) -> Iterator[CheckMessage]:
-    """E003: ``ENGINE`` cannot be imported. E004: It is not an engine."""
-    hint = (
-        f"Use one of {', '.join(map(repr, sorted(conf.ENGINES)))}, or the dotted path of a "
-        "subclass of vtrr_django.engines.base.Engine."
-    )
+    """E003: ``ENGINE`` cannot be imported."""
+    hint = "Install vtrr-django[redis]."
     for name, config in configured_queues():
         try:
             engine_class(config.engine)
         except ConfigurationError as error:
-            check_id = "vtrr.E003" if isinstance(error.__cause__, ImportError) else "vtrr.E004"
-            yield Error(str(error), hint=hint, obj=queue_path(name, "ENGINE"), id=check_id)
+            yield Error(str(error), hint=hint, obj=queue_path(name, "ENGINE"), id="vtrr.E003")
 
 
 @without_repeats

@@ -16,7 +16,6 @@ from vtrr_django.domain.http import protocol as limits
 from vtrr_django.domain.http.protocol import outcome_to_json
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.job.progress import MAX_TEXT_LENGTH, Report
-from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.values import (
     Duration,
@@ -121,19 +120,8 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
         with contextlib.suppress(StoreUnavailable):
             self._transport.run(self._transport.request("finish", content, retry=False)).leased()
 
-    def finish_and_lease(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        seconds = self.config.lease_seconds
-        return released.call_exchange(self._exchange, outcomes, n, worker_id, seconds)
-
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         """Report outcomes and lease more jobs, usually in one HTTP request."""
-        if released.is_replaced(self, RemoteLeases, "finish_and_lease"):
-            return super().exchange(request)
-        return self._exchange(request)
-
-    def _exchange(self, request: LeaseRequest) -> LeaseReply:
         self._worker_id, n = request.worker_id, min(request.count, limits.MAX_CLAIMED)
         claim = self._claim(n, request.worker_id, None) if n else None
         if claim and not request.outcomes:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from django.utils.module_loading import import_string
 
-from vtrr_django.conf.errors import Errors, did_you_mean
+from vtrr_django.conf.errors import Errors
 from vtrr_django.conf.numbers import AmbiguousNumberError, Number, parse_number
 from vtrr_django.domain.passwords import has_credentials, safe_repr
 from vtrr_django.domain.settings.per_tenant import varies
@@ -37,7 +37,7 @@ ENGINES: Final[Mapping[str, str]] = {
     "orm": "vtrr_django.engines.sql.engine.SQLEngine",
     "redis": "vtrr_django.engines.redis.engine.RedisEngine",
 }
-"""Short names of engines; any other value is the dotted path of an ``Engine`` subclass."""
+"""The class for each value of ``ENGINE``."""
 
 _MOST_SECONDS = 10 * 365 * 24 * 3600
 
@@ -182,19 +182,7 @@ def choice(*choices: str) -> Parser:
 
 
 event_loop = choice("job", "shared")
-
-
-def engine(value: Any, path: str) -> str:
-    """Parse an engine's short name, in any case, or its dotted path."""
-    if (name := _word(value)) and name in ENGINES:
-        return name
-    if not isinstance(value, str) or "." not in value:
-        raise ConfigurationError(
-            f"{path}: Must be {', '.join(map(repr, sorted(ENGINES)))} or the dotted path of an "
-            f"Engine subclass, not {safe_repr(value)}.{did_you_mean(str(value), ENGINES)}"
-        )
-    _refuse_credentials(value, path)
-    return value.strip()
+engine = choice(*ENGINES)
 
 
 def mapping_or_callable(value: Any, path: str) -> Any:

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from vtrr_django.conf.keys import CELERY_KEYS, ENGINE_OPTIONS, QUEUE_FIELDS, REDIS_KEYS
-from vtrr_django.conf.parsers import ENGINES
 from vtrr_django.domain.settings.config import QueueConfig
 
 
@@ -35,8 +34,6 @@ def _not_inherited(own: Mapping[str, Any], defaults: Mapping[str, Any]) -> Itera
         yield from ("CACHE", "URL")
     if not values.get("CELERY_QUEUE"):
         yield from CELERY_KEYS
-    if own.get("ENGINE", "orm") not in ENGINES:
-        yield "RELIABLE_ENQUEUE"
     if own.get("COMPLETED_RETENTION") == 0:
         yield "PARTITION_RETENTION"
 
@@ -81,8 +78,3 @@ def conflicts(name: str, config: QueueConfig, *, knows_concurrency: bool) -> Ite
     if soft is not None and hard is not None and soft >= hard:
         text = f"Must be less than {{}} ({hard:g}), not {soft:g}."
         yield error("SOFT_TIME_LIMIT", text, "TIME_LIMIT")
-    if config.reliable_enqueue and config.engine not in ENGINES:
-        yield (
-            f"{config.path(name, 'RELIABLE_ENQUEUE')}: Only the built-in engines support it, not "
-            f"{config.engine!r}."
-        )

@@ -20,7 +20,6 @@ _SQLITE_NAMES = {
     "vtrr_record_id": "sqlite_autoindex_vtrr_django_jobrecord_1",
     "vtrr_member_job": "sqlite_autoindex_vtrr_django_batchmember_1",
     "vtrr_partition_key": "sqlite_autoindex_vtrr_django_partition_1",
-    "vtrr_average_key": "sqlite_autoindex_vtrr_django_runtimeaverage_1",
 }
 """SQLite numbers the indexes of a table's unique constraints, in the order of their definition."""
 

@@ -2,9 +2,6 @@
 
 Arguments are already validated. Engines don't log or send signals, and they don't expose
 connections, keys or querysets.
-
-Custom engines rely on the members that docs/contributors/custom-engines.md lists. Any other is
-internal, and needs a default with which those engines keep working.
 """
 
 from __future__ import annotations
@@ -15,10 +12,9 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import (
     Due,
     Expiry,
@@ -37,17 +33,16 @@ from vtrr_django.domain.job.lock_shortcuts import LockShortcuts
 from vtrr_django.domain.job.locks import Place
 from vtrr_django.domain.job.merging import Change, StoredJob
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.job.status import JobStatus, unfinished_status
+from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.job.stores import Census, Inventory
 from vtrr_django.domain.job.task_pauses import NO_PAUSES, TaskPauses
-from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.leasing.steps_turns import Standings
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
-from vtrr_django.exceptions import ConfigurationError, count_progress
+from vtrr_django.exceptions import count_progress
 
 
 class Unset:
@@ -78,8 +73,8 @@ class Engine(ABC):
     transaction_alias: str | None = None
     """The database whose open transaction an enqueue joins, if any."""
 
-    store_id: str | None = None
-    """Names the store in the rows of batches, locks and steps. Setting it needs ``inventory()``."""
+    store_id: str
+    """Names the store in the rows of batches, locks and steps."""
 
     can_lose_jobs: bool = False
     """Whether the store can be emptied while the database is not, and has a :meth:`census`."""
@@ -87,29 +82,8 @@ class Engine(ABC):
     counts_together: bool = False
     """Whether :meth:`depths`, :meth:`dues` and :meth:`each_job` query many queues at once."""
 
-    limits_rates: bool = False
-    """Whether :meth:`set_rate`, :meth:`declare` and :meth:`throttle` are implemented."""
-
-    limits_queue: bool = False
-    """Whether a lease keeps the queue's leased jobs within ``LIMIT``."""
-
-    has_unique_jobs: bool = False
-    """Whether :meth:`take_msg_id` works, and a unique job's ``msg_id`` matches only live jobs."""
-
-    merges_jobs: bool = False
-    """Whether :meth:`read_jobs` and :meth:`change_jobs` are implemented."""
-
-    has_batches: bool = False
-    """Whether the engine keeps its history in SQL, and updates the members of batches there."""
-
-    resumes_jobs: bool = False
-    """Whether :meth:`standings`, :meth:`advance` and :meth:`reset_timeouts` are implemented."""
-
-    has_locks: bool = False
-    """Whether :meth:`job_states` and :meth:`reschedule` work, and ``on_removed`` is called."""
-
-    set_aside_cursor: str | None = None
-    """Where :meth:`jobs` begins to list those set aside, or None if tasks cannot be paused."""
+    set_aside_cursor: str
+    """Where :meth:`jobs` begins to list the jobs that are set aside."""
 
     last_pauses: TaskPauses = NO_PAUSES
     """The result of :meth:`task_pauses`. A lease, a count and :meth:`standings` also read it."""
@@ -165,20 +139,11 @@ class Engine(ABC):
         self.on_unknown_plans = lambda partition_keys: None
         self.batches_keeping_results = set
         self.holds_messages = lambda: False
-        if not self.limits_rates and (config.partition_rate or config.has_plans):
-            self._unsupported("PARTITION_RATE or a PARTITION_LIMIT for each tenant")
-        if not self.limits_queue and config.limit is not None:
-            self._unsupported("LIMIT")
-        if not self.has_batches and config.history_ttl is not None:  # Its history is not in SQL.
-            self._unsupported("HISTORY_TTL")
 
     @property
     def is_reliable(self) -> bool:
         """Whether enqueues save job records. A queue in the database doesn't need them."""
         return self.config.reliable_enqueue and self.records is not None
-
-    def _unsupported(self, feature: str) -> NoReturn:
-        raise ConfigurationError(f"The ENGINE of queue {self.name!r} doesn't support {feature}.")
 
     def lock_for_writing(self) -> None:
         """Call this before a read that precedes a write, which SQLite would otherwise refuse."""
@@ -211,26 +176,27 @@ class Engine(ABC):
     def finish_enqueues(self) -> None:  # noqa: B027 - it is optional
         """Store the remaining jobs of large enqueues that were interrupted after their commit."""
 
+    @abstractmethod
     def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
         """Like :meth:`known`, but return None for jobs that :meth:`enqueue` would run again."""
-        return self.known(jobs)
 
+    @abstractmethod
     def take_msg_id(self, job_id: str, token: str, msg_id: str, spare: str) -> bool:
         """Replace a leased job's ``msg_id``. Return False if another leased job has the new one.
 
         If a waiting job has it, that job's ``msg_id`` becomes ``spare`` plus its own id. It also
         returns False if ``token`` no longer holds the lease.
         """
-        self._unsupported("unique jobs")
 
+    @abstractmethod
     def read_jobs(self, ids: Sequence[str] = (), msg_ids: Sequence[str] = ()) -> list[StoredJob]:
         """Return the live jobs that have these ids or ``msg_id`` values, in any order."""
-        return []
 
     def ids_with_prefix(self, prefix: str) -> list[str]:
         """Return the ids of up to 1,000 live jobs with this ``msg_id`` prefix, if it is indexed."""
         return []
 
+    @abstractmethod
     def change_jobs(self, changes: Sequence[Change]) -> list[bool]:
         """Atomically apply each change: update a unique job, and delete the duplicates it absorbs.
 
@@ -238,26 +204,25 @@ class Engine(ABC):
         differs from what was read, or another job has its new ``msg_id``. In batches, the changed
         job replaces those it absorbs.
         """
-        self._unsupported("merging jobs")
 
+    @abstractmethod
     def job_states(self, ids: Sequence[str]) -> dict[str, State]:
         """Return the state of each of these jobs that is scheduled, ready or leased."""
-        self._unsupported("locks")
 
+    @abstractmethod
     def reschedule(self, ids: Sequence[str], delay: float) -> list[str]:
         """Make scheduled jobs due in ``delay`` seconds, or ready if that is 0. Return their ids.
 
         Skip jobs in other states, and those that another transaction has locked.
         """
-        self._unsupported("locks")
 
+    @abstractmethod
     def make_ready(self, places: Mapping[str, Place]) -> list[str]:
         """Like :meth:`reschedule` without a delay, but with a place for each job id."""
-        return self.reschedule(list(places), 0.0)
 
+    @abstractmethod
     def raise_priorities(self, priorities: Mapping[str, int]) -> list[str]:
         """Give live jobs at least these priorities. Return the ids that need no other attempt."""
-        return list(priorities)
 
     def held_ids(self, sample: int | None = None) -> list[str]:
         """Return the jobs that may be waiting for a lock, or a random ``sample`` of them.
@@ -270,34 +235,14 @@ class Engine(ABC):
         """Return those of the :meth:`held_ids` that are among ``ids``, and are still held."""
         return []
 
+    @abstractmethod
     def exchange(self, request: LeaseRequest) -> LeaseReply:
-        """Save the request's outcomes and then lease jobs, in one round trip if possible.
+        """Save the request's outcomes and then lease jobs in fair order, in one round trip.
 
-        Queues lease only through this method, but may also save outcomes with :meth:`finish`. The
-        default calls :meth:`finish_and_lease`, or :meth:`lease` for a ``lease_only`` request.
-        """
-        outcomes, n, worker_id = request.outcomes, request.count, request.worker_id
-
-        def call() -> released.Result:
-            seconds = request.lease_seconds
-            if request.lease_only:
-                return [], self.lease(n, worker_id=worker_id, lease_seconds=seconds)
-            return self.finish_and_lease(outcomes, n, worker_id=worker_id, lease_seconds=seconds)
-
-        return released.call_released(request, call)
-
-    @abstractmethod
-    def lease(self, n: int, *, worker_id: str, lease_seconds: float) -> list[LeasedJob]:
-        """Lease up to ``n`` jobs in fair order.
-
-        This first makes a limited number of due scheduled jobs ready, and reclaims expired leases.
-        One partition's due jobs must not keep another's from becoming ready.
-
-        Give each job the ``args``, ``kwargs``, ``options`` and ``metadata`` of its JSON payload.
-        Use ``new_token()`` and ``with_wait()`` of ``domain.leasing.released`` for tokens and waits.
+        A lease first makes a limited number of due scheduled jobs ready, and reclaims expired
+        leases. One partition's due jobs must not keep another's from becoming ready.
         """
 
-    @abstractmethod
     def finish(self, outcomes: Sequence[Outcome]) -> list[bool]:
         """End leases as the outcomes specify. Return False for each lost lease; apply the rest.
 
@@ -305,23 +250,17 @@ class Engine(ABC):
         make it due after ``delay``, and ``RETRY`` also adds one to its ``delivery_count``.
         ``RELEASE`` makes it ready in its former place.
         """
-
-    def finish_and_lease(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str, lease_seconds: float
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        """Call :meth:`finish` and then :meth:`lease`, in one round trip if possible."""
-        done = self.finish(outcomes)
-        return done, self.lease(n, worker_id=worker_id, lease_seconds=lease_seconds)
+        return self.exchange(LeaseRequest(outcomes)).accepted
 
     @classmethod
+    @abstractmethod
     def open_listener(cls, engines: Sequence[Engine]) -> Listener | None:
         """Open a connection that reports these engines' new jobs. Return None to only poll."""
-        return None
 
     @classmethod
+    @abstractmethod
     def idle_queues(cls, engines: Sequence[Engine]) -> set[str]:
         """Return the names of queues that are known to have nothing to lease or to reclaim."""
-        return set()
 
     @classmethod
     def queues_without_held(cls, engines: Sequence[Engine]) -> set[str]:
@@ -345,14 +284,16 @@ class Engine(ABC):
         An expired lease can be renewed until it is reclaimed.
         """
 
-    def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:  # noqa: B027
+    @abstractmethod
+    def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
         """Record whether the worker of ``leases``, a map of tokens to job ids, is shutting down.
 
         If such a lease expires, its job keeps its position and counts no timeout. This applies to
         one token only. It doesn't extend the lease, and :meth:`expire` ignores it.
         """
 
-    def grant_grace(self, seconds: float, gap: float) -> None:  # noqa: B027 - it is optional
+    @abstractmethod
+    def grant_grace(self, seconds: float, gap: float) -> None:
         """Make leases last at least ``seconds`` from now, so that their workers can reconnect.
 
         Skip leases that expired more than ``gap`` seconds ago, or have not been renewed since their
@@ -360,73 +301,70 @@ class Engine(ABC):
         """
 
     @abstractmethod
-    def reclaim(self, limit: int = 1000) -> list[Reclaimed]:
-        """Reclaim up to ``limit`` expired leases, make due jobs ready, and repair after crashes."""
+    def reclaim(self, limit: int = 1000, deadline: float = math.inf) -> list[Reclaimed]:
+        """Reclaim up to ``limit`` expired leases, make due jobs ready, and repair after crashes.
 
-    def reclaim_before(self, deadline: float) -> list[Reclaimed]:
-        """Like :meth:`reclaim`, but leave leases alone after ``deadline``, a monotonic time."""
-        with released.in_context(LeaseRequest(reclaim_deadline=deadline)):
-            return self.reclaim()
+        Leases are left alone after ``deadline``, which is a ``time.monotonic()``.
+        """
 
+    @abstractmethod
     def leases_with_prefix(self, prefix: str) -> dict[str, str]:
         """Map each lease token that starts with ``prefix`` to its job's id.
 
         This includes expired leases until they are reclaimed. An empty prefix matches nothing.
         """
-        return {}
 
+    @abstractmethod
     def lease_tokens(self, ids: Sequence[str]) -> dict[str, str]:
         """Return the lease token of each of these jobs that is leased, by job id."""
-        self._unsupported("progress")
 
+    @abstractmethod
     def replace_payload(self, job: JobInfo, payload: str) -> bool:
         """Change a leased job's payload, for its later leases. Return False if it is not leased."""
-        self._unsupported("stopping running jobs")
 
+    @abstractmethod
     def standings(self, partition_keys: Collection[str], job: LeasedJob | None = None) -> Standings:
         """Return which of these partitions are paused, and which partitions are next to be served.
 
         Given a running ``job`` of one of them, add its partition's and the queue's virtual times,
         and the seconds of its run time already counted. They decide whether it should yield.
         """
-        self._unsupported("resumable jobs")
 
+    @abstractmethod
     def advance(self, partition_key: str, amount: float) -> None:
         """Add to the virtual time of a partition that has a leased job."""
-        self._unsupported("resumable jobs")
 
+    @abstractmethod
     def reset_timeouts(self, job_id: str, token: str) -> None:
         """Set a leased job's count of expired leases to 0, if ``token`` still holds the lease."""
-        self._unsupported("resumable jobs")
 
+    @abstractmethod
     def fail_ready(self, job_id: str, reason: str, error_class: str) -> bool:
-        """Fail a ready job without leasing it, even if it is paused. Return whether it was ready.
+        """Fail a ready job without leasing it, even if it is paused. Return False otherwise."""
 
-        The default returns False, so a stopped job that has yielded fails at its next lease.
-        """
-        return False
-
+    @abstractmethod
     def expire(self, expiries: Sequence[Expiry]) -> list[Reclaimed]:
         """Reclaim these leases now, except those that have already ended.
 
         A job without a ``reason`` keeps its position in the backlog and never fails. Any other job
         is treated as in :meth:`reclaim`, but fails with the given reason and traceback.
-
-        The default does nothing, so the leases are reclaimed when they expire.
         """
-        return []
+
+    @abstractmethod
+    def skip_limits(self) -> None:
+        """For tests, end all throttles and fill the tenants' token buckets."""
+
+    @abstractmethod
+    def skip_delay(self) -> bool:
+        """For tests, move scheduled jobs forward until one is due. Return False if none exist."""
 
     def archive(self, limit: int = 1000) -> int:
         """Move about ``limit`` finished jobs from the store to the SQL history. Return how many."""
         return 0
 
     @abstractmethod
-    def prune(self, batch: int = 1000) -> dict[str, int]:
-        """Trim the history and expired results; return ``{"completed": n, "failed": m}``."""
-
-    def prune_in_chunks(self) -> Iterator[Mapping[str, int]]:
-        """Like :meth:`prune`, but yield the counts whenever maintenance may pause the work."""
-        yield self.prune()
+    def prune_in_chunks(self, chunk: int = 1000) -> Iterator[Mapping[str, int]]:
+        """Trim the history and expired results, and yield the counts of each ``chunk`` of rows."""
 
     def pause(
         self, partition_key: str | None = None, *, shares: Mapping[str, float] = NO_SHARES
@@ -457,41 +395,41 @@ class Engine(ABC):
     ) -> None:
         """Set a partition's share or concurrency limit. This also affects waiting jobs."""
 
+    @abstractmethod
     def task_pauses(self) -> TaskPauses:
         """Return the paused tasks. Leases ignore them, so the queue must set their jobs aside."""
-        return NO_PAUSES
 
     def _remember(self, pauses: TaskPauses, read_at: float | None = None) -> TaskPauses:
         self.last_pauses, self.pauses_read_at = pauses, read_at or time.monotonic()
         return pauses
 
+    @abstractmethod
     def replace_task_pauses(self, old: TaskPauses, new: TaskPauses) -> bool:
         """Store ``new``, and return False instead if the store no longer has ``old``."""
-        self._unsupported("pausing a task")
 
+    @abstractmethod
     def set_aside(self, ids: Sequence[str], pauses: TaskPauses) -> list[str]:
         """Set ready jobs aside and return their ids, unless the store no longer has ``pauses``.
 
         That check is atomic, so no job is set aside after its task was resumed. Skip the jobs that
         another transaction has locked.
         """
-        self._unsupported("pausing a task")
 
+    @abstractmethod
     def restore(self, ids: Sequence[str]) -> list[str]:
         """Return the jobs that were set aside to their places, and return their ids."""
-        self._unsupported("pausing a task")
 
+    @abstractmethod
     def set_rate(self, partition_key: str, rate: Rate | None) -> None:
         """Set a partition's own rate, or remove it. ``domain.leasing.limits`` has the rules."""
-        self._unsupported("rates for tenants")
 
+    @abstractmethod
     def declare(self, plans: Mapping[str, Plan]) -> None:
         """Store each partition's ``PARTITION_RATE`` and ``PARTITION_LIMIT``, given by its key."""
-        self._unsupported("limits for each tenant")
 
+    @abstractmethod
     def throttle(self, partition_key: str | None, seconds: float) -> None:
         """Block a partition, or the queue if None, for ``seconds``. A longer throttle remains."""
-        self._unsupported("throttle()")
 
     @abstractmethod
     def cancel(self, ids: Sequence[str]) -> list[str]:
@@ -501,36 +439,25 @@ class Engine(ABC):
     def purge(self, partition_key: str | None = None) -> int:
         """Remove all ready and scheduled jobs (of one partition); return how many."""
 
+    @abstractmethod
     def erase(self, partition_key: str) -> Iterator[Mapping[str, int]]:
         """Delete a partition's finished jobs.
 
         Work in small chunks, and yield after each with the number of "completed", "failed" or
-        "results" that it deleted. The default only deletes failed jobs.
+        "results" that it deleted.
         """
-        for ids in chunked(self.failed_job_ids(partition_key), 200):
-            yield {"failed": len(self.discard(ids))}
-
-    def erase_partition(self, partition_key: str) -> None:
-        """Delete a partition's records, including its pause, unless it has live jobs."""
-        found = self.partitions(partition_key=partition_key)
-        if not any(one.ready or one.scheduled or one.leased for one in found):
-            self.set_partition(partition_key, share=None, limit=None)
-            self.resume(partition_key)
 
     @abstractmethod
-    def requeue(
-        self,
-        ids: Sequence[str] | None = None,
-        *,
-        limit: int = 1000,
-        shares: Mapping[str, float] = NO_SHARES,
-    ) -> list[str]:
+    def erase_partition(self, partition_key: str) -> None:
+        """Delete a partition's records, including its pause, unless it has live jobs."""
+
+    @abstractmethod
+    def requeue(self, ids: Sequence[str], *, shares: Mapping[str, float] = NO_SHARES) -> list[str]:
         """Make failed jobs ready with their attempts reset, and return their ids.
 
-        Without ``ids``, this requeues up to ``limit`` jobs, oldest first. A job loses its
-        ``msg_id`` if an unfinished job or an older job in this call has it. If a job is already
-        enqueued, only its failed row is deleted. ``on_requeued`` merges duplicate unique jobs.
-        The members of cancelled batches are skipped.
+        A job loses its ``msg_id`` if an unfinished job or an older job in this call has it. If a
+        job is already enqueued, only its failed row is deleted. ``on_requeued`` merges duplicate
+        unique jobs. The members of cancelled batches are skipped.
         """
 
     @abstractmethod
@@ -546,10 +473,7 @@ class Engine(ABC):
         """Count only live jobs. The completed and failed counts are 0."""
 
     def status(self) -> QueueStats:
-        """Like :meth:`depth`, but the numbers of waiting jobs and partitions may be left at 0.
-
-        Override it if counting those takes longer as the backlog grows.
-        """
+        """Like :meth:`depth`, but the numbers of waiting jobs and partitions may be left at 0."""
         return self.depth()
 
     @classmethod
@@ -594,29 +518,26 @@ class Engine(ABC):
         """Return the given partitions that get no turn because a transaction keeps them locked."""
         return []
 
+    @abstractmethod
     def is_at_limit(self) -> bool:
         """Return whether the queue has as many leased jobs as its ``LIMIT`` allows."""
-        return self.config.limit is not None and self.depth().leased >= self.config.limit
 
     def partition_limit(self, partition_key: str) -> int | None:
         """Return the most jobs that a tenant may run at once, or None if it has no limit."""
         found = self.partitions(partition_key=partition_key)
         return found[0].limit if found else self.config.effective_limit(None)
 
+    @abstractmethod
     def is_limited(self, partition_key: str) -> bool:
         """Return whether a tenant is paused or has a concurrency limit, a rate or a throttle."""
-        return self.partition_limit(partition_key) is not None
 
+    @abstractmethod
     def count_waiting(self, partition_keys: Sequence[str], most: int) -> dict[str, int]:
         """Count each partition's waiting jobs without locking. A count may stop at ``most``."""
-        return {
-            key: sum(one.ready + one.scheduled for one in self.partitions(partition_key=key))
-            for key in partition_keys
-        }
 
+    @abstractmethod
     def waiting_share(self) -> float:
         """Return the sum of the shares of the partitions that can run a job, or an estimate."""
-        return sum(partition.share for partition in self.partitions() if partition.candidate)
 
     def waiting(self) -> int:
         """Return the number of ready jobs, or 0 if the queue is paused."""
@@ -629,10 +550,9 @@ class Engine(ABC):
     ) -> list[PartitionStats]:
         """Return partitions that have live jobs or settings, most ready jobs first."""
 
+    @abstractmethod
     def paused_partitions(self, partition_keys: Collection[str]) -> set[str]:
         """Return those partitions that have a pause of their own. This writes nothing."""
-        found = (one for key in partition_keys for one in self.partitions(partition_key=key))
-        return {one.partition_key for one in found if one.paused}
 
     @abstractmethod
     def jobs(
@@ -653,32 +573,26 @@ class Engine(ABC):
         ``after`` must be None or a cursor from the same listing, or this raises ValidationError.
         """
 
+    @abstractmethod
     def enqueue_times(
         self, state: State, key: str | None, tasks: Collection[str], after: str | None, limit: int
     ) -> tuple[dict[str, datetime | None], str | None]:
         """Return the ids and enqueue times on a page of :meth:`jobs`, and the next cursor.
 
-        Unless ``tasks`` is empty, omit the jobs of other tasks. Override it to read less.
+        Unless ``tasks`` is empty, omit the jobs of other tasks.
         """
-        found = self.jobs(state, partition_key=key, after=after, limit=limit)
-        jobs = (job for job in found.jobs if not tasks or job.task_name in tasks)
-        return {job.id: job.enqueued_at for job in jobs}, found.next
 
-    @abstractmethod
     def job(self, job_id: str) -> JobInfo | None:
         """Return a ready, scheduled or leased job, or None."""
+        return next(iter(self.jobs_by_id([job_id]).values()), None)
 
+    @abstractmethod
     def jobs_by_id(self, ids: Sequence[str]) -> dict[str, JobInfo]:
-        """Return :meth:`job` for those ids that have one. Override it to avoid a query for each."""
-        return {job_id: job for job_id in ids if (job := self.job(job_id)) is not None}
+        """Return :meth:`job` for those ids that have one."""
 
+    @abstractmethod
     def find(self, job_id: str) -> JobStatus | None:
-        """Return the live job with this id, or else its latest finished run.
-
-        The default only finds live jobs. Override it to support results.
-        """
-        job = self.job(job_id)
-        return None if job is None else unfinished_status(job)
+        """Return the live job with this id, or else its latest finished run."""
 
     @classmethod
     def each_job(cls, engines: Sequence[Engine], job_id: str) -> list[JobInfo | None]:
@@ -686,37 +600,34 @@ class Engine(ABC):
         return [engine.job(job_id) for engine in engines]
 
     @abstractmethod
-    def dead_letters(self, ids: Sequence[str] | None = None, *, limit: int = 1000) -> list[NewJob]:
-        """Return failed jobs in the order of ``ids``, or the oldest ``limit`` if that is None."""
+    def dead_letters(self, ids: Sequence[str]) -> list[NewJob]:
+        """Return failed jobs in the order of ``ids``."""
 
+    @abstractmethod
     def live_ids(self, ids: Sequence[str]) -> set[str]:
-        """Return the ids of waiting or running jobs. Override it to avoid one query for each."""
-        return {job_id for job_id in ids if self.job(job_id) is not None}
+        """Return the ids of waiting or running jobs."""
 
     def request_database_check(self, requested: bool) -> None:  # noqa: B027 - it is optional
         """Set whether requests with ``checks_database`` get no jobs, but a request to check it."""
 
+    @abstractmethod
     def inventory(self) -> Inventory:
         """Return the job counts, and the settings that operators have made in this store."""
-        self._unsupported("an inventory")
 
     def census(self, *, remember: bool) -> Census:
         """Count the jobs and check for a loss. With ``remember``, the caller saves a change."""
-        self._unsupported("a census")
+        raise NotImplementedError
 
     def store_aliases(self) -> set[str]:
         """Return each :attr:`store_id` under which processes have reached this store."""
-        return set() if self.store_id is None else {self.store_id}
+        return {self.store_id}
 
     def add_store_alias(self) -> None:  # noqa: B027 - it is optional
         """Add this engine's :attr:`store_id` to the :meth:`store_aliases` of other processes."""
 
+    @abstractmethod
     def failed_job_ids(self, partition_key: str) -> list[str]:
-        """Return one tenant's failed job ids, oldest first. The default reads every failed job."""
-        limit = 1000
-        while len(jobs := self.dead_letters(limit=limit)) >= limit:
-            limit *= 10
-        return [job.id for job in jobs if job.partition_key == partition_key]
+        """Return one tenant's failed job ids, oldest first."""
 
 
 def add_up_pruned(chunks: Iterator[Mapping[str, int]]) -> dict[str, int]:

@@ -241,20 +241,17 @@ def attach_all() -> None:
 def engine_class(name: str) -> type[Engine]:
     """Import the class that an ``ENGINE`` setting names, or raise a ConfigurationError."""
     try:
-        found = import_string(conf.ENGINES.get(name, name))
+        return cast("type[Engine]", import_string(conf.ENGINES[name]))
     except ImportError as error:
         raise ConfigurationError(
-            f"Could not import ENGINE {name!r}. Check its name and dependencies. Error: {error}"
+            f"ENGINE {name!r} needs a package that could not be imported. Error: {error}"
         ) from error
-    if not (isinstance(found, type) and issubclass(found, Engine)):
-        raise ConfigurationError(f"ENGINE {name!r} must be an Engine subclass, not {found!r}.")
-    return found
 
 
 def require_database(queue: BaseQueue) -> SQLEngine:
     """Return the queue's engine, or raise ValidationError if it cannot run atomic tasks."""
     # In tests, a Redis queue has a database engine, but it must still be rejected.
-    if queue.config.engine == "redis" or not hasattr(queue.engine, "finish_in_transaction"):
+    if queue.config.engine == "redis":
         raise ValidationError(
             "atomic",
             f"Queue {queue.name!r} is not stored in a database, so a job's writes and its "

@@ -18,7 +18,6 @@ from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.enqueuing import events
 from vtrr_django.enqueuing.base import BaseQueue, logger
 from vtrr_django.enqueuing.dispatch import dispatch_on_commit
-from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.logs import job_label
 from vtrr_django.limits.pending import PendingEnqueue
 from vtrr_django.limits.plans import Declared, read_declared
@@ -142,9 +141,6 @@ class Insertion:
         if self.jobs and engine.config.rerun_finished_ids and self._never_rerun:
             self.jobs = unknown(self.jobs, engine.known(self.jobs))
         has_unique = self._has_msg_ids and any(is_unique(job.msg_id) for job in self.jobs)
-        if has_unique and not engine.has_unique_jobs:
-            problem = f"The ENGINE of queue {engine.name!r} doesn't support unique jobs."
-            raise ConfigurationError(problem)
         if plans:  # This locks tenants, so it must not join the caller's transaction.
             after_commit(engine.transaction_alias, lambda: engine.declare(plans))
 

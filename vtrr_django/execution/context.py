@@ -49,16 +49,6 @@ class Runnable(Protocol):
         """Return the number of seconds until the next retry, or None if the job should fail."""
 
 
-class PublishedRunnable:
-    """Adapts a custom source's task, whose options are attributes. Those that it lacks are None."""
-
-    def __init__(self, runnable: object) -> None:
-        self._runnable = runnable
-
-    def __getattr__(self, name: str) -> Any:
-        return self if name == "options" else getattr(self._runnable, name, None)
-
-
 class MaxRetriesExceeded(VTRRError):
     """``self.retry()`` was called once more than ``max_retries`` allows."""
 

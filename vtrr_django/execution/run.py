@@ -41,7 +41,6 @@ from vtrr_django.execution.causes import drop_tracebacks
 from vtrr_django.execution.celery_exceptions import is_celery
 from vtrr_django.execution.context import (
     MaxRetriesExceeded,
-    PublishedRunnable,
     Runnable,
     TaskContext,
     seconds_until,
@@ -318,7 +317,7 @@ class Runner:
                 )
             return None
         if runnable is not None:
-            return runnable if hasattr(runnable, "has_own_limits") else PublishedRunnable(runnable)
+            return runnable
         if self._should_log(queue, task_name):
             _log_unknown_task(lease)
         return None

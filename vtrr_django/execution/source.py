@@ -6,14 +6,12 @@ import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
-from functools import partial
 from typing import Any, Protocol, TypeVar
 
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome, Renewal
 from vtrr_django.domain.job.locks import lock_of
 from vtrr_django.domain.job.progress import Report
-from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.outage_grace import Contact
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
@@ -115,16 +113,9 @@ class JobSource(ABC):
         """What workers wait for during a database outage, unless leasing needs it anyway."""
         return None
 
-    def exchange(self, request: LeaseRequest) -> LeaseReply:
-        """Save outcomes and lease more jobs. The default calls :meth:`finish_and_lease`."""
-        call = partial(self.finish_and_lease, worker_id=request.worker_id)
-        return released.call_released(request, partial(call, request.outcomes, request.count))
-
     @abstractmethod
-    def finish_and_lease(
-        self, outcomes: Sequence[Outcome], n: int, *, worker_id: str
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        """Save outcomes and lease up to ``n`` jobs. Return whether each was saved, and the jobs."""
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
+        """Save outcomes and lease more jobs."""
 
     @abstractmethod
     def renew_many(self, renewals: Sequence[Renewal]) -> list[bool]:

@@ -20,7 +20,7 @@ def group_by_store(trackers: Iterable[LeaseTracker]) -> list[list[LeaseTracker]]
     """
     groups: dict[Hashable, list[LeaseTracker]] = {}
     for tracker in trackers:
-        groups.setdefault((tracker.config.place, tracker.config.database), []).append(tracker)
+        groups.setdefault(tracker.config.stores, []).append(tracker)
     return list(groups.values())
 
 

@@ -40,9 +40,7 @@ def open_steps(lease: Lease, runnable: Runnable) -> Steps:
     """Return the steps of a running job, or raise ValidationError if it cannot have any."""
     if lease.steps is None:
         if (slices := lease.tracker.monitor.slices) is None:
-            raise ValidationError(
-                "step", "A remote worker or this queue's ENGINE cannot save a job's steps."
-            )
+            raise ValidationError("step", "A remote worker cannot save a job's steps.")
         if runnable.options.atomic or lease.in_transaction:
             raise ValidationError(
                 "step",

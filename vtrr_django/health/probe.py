@@ -24,8 +24,14 @@ from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import depths, dues, store_key
 from vtrr_django.queues.stores import StoreKey
 from vtrr_django.queues.unsent import Overdue, overdue
-from vtrr_django.reports.activity import QueueActivity, load_activity
-from vtrr_django.stats.reader import SeenWorker, Totals, active_workers, busy_workers
+from vtrr_django.stats.reader import (
+    QueueActivity,
+    SeenWorker,
+    Totals,
+    active_workers,
+    busy_workers,
+    load_activity,
+)
 from vtrr_django.stats.unblocking import startable_seconds
 
 T = TypeVar("T")

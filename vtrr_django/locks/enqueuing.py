@@ -22,7 +22,6 @@ from vtrr_django.domain.job.locks import (
 )
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.lock_requests import hold
-from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.locks import rows
 from vtrr_django.locks.granting import CHUNK_SIZE, Granter
 
@@ -52,8 +51,6 @@ class NewRequests:
     def write(self, store: StoreJobs) -> None:
         """Store the jobs with ``store``, so that those with a lock wait until it is granted."""
         engine = self._engine
-        if not engine.has_locks:
-            raise ConfigurationError(f"The ENGINE of queue {engine.name!r} doesn't support locks.")
         self._granter.store.lock_for_writing()
         if self._is_atomic:
             store(self._jobs)

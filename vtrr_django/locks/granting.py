@@ -267,8 +267,7 @@ class Granter:
             engine = self.queue.sibling(name).engine
         except ConfigurationError:  # The queue is unknown here, or needs a missing package.
             return None
-        is_shared = engine.has_locks and engine.config.database == self.queue.config.database
-        return engine if is_shared else None
+        return engine if engine.config.database == self.queue.config.database else None
 
 
 def _make_ready(engine: Engine, requests: list[Request], were_free: set[Request]) -> list[Request]:

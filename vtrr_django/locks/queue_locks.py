@@ -62,9 +62,8 @@ class QueueLocks:
 
     def _follow_up(self, action: Callable[[], object]) -> None:
         """Like :meth:`after_commit`, but leave the work to maintenance if a store is down."""
-        if self._queue.engine.has_locks:
-            with self._granter.reporting_errors():
-                self.after_commit(action)
+        with self._granter.reporting_errors():
+            self.after_commit(action)
 
     # Enqueuing and starting
 
@@ -198,7 +197,7 @@ class QueueLocks:
         """Do what a crash or an older worker has left undone. Return how many jobs became ready."""
         granter, engine = self._granter, self._queue.engine
         count = restore(granter, engine.held_ids(sample=CHUNK_SIZE))
-        if not (engine.has_locks and self.has_requests()):
+        if not self.has_requests():
             return count
         digests: set[str] = set()
         for stage, pages in _REPAIR_PAGES.items():

@@ -83,7 +83,7 @@ class WaitingJobs:
         """Return for each lock the recent run time of its holder's task, among all tenants."""
         queue = self.granter.queue
         ids = {one.digest: one.id for one in holders if one.queue == queue.name}
-        if not (ids and queue.engine.merges_jobs):
+        if not ids:
             return {}
         jobs = queue.engine.read_jobs(list(ids.values()))
         tasks = StatisticsReader(queue.name, self.granter.store).tasks()

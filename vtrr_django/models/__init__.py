@@ -4,7 +4,7 @@ from vtrr_django.models.batches import Batch, BatchAddition, BatchHold, BatchMem
 from vtrr_django.models.interfaces import BulkAction, ImportedJob, Nonce
 from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobKey, JobResult
 from vtrr_django.models.locks import LockRequest
-from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
+from vtrr_django.models.queues import Partition, QueueState, RateBucket
 from vtrr_django.models.records import JobRecord, LeaseRecord, QueueRecord, SiteRecord, TenantRecord
 from vtrr_django.models.running import JobProgress, JobStep, MergedJob, StopRequest, YieldClaim
 from vtrr_django.models.schedules import ScheduleState
@@ -47,7 +47,6 @@ __all__ = [
     "QueueState",
     "QueueTotals",
     "RateBucket",
-    "RuntimeAverage",
     "ScheduleState",
     "SiteRecord",
     "StopRequest",

@@ -101,22 +101,3 @@ class RateBucket(models.Model):
 
     def __str__(self) -> str:
         return str(self.name)
-
-
-class RuntimeAverage(models.Model):
-    """A task's average run time for one partition. Only workers of earlier releases use it."""
-
-    queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)
-    partition_key = KeyField(max_length=values.MAX_PARTITION_KEY_LENGTH, blank=True)
-    task_name = KeyField(max_length=values.MAX_TASK_NAME_LENGTH)
-    seconds = models.FloatField()
-
-    class Meta:
-        constraints: ClassVar = [
-            models.UniqueConstraint(
-                fields=["queue", "partition_key", "task_name"], name="vtrr_average_key"
-            ),
-        ]
-
-    def __str__(self) -> str:
-        return f"{self.queue}: {self.partition_key} {self.task_name} {self.seconds:.3f} s"

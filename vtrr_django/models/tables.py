@@ -3,7 +3,7 @@
 from vtrr_django.domain.job.states import State
 from vtrr_django.models.jobs import CompletedJob, FailedJob, Job, JobKey, JobResult
 from vtrr_django.models.locks import LockRequest
-from vtrr_django.models.queues import Partition, QueueState, RateBucket, RuntimeAverage
+from vtrr_django.models.queues import Partition, QueueState, RateBucket
 from vtrr_django.models.records import JobRecord
 from vtrr_django.models.unsent import UnsentJob
 
@@ -14,7 +14,6 @@ COMPLETED = CompletedJob._meta.db_table
 FAILED = FailedJob._meta.db_table
 RESULT = JobResult._meta.db_table
 KEY = JobKey._meta.db_table
-AVERAGE = RuntimeAverage._meta.db_table
 BUCKET = RateBucket._meta.db_table
 LOCK = LockRequest._meta.db_table
 RECORD = JobRecord._meta.db_table

@@ -69,7 +69,7 @@ def place(store_id: str | None, alias: str) -> str:
 
 def find(engines: Sequence[Engine], *, with_empty: bool = False) -> list[LeftBehind]:
     """Return what these queues, which share a ``DATABASE``, have in other stores."""
-    if not (engines := [engine for engine in engines if engine.store_id is not None]):
+    if not engines:
         return []
     alias = engines[0].config.database
     seen = other_stores.sightings(alias, [engine.name for engine in engines], whole=True)
@@ -106,8 +106,6 @@ def purge(queue: BaseQueue) -> int:
         ConfigurationError: Workers may still be running jobs from one of those stores.
     """
     engine, store = queue.engine, Store(queue.config.database)
-    if engine.store_id is None:
-        raise ConfigurationError(f"Queue {queue.name!r} has a custom ENGINE.")
     _check_unused(engine, store)
     count = 0 if engine.store_id == DATABASE_STORE else _purge_database(queue, store)
     count += other_redis.purge(engine) if has_records(engine) else 0

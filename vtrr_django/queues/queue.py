@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import tzinfo
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from asgiref.sync import sync_to_async
 
@@ -35,13 +35,6 @@ from vtrr_django.tasks.task import Task
 from vtrr_django.worker.worker import Worker
 
 MAX_PER_LEASE = 1000
-
-
-_MOVED = (
-    *("call_in_scope", "dispatch_after", "finish_and_lease", "job_started"),
-    *("renew_many", "resolve_job", "save_progress", "start_unique", "startable", "stop_requests"),
-)
-"""The methods of ``Queue.source`` that were published as methods of ``Queue``."""
 
 QUEUES: dict[str, Queue] = {}
 """Every queue that this process has requested, even if it is not configured."""
@@ -73,13 +66,6 @@ class Queue(ControlMixin, FinishMixin):
         super().__init__(name, config)
         self.source = LocalSource(self, self)
         self.scheduler = Scheduler(self)
-
-    if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
-
-        def __getattr__(self, name):
-            if name in _MOVED:
-                return getattr(self.source, name)
-            return object.__getattribute__(self, name)
 
     def sibling(self, name: str) -> Queue:
         return self if name == self.name else get_queue(name)
@@ -200,7 +186,7 @@ class Queue(ControlMixin, FinishMixin):
         else:
             worker_id = checks.check_worker_id(worker_id, "worker_id")
         seconds = self.source.lease_seconds(lease_seconds)
-        return self.source.lease(LeaseRequest((), n, worker_id, seconds, lease_only=True)).jobs
+        return self.source.lease(LeaseRequest((), n, worker_id, seconds)).jobs
 
     def renew(
         self, job: Leased, *, runtime: Duration | None = None, lease_seconds: Duration | None = None
@@ -273,7 +259,7 @@ class Queue(ControlMixin, FinishMixin):
 
         yield from expire_history(self)
         yield from self.engine.prune_in_chunks()
-        for rows in (self.source.running_jobs(), self.source.steps(), self._batches()):
+        for rows in (self.source.running_jobs(), self.source.step_store(), self._batches()):
             yield from ({} for _ in rows.prune())
 
     def measure(self, worker_id: Key = "", *, beat: bool = False) -> None:

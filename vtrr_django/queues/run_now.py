@@ -13,7 +13,7 @@ from vtrr_django.domain.job import JobInfo, Outcome, OutcomeKind
 from vtrr_django.domain.job.explanation import Reason
 from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.job.states import State
-from vtrr_django.exceptions import ConfigurationError, count_progress
+from vtrr_django.exceptions import count_progress
 from vtrr_django.queues.explain import job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.inspect import InspectMixin, checked_ids
@@ -33,8 +33,6 @@ def run_all_now(
 
     ``condition`` is checked just before the delays of each chunk of jobs are ended.
     """
-    if not queue.engine.has_locks:
-        raise ConfigurationError(f"The ENGINE of queue {queue.name!r} doesn't support run_now().")
     wanted, snapshot = checked_ids(ids), Snapshot(queue)
     done: set[str] = set()
     with count_progress(lambda: len(done)):

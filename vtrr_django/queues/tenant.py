@@ -100,7 +100,7 @@ class TenantQueue:
         wanted, engine = _well_formed(ids), self._queue.engine
         engine.lock_for_writing()
         tenants = unsent.tenants(self._queue, wanted)
-        if engine.merges_jobs and (rest := [one for one in wanted if one not in tenants]):
+        if rest := [one for one in wanted if one not in tenants]:
             tenants |= {job.id: job.partition_key for job in engine.read_jobs(rest)}
         is_own = {job_id: key == self.partition_key for job_id, key in tenants.items()}
         # find() also follows a unique job that was merged into another.

@@ -145,6 +145,6 @@ class Definition:
             ]
         jobs = [self.target.prepare(job, at) for job, (_, at) in zip(jobs, due, strict=True)]
         skips = self._unique(self._item) == "until_finished"
-        if skips and kind == "until_started" and engine.merges_jobs:
+        if skips and kind == "until_started":
             return skip_unfinished(engine, jobs)
         return jobs

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 from vtrr_django import signals
 from vtrr_django.conf import DEFAULT_QUEUE
@@ -30,7 +30,6 @@ from vtrr_django.testing.isolation import (
 
 if TYPE_CHECKING:
     from vtrr_django.contrib.celery import VTRRQueue
-    from vtrr_django.engines.builtin import BuiltinEngine
 
 
 def run_jobs(
@@ -128,7 +127,7 @@ class _Consumer:
 
     def lease_without_waiting(self) -> list[Lease]:
         """Skip rate limits and throttles, and then delays until there is a job."""
-        engine = cast("BuiltinEngine", self._queue.engine)
+        engine = self._queue.engine
         engine.skip_limits()
         if (limiter := self._queue.limits.limiter) is not None:
             limiter.skip_wait()

@@ -49,7 +49,7 @@ class Drafts:
 
 def needs_drafts(engine: Engine) -> bool:
     """Return whether a unique job's real ``msg_id`` would block other connections until commit."""
-    if engine.transaction_alias is None or not engine.merges_jobs:
+    if engine.transaction_alias is None:
         return False
     connection = connections[engine.transaction_alias]
     is_alone = connection.vendor == "sqlite" or in_test_case(connection)
@@ -69,7 +69,7 @@ def duplicates(engine: Engine, jobs: Sequence[NewJob]) -> list[str | None]:
     """
     found, drafts = engine.duplicates(jobs), open_drafts(engine)
     choices: dict[int, list[str]] = {}
-    for index, job in enumerate(jobs if engine.merges_jobs else ()):
+    for index, job in enumerate(jobs):
         if is_unique(key := str(job.msg_id)) and found[index] != job.id:
             choices[index] = [] if found[index] is None else [key, next_key(key)]
             choices[index] += [] if drafts is None else [draft_key(key, drafts.name)]

@@ -135,7 +135,7 @@ def _store_or_join(
 ) -> list[str]:
     """Store jobs, or merge unique ones into identical jobs, retrying on conflict. Return ids."""
     ids, attempt = engine.enqueue(jobs, shares), 0
-    pending = dict(enumerate(jobs)) if engine.merges_jobs else {}
+    pending = dict(enumerate(jobs))
     while pending := {i: j for i, j in pending.items() if ids[i] != j.id and is_unique(j.msg_id)}:
         requests = defaultdict(list)
         for index, job in pending.items():

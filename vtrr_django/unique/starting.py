@@ -43,15 +43,10 @@ def start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
 
 @repeatable()
 def _start_unique(engine: Engine, job: LeasedJob) -> LeasedJob | Outcome:
-    start = _Start(engine, job)
-    if not engine.merges_jobs:
-        if not str(job.msg_id).startswith(WAITING):
-            return job
-        return replace(job, msg_id=start.running) if start.take_key() else start.postpone()
     if is_draft(job.msg_id):
         others = engine.ids_with_prefix(draft_key(str(job.msg_id), ""))
         settle(engine, dict.fromkeys([job.id, *others], True), starting=job.id)
-    return start.decide()
+    return _Start(engine, job).decide()
 
 
 def settle_postponed(engine: Engine, outcomes: Sequence[Outcome]) -> None:
@@ -62,7 +57,7 @@ def settle_postponed(engine: Engine, outcomes: Sequence[Outcome]) -> None:
 
 def jobs_to_wait_for(engine: Engine, job: JobInfo) -> list[StoredJob]:
     """Return the identical jobs that would keep a waiting job from starting."""
-    if not (engine.merges_jobs and is_unique(job.msg_id)):
+    if not is_unique(job.msg_id):
         return []
     digest = digest_of(str(job.msg_id))
     keys = [RUNNING + digest, LIVE + digest, second_key(digest)]

@@ -150,7 +150,7 @@ class ParentLink:
         self._send("counts", self._counts())
         max_jobs = self._worker.max_jobs
         jobs_left = None if max_jobs is None else max(max_jobs - summary.jobs, 0)
-        if self._is_tainted and assignment.may_taint:
+        if self._is_tainted:
             self._send("tainted", jobs_left)
         needs_replacing = self._too_large or (self._is_tainted and jobs_left != 0)
         self._send("done", abandoned, needs_replacing)
@@ -175,7 +175,7 @@ class ParentLink:
             self._main_thread.run_executor(work)
 
     def on_overdue(self, lease: Lease) -> None:
-        if lease.forced and self.assignment.may_excuse:
+        if lease.forced:
             self._send("excused", lease.job.token)
         self._send("stuck", lease.job.token)
 
@@ -209,7 +209,7 @@ class ParentLink:
         pickled = pickle.dumps((job, tracker.worker_id))
         request = pickled, (job.id, group_of(job)), prefix
         with self._asking:
-            if self.assignment.may_pause and is_suspect(job, tracker.config):
+            if is_suspect(job, tracker.config):
                 self._send("suspect", *request, is_last_attempt(job, tracker.config))
             else:
                 self._send("isolate", *request)
@@ -249,7 +249,7 @@ class ParentLink:
             self._handle(self._receive())
             if (counts := self._counts()) != sent:  # A crash would lose unsent counts.
                 self._send("counts", sent := counts)
-            if self.assignment.may_drain and not self._draining and self._leaves_threads_idle():
+            if not self._draining and self._leaves_threads_idle():
                 self._draining = True
                 self._send("draining")
         if self.assignment.is_only:

@@ -161,10 +161,6 @@ class Parent:
         assignment = Assignment(
             **{"prefix": new_prefix(), "on_hold": self._on_hold, **details},
             is_only=len(self._seats) == 1,
-            may_drain=True,
-            may_pause=True,
-            may_excuse=True,
-            may_taint=True,
             may_count_stops=True,
         )
         try:

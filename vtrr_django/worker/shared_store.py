@@ -211,7 +211,7 @@ def share_stores(sources: Iterable[JobSource], hooks: WorkerHooks) -> Iterator[S
     """Yield the connection pool of each queue's store. A remote queue's polls would block one."""
     pools: dict[Hashable, SharedStore | None] = {}
     for source in sources:
-        if (store := (source.config.place, source.config.database)) not in pools:
+        if (store := source.config.stores) not in pools:
             is_local = isinstance(hooks, DjangoHooks) and source.maintained is not None
             pools[store] = SharedStore() if is_local else None
         yield pools[store]

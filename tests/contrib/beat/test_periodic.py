@@ -157,7 +157,7 @@ def test_upkeep_sees_to_all_that_it_can(app, names, monkeypatch, caplog):
     def broken(deadline):
         raise StoreUnavailable("gone fishing")
 
-    monkeypatch.setattr(one.engine, "reclaim_before", broken)
+    monkeypatch.setattr(one.engine, "reclaim", broken)
     with pytest.raises(VTRRError, match=one.name):
         app.tasks["vtrr_queue.upkeep"].apply().get()
     assert "gone fishing" in caplog.text

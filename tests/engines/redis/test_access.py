@@ -8,6 +8,7 @@ import pytest
 import redis
 
 from tests.contract.jobs import drain, end, job, put, take
+from tests.engine_calls import failed_ids, finish_and_lease, prune_engine
 from tests.own_redis import OwnRedis
 from vtrr_django.domain.job import OutcomeKind, Reclaimed, Renewal
 from vtrr_django.domain.job.locks import HOLD_SECONDS, Place
@@ -52,7 +53,7 @@ def live(engine: RedisEngine) -> None:
     dead: list[Reclaimed] = []
     # As often as it takes: by cost "runtime", whose turn it is depends on what was measured.
     while not dead:
-        assert engine.finish_and_lease([], 1000, worker_id="w", lease_seconds=0.0)
+        assert finish_and_lease(engine, [], 1000, worker_id="w", lease_seconds=0.0)
         while more := engine.reclaim():
             dead += [one for one in more if one.dead]
     assert dead
@@ -65,13 +66,13 @@ def live(engine: RedisEngine) -> None:
     assert engine.stats().failed > 1
     assert engine.dead_letters([dead[0].job_id])
     assert engine.discard([dead[0].job_id]) == [dead[0].job_id]
-    assert engine.requeue()
+    assert engine.requeue(failed_ids(engine))
     assert len(engine.partitions()) >= 4
     engine.purge("row")
     assert drain(engine, 100)
     put(engine, "z")
     engine.purge()
-    engine.prune()
+    prune_engine(engine)
     assert engine.stats().ready == 0
 
 

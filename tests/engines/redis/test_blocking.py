@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import ack_all, job, take
+from tests.engine_calls import lease_from, prune_engine
 from tests.engines.redis.engines import Dies, dies_before, engine_on, intercept
 from vtrr_django.domain.job import NewJob, Renewal
 from vtrr_django.domain.job.ids import new_job_ids
@@ -151,7 +152,7 @@ def test_many_leases_run_out(watch, size, partitions, by):
         engine.enqueue(jobs_of(count, partitions), {})
         left = count
         while left:
-            left -= len(engine.lease(1000, worker_id="w", lease_seconds=3600.0))
+            left -= len(lease_from(engine, 1000, worker_id="w", lease_seconds=3600.0))
         client: Any = engine.commands.client
         key = engine.commands.keys["inflight"]
         late = [(name, 1.0) for name in client.zrange(key, 0, -1)]
@@ -201,7 +202,7 @@ def test_a_busy_period_of_many_partitions_ends_and_they_are_looked_at_and_forgot
         engine.set_partition("tenant1", share=2.0)
         assert all(ack_all(engine, take(engine, 1000)))
         assert not engine.commands.client.exists(engine.commands.keys["partition_virtual_time"])
-        engine.prune()
+        prune_engine(engine)
         assert [one.partition_key for one in engine.partitions()] == ["tenant1"]
 
     watch(prepare, act)

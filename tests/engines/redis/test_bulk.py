@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import drain, ids_of, job, take
+from tests.engine_calls import prune_engine
 from tests.engines.redis.engines import Dies, content, intercept, let_go, once
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.ids import new_job_ids
@@ -280,7 +281,7 @@ def test_jobs_whose_names_only_redis_remembers_are_enqueued(store, dies):
     engine.enqueue(named("msg_id"), {})
     drain(engine, 500)
     store.age(engine.name)
-    engine.prune()
+    prune_engine(engine)
     JobKey.objects.all().delete()  # As after a day.
     jobs = named("msg_id")
     if dies:

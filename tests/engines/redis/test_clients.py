@@ -8,6 +8,7 @@ from redis._parsers import _HiredisParser, _RESP2Parser, _RESP3Parser
 
 from tests import services
 from tests.contract.jobs import all_pages, drain, end, job, put, take
+from tests.engine_calls import failed_ids, prune_engine
 from tests.engines.redis.engines import Dies, dies_before
 from vtrr_django.domain.job import OutcomeKind, Renewal
 from vtrr_django.domain.job.states import State
@@ -81,7 +82,7 @@ def test_a_whole_life(store, client):  # noqa: PLR0915 - it is a long one
     ]
     stats = engine.stats()
     assert (stats.failed, stats.recent_failures[0]["id"]) == (1, job_id)
-    assert engine.requeue() == [job_id]
+    assert engine.requeue(failed_ids(engine)) == [job_id]
     assert [one.id for one in drain(engine)] == [job_id]
 
     many = [job(f"{number % 3}", payload=PAYLOAD) for number in range(600)]
@@ -111,7 +112,7 @@ def test_a_whole_life(store, client):  # noqa: PLR0915 - it is a long one
     assert engine.cancel([many[-1].id, "nobody"]) == [many[-1].id]
     assert engine.purge("1") == 201
     assert engine.purge() == 600 + 2 - 150 - 1 - 201
-    assert engine.prune() == {"completed": 0, "failed": 0}
+    assert prune_engine(engine) == {"completed": 0, "failed": 0}
     stats = engine.stats()
     assert (stats.ready, stats.scheduled, stats.leased, stats.completed) == (0, 0, 150, 1)
 

@@ -10,6 +10,7 @@ from django_redis.pool import ConnectionFactory
 
 from tests import services
 from tests.contract.jobs import drain, job
+from tests.engine_calls import lease_from
 from tests.engines.redis.test_checks import ids
 from tests.engines.redis.test_client import DJANGO, given
 from tests.own_redis import PROGRAM
@@ -119,7 +120,7 @@ def test_commands_wait_for_a_moving_slot(cluster):
             moved.append(True)
 
     together(enqueue, move)
-    leased = engine.lease(len(stored) + 1, worker_id="w", lease_seconds=60)
+    leased = lease_from(engine, len(stored) + 1, worker_id="w", lease_seconds=60)
     assert [one.id for one in leased] == stored
 
 

@@ -10,6 +10,7 @@ import pytest
 import redis
 
 from tests.contract.jobs import ack_all, drain, end, put, take
+from tests.engine_calls import prune_engine
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.engines.redis.engine import RedisEngine
 
@@ -148,6 +149,6 @@ def test_a_tenant_whose_head_is_gone_from_the_queue_is_served_again(store):
     ids = put(engine, *"aaa")
     engine.commands.client.zrem(engine.commands.keys["queue"], ids[0])
     assert take(engine) == []
-    engine.prune()
+    prune_engine(engine)
     assert [one.id for one in drain(engine)] == ids
     assert engine.partitions() == []

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import ack_all, drain, end, job, put, take
+from tests.engine_calls import failed_ids, prune_engine
 from tests.engines.redis.engines import before
 from tests.races.threads import Background, together
 from vtrr_django.domain.job import NewJob, OutcomeKind
@@ -113,7 +114,7 @@ def test_enqueues_race_with_the_ends_of_the_same_jobs(store, names, retention):
     def tidy(engine: RedisEngine) -> None:
         while not stop.is_set():
             engine.archive()
-            engine.prune()
+            prune_engine(engine)
 
     def enqueue(engine: RedisEngine) -> list[str]:
         answers = []
@@ -156,13 +157,13 @@ def test_a_name_that_lives_again_is_not_forgotten_with_its_past(store, ten_minut
     engine.enqueue([job("a", id="j", given_id=True, msg_id="m")], {})
     assert end(engine, take(engine)[0], OutcomeKind.FAIL)
     engine.archive()
-    assert engine.requeue() == ["j"]
+    assert engine.requeue(failed_ids(engine)) == ["j"]
     ten_minutes_pass()
-    engine.prune()
+    prune_engine(engine)
     assert engine.enqueue([job("a", msg_id="m")], {}) == ["j"]
     assert engine.enqueue([job("a", id="j", given_id=True)], {}) == ["j"]
     take(engine)
-    engine.prune()
+    prune_engine(engine)
     assert engine.enqueue([job("a", msg_id="m")], {}) == ["j"]
 
 

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import job, put, take
+from tests.engine_calls import failed_ids, prune_engine
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.engines.redis.keys import KEYS
@@ -27,14 +28,14 @@ VERBS: dict[str, Callable[[RedisEngine], Any]] = {
     "renew": lambda engine: engine.renew([Renewal(job_id="x", token="t")], lease_seconds=1.0),
     "reclaim": lambda engine: engine.reclaim(),
     "archive": lambda engine: engine.archive(),
-    "prune": lambda engine: engine.prune(),
+    "prune": lambda engine: prune_engine(engine),
     "pause": lambda engine: engine.pause(),
     "pause a partition": lambda engine: engine.pause("a"),
     "set_partition": lambda engine: engine.set_partition("a", share=2.0),
     "cancel": lambda engine: engine.cancel(["x"]),
     "purge": lambda engine: engine.purge(),
     "purge a partition": lambda engine: engine.purge("a"),
-    "requeue": lambda engine: engine.requeue(),
+    "requeue": lambda engine: engine.requeue(failed_ids(engine)),
     "stats": lambda engine: engine.stats(),
     "partitions": lambda engine: engine.partitions(),
     "one partition": lambda engine: engine.partitions(partition_key="a"),

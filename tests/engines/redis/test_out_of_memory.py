@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import end, job, kill, put, take
+from tests.engine_calls import finish_and_lease, prune_engine
 from tests.engines.redis.engines import before, content, engine_on, intercept
 from tests.own_redis import OwnRedis
 from vtrr_django.domain.job import NewJob, OutcomeKind, Renewal
@@ -122,7 +123,7 @@ def test_everything_else_goes_on(server, cost):
         [Renewal(job_id=one.id, token=one.token, runtime=2.0) for one in held], lease_seconds=0.0
     ) == [True] * len(held)
     assert len(engine.reclaim()) == len(held)
-    done, more = engine.finish_and_lease([], 300, worker_id="w", lease_seconds=0.0)
+    done, more = finish_and_lease(engine, [], 300, worker_id="w", lease_seconds=0.0)
     assert (done, len(more)) == ([], 300)
     dead = [one for one in engine.reclaim() if one.dead]
     assert len(dead) < 300
@@ -134,7 +135,7 @@ def test_everything_else_goes_on(server, cost):
     engine.pause("never seen")
     engine.resume("b")
     first = take(engine, 1)
-    assert engine.finish_and_lease([], 0, worker_id="w", lease_seconds=1.0) == ([], [])
+    assert finish_and_lease(engine, [], 0, worker_id="w", lease_seconds=1.0) == ([], [])
     assert end(engine, first[0], OutcomeKind.RETRY, delay=60.0)
     assert engine.cancel([first[0].id]) == [first[0].id]
     ready = engine.stats().ready
@@ -142,7 +143,7 @@ def test_everything_else_goes_on(server, cost):
     assert engine.stats().ready == engine.stats().scheduled == 0
     assert engine.archive() == 0
     assert engine.stats().failed >= 2
-    engine.prune()
+    prune_engine(engine)
 
 
 def test_a_dead_letter_that_does_not_fit_in_stays_one(server):

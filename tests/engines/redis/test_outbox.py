@@ -15,6 +15,7 @@ from django.db import connections, transaction
 from tests.aging import age_history
 from tests.contract.jobs import ack_all, drain, end, job, kill, outcome, put, take
 from tests.contract.redis_store import RedisStore
+from tests.engine_calls import failed_ids, prune_engine
 from tests.engines.redis.engines import Dies, dies_before, intercept
 from tests.races.threads import Background, together
 from vtrr_django.db.store import Conflict
@@ -185,10 +186,10 @@ def test_many_more_completed_jobs_than_are_kept_are_not_carried(box, monkeypatch
     carried = box.waiting("completed")
     assert 20 <= carried <= 200
     engine.archive()
-    engine.prune()
+    prune_engine(engine)
     assert box.completed() == [one.id for one in jobs[-carried:]]
     age_history(box.name, box.database)
-    engine.prune()
+    prune_engine(engine)
     assert box.completed() == [one.id for one in jobs[-10:]]
     nothing = Box(box._store, box.database)
     engine = nothing.engine(completed_retention=0)
@@ -309,9 +310,9 @@ def test_a_requeue_that_dies_before_redis_has_it_changes_nothing(box):
     ids = dead(engine)
     dies_before(engine, "enqueue")
     with pytest.raises(Dies):
-        engine.requeue()
+        engine.requeue(failed_ids(engine))
     assert (box.failed(), box.live()) == (ids, {})
-    assert engine.requeue() == ids
+    assert engine.requeue(failed_ids(engine)) == ids
 
 
 @pytest.mark.parametrize("then", ["requeue", "ack", "fail"])
@@ -320,10 +321,10 @@ def test_a_requeue_that_dies_before_its_commit_leaves_one_job(box, then):
     ids = dead(engine)
     dies_before(engine, "enqueue", after=True)
     with pytest.raises(Dies):
-        engine.requeue()
+        engine.requeue(failed_ids(engine))
     assert (box.failed(), sorted(box.live())) == (ids, sorted(ids))
     if then == "requeue":
-        assert engine.requeue() == []
+        assert engine.requeue(failed_ids(engine)) == []
         assert box.failed() == []
         assert [one.id for one in drain(engine)] == ids
         return
@@ -335,7 +336,7 @@ def test_a_requeue_that_dies_before_its_commit_leaves_one_job(box, then):
     assert box.completed() == (ids if then == "ack" else [])
     rows = FailedJob.objects.using(box.database).filter(queue=box.name)
     assert {row.reason for row in rows} <= {"second"}
-    assert engine.requeue() == ([] if then == "ack" else ids)
+    assert engine.requeue(failed_ids(engine)) == ([] if then == "ack" else ids)
 
 
 @pytest.mark.parametrize("then", ["runs", "is done", "failed"])
@@ -355,7 +356,7 @@ def test_a_requeue_that_the_database_undoes_and_repeats_counts_what_redis_has(
         forget(*args)
 
     monkeypatch.setattr(History, "delete_failed", undone_once)
-    assert engine.requeue() == ids
+    assert engine.requeue(failed_ids(engine)) == ids
     assert len(calls) == 2
     engine.archive()
     assert sorted(box.live()) == (sorted(ids) if then == "runs" else []), "none runs twice"
@@ -374,9 +375,9 @@ def test_letters_with_a_later_death_on_its_way_hold_up_no_others(box, monkeypatc
         engine.requeue(haunted)
     assert all(engine.finish([outcome(FAIL, one, reason="second") for one in take(engine, _CHUNK)]))
     with transaction.atomic(using=box.database):
-        assert engine.requeue() == ids
-        assert engine.requeue() == []
-    assert sorted(engine.requeue()) == sorted(haunted)
+        assert engine.requeue(failed_ids(engine)) == ids
+        assert engine.requeue(failed_ids(engine)) == []
+    assert sorted(engine.requeue(failed_ids(engine))) == sorted(haunted)
     assert box.failed() == []
     assert sorted(box.live()) == sorted(haunted + ids)
 
@@ -413,7 +414,7 @@ def test_requeues_race_with_movers_and_with_each_other(box):
     def requeue(engine: RedisEngine) -> list[str]:
         back = []
         while not stop.is_set():
-            back += engine.requeue()
+            back += engine.requeue(failed_ids(engine))
         return back
 
     def move() -> list[str]:
@@ -443,7 +444,7 @@ def test_large_dead_letters_come_back_in_scripts_of_bounded_size(box):
         return run()
 
     intercept(engine, measured)
-    assert engine.requeue() == ids
+    assert engine.requeue(failed_ids(engine)) == ids
     assert max(sizes) < 2_100_000
     assert [one.id for one in drain(engine)] == ids
 
@@ -461,7 +462,7 @@ def test_a_full_outbox_spares_each_tenants_newest_jobs(box, monkeypatch):
         assert engine.archive(1) == 2
     engine.archive()
     age_history(box.name, box.database)
-    engine.prune()
+    prune_engine(engine)
     assert box.completed() == spared + flood[-10:]
     assert not engine.commands.call("EXISTS", engine.commands.keys["outbox_spared"])
 

@@ -11,12 +11,12 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.contract.jobs import ack_all, drain, job, put, take
+from tests.engine_calls import lease_from
 from tests.engines.redis.engines import intercept, let_go, once
 from tests.races.waiting import WAIT_TIMEOUT
 from tests.relay import Link, Relay
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
 
 pytestmark = [pytest.mark.extended, pytest.mark.stores("redis"), pytest.mark.service("redis")]
@@ -43,7 +43,7 @@ def test_a_script_that_is_sent_twice(store, jobs, leased):
     def twice(name: str, args: tuple[Any, ...], run: Callable[[], Any]) -> Any:
         run()
         if leased:
-            RedisEngine.lease(other, 1, worker_id="w", lease_seconds=60.0)
+            lease_from(other, 1, worker_id="w", lease_seconds=60.0)
         return run()
 
     other = store.engine_named(engine.name)

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from tests.contract.jobs import drain, end, ids_of, put, take
+from tests.engine_calls import failed_ids
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.engines.redis.engine import RedisEngine
 
@@ -176,7 +177,7 @@ def test_jobs_of_0_1_have_the_whole_life_of_a_job(store):
     assert sorted(ids_of(drain(engine))) == sorted([retried, released])
     store.advance(engine.name, 3600)
     assert [(one.job_id, one.dead) for one in engine.reclaim()] == [(late, True)]
-    assert sorted(engine.requeue()) == sorted([failed, late])
+    assert sorted(engine.requeue(failed_ids(engine))) == sorted([failed, late])
     assert sorted(ids_of(drain(engine))) == sorted([failed, late])
 
 

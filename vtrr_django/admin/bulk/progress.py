@@ -14,7 +14,7 @@ from django.contrib.admin.models import LogEntry
 from django.db import router
 from django.forms import model_to_dict
 
-from vtrr_django.admin.bulk import audit_log, legacy
+from vtrr_django.admin.bulk import audit_log
 from vtrr_django.admin.history_queries import history_database
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
@@ -44,8 +44,6 @@ def start(run: BulkAction) -> BulkAction:
         rows.bulk_create([run], ignore_conflicts=True)
         return rows.get(key=run.key)
 
-    if run.log_entry:  # An earlier version started and logged it.
-        return store.transact(insert)
     # The log may be in another database, so it can't share the transaction. It is written
     # first, so that no action can run without an entry.
     Store(router.db_for_write(LogEntry)).transact(lambda cursor: audit_log.create(run))
@@ -76,7 +74,7 @@ def find(log_entry: int) -> BulkAction:
             return run
     if outage is not None:
         raise outage
-    return legacy.load(log_entry)
+    raise BulkAction.DoesNotExist
 
 
 def update(run: BulkAction, change: Callable[[], None]) -> None:

@@ -22,7 +22,7 @@ from django.http import (
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
-from vtrr_django.admin.bulk import audit_log, chunks, confirmation, legacy, progress
+from vtrr_django.admin.bulk import audit_log, chunks, confirmation, progress
 from vtrr_django.admin.bulk.actions import (
     ACTIONS,
     cancelled_message,
@@ -59,7 +59,7 @@ class BulkActionView(AdminView):
             text = gettext(
                 "This action can no longer be continued. Select any remaining jobs again."
             )
-            logged = legacy.strip_progress(audit_log.read(kwargs.get("number", 0)))
+            logged = audit_log.read(kwargs.get("number", 0))
             messages.error(request, f"{text} {logged}".strip())
             return self._redirect(self._list_url())
         except OUTAGE_ERRORS as error:

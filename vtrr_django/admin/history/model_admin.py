@@ -22,7 +22,7 @@ from django.utils.translation import gettext, gettext_lazy
 
 from vtrr_django.admin import markup, returning
 from vtrr_django.admin.arguments import task_cell
-from vtrr_django.admin.bulk import confirmation, legacy
+from vtrr_django.admin.bulk import confirmation
 from vtrr_django.admin.bulk.actions import ACTIONS, Action
 from vtrr_django.admin.bulk.views import BulkActionView
 from vtrr_django.admin.history import filters, job_detail
@@ -141,10 +141,7 @@ class HistoryAdmin(ReadOnlyMixin, _ModelAdmin):
         if not self.has_view_permission(request):
             raise PermissionDenied
         view = partial(super().history_view, request, object_id, extra_context)
-        response = catch_outage(self, request, unquote(object_id).partition(":")[0], view)
-        for entry in (getattr(response, "context_data", None) or {}).get("action_list", ()):
-            entry.change_message = legacy.strip_progress(entry.change_message)
-        return response
+        return catch_outage(self, request, unquote(object_id).partition(":")[0], view)
 
 
 @admin.register(CompletedJob)

@@ -27,7 +27,7 @@ from vtrr_django.models import FailedJob
 from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.by_task.names import find_task, is_paused
 from vtrr_django.queues.requeue import Requeue, failed_jobs, pages_to_requeue
-from vtrr_django.reports.activity import MAX_HISTORY_COUNT
+from vtrr_django.stats.reader import MAX_HISTORY_COUNT
 
 ACTION_PERMISSIONS: Final = {
     "pause": STEER,

@@ -33,12 +33,17 @@ from vtrr_django.health.status import infer_due, stall_notes
 from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
 from vtrr_django.health.unsent import unsent_warning
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
-from vtrr_django.reports.activity import count_history
 from vtrr_django.reports.losses import loss_warnings
 from vtrr_django.reports.paused_jobs import SetAsideJobs, count_set_aside
 from vtrr_django.stats.counts import TenantCounts
 from vtrr_django.stats.forecast import Forecast
-from vtrr_django.stats.reader import Minute, SeenWorker, StatisticsReader, active_workers
+from vtrr_django.stats.reader import (
+    Minute,
+    SeenWorker,
+    StatisticsReader,
+    active_workers,
+    count_history,
+)
 
 MAX_WORKERS: Final = 50
 MAX_PAUSED_NAMES: Final = 3

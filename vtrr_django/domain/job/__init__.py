@@ -414,9 +414,6 @@ class OrphanedJobs:
     leased: int = 0
 
 
-Stray = OrphanedJobs  # The published name, which custom engines import.
-
-
 @dataclass(frozen=True, kw_only=True, slots=True)
 class QueueStats:
     """The job counts of one queue. ``Queue.stats()`` converts them to the documented dict.

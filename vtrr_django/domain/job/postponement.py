@@ -43,7 +43,7 @@ def _shortened(text: str) -> str:
 
 
 def postponement_of(job: JobInfo) -> Postponement:
-    """Return why a job was scheduled. Older workers and custom engines don't record that."""
+    """Return why a job was scheduled. Releases before 0.3.0 didn't record that."""
     return _recorded(job) or Postponement("retry" if job.delivery_count else "delayed")
 
 

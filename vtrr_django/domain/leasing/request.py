@@ -44,7 +44,6 @@ class LeaseRequest:
             process dies or the reply is lost.
         reclaim_deadline: After this ``time.monotonic()``, the engine must not reclaim expired
             leases. The request has hung, so their workers may have been cut off too.
-        lease_only: It comes from ``Queue.lease()`` or an HTTP claim, which never save outcomes.
         passes_lock: It is one of two requests, between which a lock's next job becomes ready. The
             engine may wait for the second, which leases, to decide whether the queue is idle.
         checks_database: The worker can answer a reply's ``needs_database_check``.
@@ -59,7 +58,6 @@ class LeaseRequest:
     capacity: int = 0
     token_prefix: str = ""
     reclaim_deadline: float = math.inf
-    lease_only: bool = False
     passes_lock: bool = False
     checks_database: bool = False
     renews_often: bool = False

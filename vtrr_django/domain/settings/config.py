@@ -118,6 +118,11 @@ class QueueConfig:
         where = [self.options.get(key) for key in ("CACHE", "URL")]
         return (self.engine, *(where if any(where) else [self.database]))
 
+    @property
+    def stores(self) -> tuple[str | None, ...]:
+        """Identifies the queue's store and its database, so queues can share connections."""
+        return (*self.place, self.database)
+
     def effective_limit(self, own: int | None, declared: int | None = None) -> int | None:
         """Return a tenant's concurrency limit: an operator's (``own``), or else the settings'.
 

@@ -47,7 +47,6 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import MAX_WAIT, SECOND, Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
-from vtrr_django.engines.builtin import BuiltinEngine
 from vtrr_django.engines.redis import codec, holds, idle, inspect, job_info, unique
 from vtrr_django.engines.redis.browse import Browser, Page
 from vtrr_django.engines.redis.client import Client, is_fake
@@ -62,7 +61,7 @@ from vtrr_django.engines.redis.records import RedisRecords
 from vtrr_django.engines.redis.records.keeper import Keeper
 from vtrr_django.engines.redis.shared_broker import shared_broker_advice
 from vtrr_django.engines.shared import losses
-from vtrr_django.engines.shared.history import History, requeue_in_chunks
+from vtrr_django.engines.shared.history import History
 from vtrr_django.engines.shared.records import NewPayload
 from vtrr_django.exceptions import StoreUnavailable, count_progress
 
@@ -79,7 +78,7 @@ _ARCHIVE_LIMIT = 5000
 _PURGE_PASSES = 40
 
 
-class RedisEngine(BuiltinEngine):
+class RedisEngine(Engine):
     """One queue in Redis, with its history in the database. ``client`` overrides CACHE and URL."""
 
     can_lose_jobs = True
@@ -128,7 +127,7 @@ class RedisEngine(BuiltinEngine):
     def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
         return self._enqueuer.known(jobs, rerun=self.config.rerun_finished_ids)
 
-    def _exchange(self, request: LeaseRequest) -> LeaseReply:
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
         done: list[bool] = []
         outcomes, n = request.outcomes, request.count
         while len(outcomes) > _CHUNK:
@@ -294,7 +293,7 @@ class RedisEngine(BuiltinEngine):
         deadline += self._clock_offset
         return deadline if deadline < math.inf else ""
 
-    def _reclaim(self, limit: int, deadline: float) -> list[Reclaimed]:
+    def reclaim(self, limit: int = 1000, deadline: float = math.inf) -> list[Reclaimed]:
         self.finish_enqueues()
         self._adopt()
         reclaimed: list[Reclaimed] = []
@@ -361,7 +360,7 @@ class RedisEngine(BuiltinEngine):
         """
         offset = 0
         while True:
-            scanned, remaining = map(int, self.commands.run("adopt", offset, _CHUNK))
+            scanned, remaining = map(int, self.commands.run("adopt_vtrr_queue", offset, _CHUNK))
             if not scanned:
                 return
             offset += remaining
@@ -369,7 +368,7 @@ class RedisEngine(BuiltinEngine):
     def archive(self, limit: int = _ARCHIVE_LIMIT) -> int:
         return self._outbox.archive(limit)
 
-    def _prune(self, chunk: int) -> Iterator[Mapping[str, int]]:
+    def prune_in_chunks(self, chunk: int = 1000) -> Iterator[Mapping[str, int]]:
         for keys in chunked(list(inspect.read_hash(self.commands, "partition")), _CHUNK):
             self.commands.run("prune_partitions", *keys)
             yield {}
@@ -494,18 +493,12 @@ class RedisEngine(BuiltinEngine):
             yield removed
             offset += scanned - removed
 
-    def requeue(
-        self,
-        ids: Sequence[str] | None = None,
-        *,
-        limit: int = 1000,
-        shares: Mapping[str, float] = NO_SHARES,
-    ) -> list[str]:
+    def requeue(self, ids: Sequence[str], *, shares: Mapping[str, float] = NO_SHARES) -> list[str]:
         requeued: list[str] = []
         store = partial(self._store_requeued, shares=shares)
-        requeue = partial(self._outbox.requeue, store=store)
         with count_progress(lambda: len(requeued)):
-            for jobs in requeue_in_chunks(requeue, ids, limit, _CHUNK):
+            for chunk in chunked(ids, _CHUNK):
+                jobs = self._outbox.requeue(chunk, store)
                 requeued += [job.id for job in jobs]
                 self.on_requeued(jobs)
         return requeued
@@ -608,9 +601,6 @@ class RedisEngine(BuiltinEngine):
             self._adopt()
         return self._browser.page(state, key, after, limit)
 
-    def job(self, job_id: str) -> JobInfo | None:
-        return next(iter(self._browser.find([job_id]).values()), None)
-
     def jobs_by_id(self, ids: Sequence[str]) -> dict[str, JobInfo]:
         return self._browser.find(ids)
 
@@ -644,9 +634,9 @@ class RedisEngine(BuiltinEngine):
     def add_store_alias(self) -> None:
         self.commands.run("add_address", self.store_id)
 
-    def dead_letters(self, ids: Sequence[str] | None = None, *, limit: int = 1000) -> list[NewJob]:
+    def dead_letters(self, ids: Sequence[str]) -> list[NewJob]:
         self._outbox.archive()
-        return self._history.failed_jobs(ids, limit)
+        return self._history.failed_jobs(ids)
 
     def failed_job_ids(self, partition_key: str) -> list[str]:
         self._outbox.archive()

@@ -203,31 +203,27 @@ class Outbox:
             start = f"({codec.text(entries[-1][0])}"
 
     def requeue(
-        self,
-        ids: Sequence[str] | None,
-        limit: int,
-        store: Callable[[Sequence[NewJob]], list[NewJob]],
-    ) -> tuple[list[NewJob], int]:
-        """Enqueue failed jobs with ``store``. Return those it stored and the number of rows found.
+        self, ids: Sequence[str], store: Callable[[Sequence[NewJob]], list[NewJob]]
+    ) -> list[NewJob]:
+        """Enqueue failed jobs with ``store``, and return those that it has stored.
 
-        It takes ``ids``, or the oldest ``limit``. After a crash before the commit, a job is both
-        enqueued and failed. Its failed row is deleted by the next requeue or when the job ends.
+        After a crash before the commit, a job is both enqueued and failed. Its failed row is
+        deleted by the next requeue or when the job ends.
         """
         requeued: dict[str, NewJob] = {}
 
-        def work(cursor: Cursor) -> int:
+        def work(cursor: Cursor) -> None:
             self._lock(cursor)
-            failed = self._history.lock_failed(cursor, ids, limit)
+            failed = self._history.lock_failed(cursor, ids)
             failed = self._history.reopen(cursor, failed, self._commands.store_id)
             # If the transaction is retried, the jobs from earlier attempts are still in Redis.
             jobs = [job for job in self._reconcile(cursor, failed) if job.id not in requeued]
             requeued.update((job.id, job) for job in store(jobs))
             self._history.delete_failed(cursor, failed)
-            return len(failed)
 
         self.archive()
-        found = self._store.transact(work)
-        return list(requeued.values()), found
+        self._store.transact(work)
+        return list(requeued.values())
 
     def discard(self, ids: Sequence[str]) -> list[str]:
         """Delete failed jobs, including those still in Redis, and return their ids.
@@ -237,7 +233,7 @@ class Outbox:
 
         def work(cursor: Cursor) -> list[str]:
             self._lock(cursor)
-            failed = self._history.lock_failed(cursor, ids, len(ids), runnable=False)
+            failed = self._history.lock_failed(cursor, ids, runnable=False)
             # Before the outbox is read, because a running job may fail again in between.
             live = self.live_ids([job.id for job in failed.values()])
             jobs = self._reconcile(cursor, failed)

@@ -14,7 +14,6 @@ from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.cursor import Cursor, placeholders
 from vtrr_django.db.limits import SAFE_BYTES, may_be_too_large
 from vtrr_django.db.store import Store
-from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job import LEASE_TIMEOUT, NewJob, QueueStats
 from vtrr_django.domain.job.batch_status import BATCH_MARK, batch_of_callback, batches_of
 from vtrr_django.domain.job.locks import held_briefly
@@ -140,28 +139,6 @@ def _is_large(job: EndedJob) -> bool:
     if job.failure is None and job.attempts is None and len(job.payload) < SAFE_BYTES // 4:
         return False
     return may_be_too_large((job.payload, job.attempts, *(job.failure or ())))
-
-
-def requeue_in_chunks(
-    requeue: Callable[[Sequence[str] | None, int], tuple[list[NewJob], int]],
-    ids: Sequence[str] | None,
-    limit: int,
-    size: int,
-) -> Iterator[list[NewJob]]:
-    """Split :meth:`Engine.requeue` into chunks, and yield the requeued jobs of each.
-
-    ``requeue(ids, limit)`` returns the jobs it requeued and the number of failed rows it found.
-    """
-    if ids is not None:
-        for chunk in chunked(ids, size):
-            yield requeue(chunk, len(chunk))[0]
-        return
-    while (count := min(size, limit)) > 0:
-        jobs, found = requeue(None, count)
-        yield jobs
-        if found < count:
-            return
-        limit -= len(jobs)
 
 
 def _delete(cursor: Cursor, table: str, seqs: Sequence[int]) -> int:
@@ -334,19 +311,19 @@ class History:
                 yield {kind: count}
 
     def lock_failed(
-        self, cursor: Cursor, ids: Sequence[str] | None, limit: int, *, runnable: bool = True
+        self, cursor: Cursor, ids: Sequence[str], *, runnable: bool = True
     ) -> dict[int, NewJob]:
         """Lock failed jobs and return them by seq, oldest first, ready to be enqueued again.
 
         With ``runnable``, skip jobs whose arguments were too large to store.
         """
-        where = "" if ids is None else f" AND id IN {placeholders(ids)}"
+        where = f" AND id IN {placeholders(ids)}"
         if runnable:
             where += f" AND payload <> '{_OMITTED_PAYLOAD}'"
         rows = cursor.rows(
             f"SELECT seq, {', '.join(_REQUEUED)} FROM {FAILED} "
-            f"WHERE queue = %s{where} ORDER BY failed_at, seq LIMIT %s{cursor.dialect.lock_skip}",
-            [self.name, *(ids or []), limit],
+            f"WHERE queue = %s{where} ORDER BY failed_at, seq{cursor.dialect.lock_skip}",
+            [self.name, *ids],
         )
         return {
             seq: held_briefly(revived(_new_job(_REQUEUED, row, given_id=True)))
@@ -357,15 +334,12 @@ class History:
         _delete(cursor, FAILED, list(locked))
 
     def discard(self, cursor: Cursor, ids: Sequence[str]) -> list[str]:
-        locked = self.lock_failed(cursor, ids, len(ids), runnable=False)
+        locked = self.lock_failed(cursor, ids, runnable=False)
         self.delete_failed(cursor, locked)
         return [job.id for job in locked.values()]
 
-    def failed_jobs(self, ids: Sequence[str] | None, limit: int) -> list[NewJob]:
+    def failed_jobs(self, ids: Sequence[str]) -> list[NewJob]:
         sql = f"SELECT {', '.join(_COPIED)} FROM {FAILED} WHERE queue = %s"
-        if ids is None:
-            rows = self.store.read(f"{sql} ORDER BY failed_at, seq LIMIT %s", [self.name, limit])
-            return list(map(_to_copy, rows))
         rows = self.store.call(lambda cursor: cursor.rows_in(f"{sql} AND id IN", [self.name], ids))
         jobs = {job.id: job for job in map(_to_copy, rows)}
         return [jobs[job_id] for job_id in ids if job_id in jobs]

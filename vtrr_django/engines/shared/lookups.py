@@ -11,7 +11,6 @@ from vtrr_django.db.dialect import Dialect
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.models.batches import MEMBER
 from vtrr_django.models.tables import (
-    AVERAGE,
     COMPLETED,
     FAILED,
     JOB,
@@ -41,7 +40,6 @@ _INDEXES = {
     (LOCK, "id"): "vtrr_lock_job",
     (MEMBER, "job_id"): "vtrr_member_job",
     (PARTITION, "partition_key"): "vtrr_partition_key",
-    (AVERAGE, "partition_key"): "vtrr_average_key",
     (RECORD, "id"): "vtrr_record_id",
     (RECORD, "msg_id"): "vtrr_record_msg_id",
     (RECORD, "partition_key"): "vtrr_record_order",

@@ -40,7 +40,7 @@ _registered: WeakSet[Engine] = WeakSet()
 
 def may_have(engine: Engine, store_id: str | None) -> bool:
     """Return whether a row's job may be in this engine. SQL and Redis jobs can share an id."""
-    if store_id is None or engine.store_id is None:
+    if store_id is None:
         return True
     return (store_id == DATABASE_STORE) == (engine.store_id == DATABASE_STORE)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from datetime import datetime
@@ -42,10 +43,9 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.per_tenant import Plan
 from vtrr_django.domain.settings.rates import Rate
 from vtrr_django.engines.base import NO_SHARES, UNSET, Engine, Unset
-from vtrr_django.engines.builtin import BuiltinEngine
 from vtrr_django.engines.shared.erase import erase_history
 from vtrr_django.engines.shared.find import find_job
-from vtrr_django.engines.shared.history import EndedJob, Failure, History, requeue_in_chunks
+from vtrr_django.engines.shared.history import EndedJob, Failure, History
 from vtrr_django.engines.shared.lookups import update_by_id
 from vtrr_django.engines.shared.orphans import inventories
 from vtrr_django.engines.sql import holds, idle, inspect, task_pauses, unique
@@ -64,6 +64,7 @@ from vtrr_django.engines.sql.partition_rows import BY_KEY, PartitionRow
 from vtrr_django.engines.sql.partitions import Partitions
 from vtrr_django.engines.sql.queue_lock import QueueLock
 from vtrr_django.engines.sql.reclaim import Reclaimer
+from vtrr_django.engines.sql.slots import repair_slots
 from vtrr_django.engines.sql.standings import advance, read_standings
 from vtrr_django.engines.sql.stuck import StuckPartitions, find_stuck
 from vtrr_django.exceptions import VTRRError, count_progress
@@ -75,7 +76,7 @@ _PURGE_ROUNDS, _PURGE_PAUSE = 40, 0.005
 """The attempts that a purge makes to delete locked jobs, and the seconds between them."""
 
 
-class SQLEngine(BuiltinEngine):
+class SQLEngine(Engine):
     """One queue in one database."""
 
     counts_together = True
@@ -126,7 +127,7 @@ class SQLEngine(BuiltinEngine):
     def duplicates(self, jobs: Sequence[NewJob]) -> list[str | None]:
         return self._enqueuer.known(jobs, rerun=self.config.rerun_finished_ids)
 
-    def _exchange(self, request: LeaseRequest) -> LeaseReply:
+    def exchange(self, request: LeaseRequest) -> LeaseReply:
         return self._exchanger.run(request)
 
     def finish_in_transaction(self, outcome: Outcome) -> EndedJob | None:
@@ -227,7 +228,7 @@ class SQLEngine(BuiltinEngine):
         since = time.monotonic() - gap
         self.store.transact(partial(self._reclaimer.grant_grace, seconds=seconds, since=since))
 
-    def _reclaim(self, limit: int, deadline: float) -> list[Reclaimed]:
+    def reclaim(self, limit: int = 1000, deadline: float = math.inf) -> list[Reclaimed]:
         self._reclaimer.promote(limit)
         reclaimed = self._reclaim_expired(limit, deadline)
         with count_progress(lambda: len(reclaimed)):
@@ -303,11 +304,11 @@ class SQLEngine(BuiltinEngine):
                 self.on_reclaimed(reclaimed)
         return reclaimed
 
-    def _prune(self, chunk: int) -> Iterator[Mapping[str, int]]:
+    def prune_in_chunks(self, chunk: int = 1000) -> Iterator[Mapping[str, int]]:
         while self.store.transact(partial(self._partitions.prune, chunk=chunk)) >= chunk:
             yield {}
         if self.config.cost == "runtime":
-            self._exchanger.slot_repair.run()
+            repair_slots(self.store, self.name, self._stuck)
         yield from self._history.prune(chunk, self.batches_keeping_results)
 
     def _set_paused(
@@ -404,30 +405,21 @@ class SQLEngine(BuiltinEngine):
             self._partitions.refresh(keys)
             self._partitions.end_busy_period()
 
-    def requeue(
-        self,
-        ids: Sequence[str] | None = None,
-        *,
-        limit: int = 1000,
-        shares: Mapping[str, float] = NO_SHARES,
-    ) -> list[str]:
+    def requeue(self, ids: Sequence[str], *, shares: Mapping[str, float] = NO_SHARES) -> list[str]:
         jobs: list[NewJob] = []
         with count_progress(lambda: len(jobs)):
-            for chunk in requeue_in_chunks(self._requeue, ids, limit, _CHUNK_SIZE):
-                jobs += chunk
-                self.on_requeued(chunk)
+            for chunk in chunked(ids, _CHUNK_SIZE):
+                jobs += (requeued := self.store.transact(partial(self._requeue, ids=chunk)))
+                self.on_requeued(requeued)
             self._partitions.refresh({job.partition_key for job in jobs}, shares)
         return [job.id for job in jobs]
 
-    def _requeue(self, ids: Sequence[str] | None, limit: int) -> tuple[list[NewJob], int]:
-        def work(cursor: Cursor) -> tuple[list[NewJob], int]:
-            failed = self._history.lock_failed(cursor, ids, limit)
-            failed = self._history.reopen(cursor, failed, DATABASE_STORE)
-            jobs = self._enqueuer.requeue(cursor, list(failed.values()))
-            self._history.delete_failed(cursor, failed)
-            return jobs, len(failed)
-
-        return self.store.transact(work)
+    def _requeue(self, cursor: Cursor, ids: Sequence[str]) -> list[NewJob]:
+        failed = self._history.lock_failed(cursor, ids)
+        failed = self._history.reopen(cursor, failed, DATABASE_STORE)
+        jobs = self._enqueuer.requeue(cursor, list(failed.values()))
+        self._history.delete_failed(cursor, failed)
+        return jobs
 
     def discard(self, ids: Sequence[str]) -> list[str]:
         discarded: set[str] = set()
@@ -517,9 +509,6 @@ class SQLEngine(BuiltinEngine):
     ) -> tuple[dict[str, datetime | None], str | None]:
         return self._browser.enqueue_times(state, key, tasks, after, limit)
 
-    def job(self, job_id: str) -> JobInfo | None:
-        return next(iter(self._browser.find([job_id]).values()), None)
-
     def jobs_by_id(self, ids: Sequence[str]) -> dict[str, JobInfo]:
         return self._browser.find(ids)
 
@@ -532,8 +521,8 @@ class SQLEngine(BuiltinEngine):
         queues = queues_with_job(store, [engine.name for engine in engines], job_id)
         return [engine.job(job_id) if engine.name in queues else None for engine in engines]
 
-    def dead_letters(self, ids: Sequence[str] | None = None, *, limit: int = 1000) -> list[NewJob]:
-        return self._history.failed_jobs(ids, limit)
+    def dead_letters(self, ids: Sequence[str]) -> list[NewJob]:
+        return self._history.failed_jobs(ids)
 
     def live_ids(self, ids: Sequence[str]) -> set[str]:
         return self.store.call(lambda cursor: self._enqueuer.in_use(cursor, "id", ids))

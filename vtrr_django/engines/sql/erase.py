@@ -12,18 +12,11 @@ from vtrr_django.engines.sql.partition_rows import (
     lock_partitions,
     save_or_create,
 )
-from vtrr_django.models.tables import (
-    AVERAGE,
-    JOB,
-    LEASED,
-    PARTITION,
-    READY,
-    SCHEDULED,
-)
+from vtrr_django.models.tables import JOB, LEASED, PARTITION, READY, SCHEDULED
 
 
 def erase_partition(store: Store, queue: str, key: str) -> None:
-    """Delete a partition's row and its run time averages, unless it has live jobs."""
+    """Delete a partition's row, unless it has live jobs."""
 
     def work(cursor: Cursor) -> None:
         rows = lock_partitions(cursor, queue, [key])
@@ -31,8 +24,6 @@ def erase_partition(store: Store, queue: str, key: str) -> None:
             return
         for row in rows:
             _keep_virtual_time(cursor, queue, row)
-        averages = Lookup(AVERAGE, "partition_key", "id").rows(cursor, queue, [key])
-        cursor.delete(AVERAGE, "id", [pk for (pk,) in averages])
         cursor.delete(PARTITION, "id", [row.id for row in rows])
 
     store.transact(work)

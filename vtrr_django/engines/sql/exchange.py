@@ -30,7 +30,6 @@ from vtrr_django.engines.sql.procedures import calls
 from vtrr_django.engines.sql.procedures.positions import Positions
 from vtrr_django.engines.sql.queue_lock import room_in_queue
 from vtrr_django.engines.sql.reclaim import Reclaimer
-from vtrr_django.engines.sql.slots import SlotRepair
 
 _RECLAIMS_PER_LEASE = 200
 """The number of due jobs to promote, and of expired leases to reclaim, before a lease."""
@@ -71,7 +70,6 @@ class Exchange:
     def __post_init__(self) -> None:
         self.name, self.config = self.partitions.name, self.partitions.config
         self.store = self.partitions.store
-        self.slot_repair = SlotRepair(self.name, self.store, self.partitions.stuck)
 
     def run(self, request: LeaseRequest) -> LeaseReply:
         if not request.outcomes and not request.count:
@@ -92,9 +90,6 @@ class Exchange:
                 self._retry_lease(leased, arrivals, replace(request, outcomes=()))
         if request.passes_lock and request.count and not leased.jobs:
             self.partitions.end_busy_period()
-        if leased.compared_loads and not (self.store.in_transaction or self._positions.are_needed):
-            with self.report_errors(True):
-                self.slot_repair.after_lease(len(request.prefetches or leased.jobs))
         if self.config.limit is not None and sum(done) > request.count:
             self.partitions.notifier.send()  # Another worker can use the room.
         wait = None if leased.at_limit else arrivals.wait(leased.waits, has_jobs=bool(leased.jobs))

@@ -74,8 +74,7 @@ class LeaseResult:
     or throttle blocks each, and ``unknown_plans`` those whose rate and limit must be looked up.
     ``period`` counts the resets of virtual time. ``contended`` means that other transactions had
     locked the active partitions, and ``kept_reserve`` that ``RESERVE`` kept a slot free.
-    ``at_limit`` means that ``LIMIT`` allowed no job, and ``compared_loads`` that the lease relied
-    on the partitions' stored numbers of slots.
+    ``at_limit`` means that ``LIMIT`` allowed no job.
     """
 
     jobs: list[LeasedJob] = field(default_factory=list)
@@ -84,7 +83,6 @@ class LeaseResult:
     has_limits: bool = False
     kept_reserve: bool = False
     at_limit: bool = False
-    compared_loads: bool = False
     contended: bool = False
     activated: list[str] = field(default_factory=list)
     deactivated: list[str] = field(default_factory=list)
@@ -166,8 +164,7 @@ class Leaser:
                 if not measured and (others or has_arrivals):
                     others += skipped  # They lose their turns.
         self._count_slots(cursor, front, held)
-        result.compared_loads = measured and may_pass_front(front, slots)
-        if result.compared_loads:
+        if measured and may_pass_front(front, slots):
             others += least_loaded(cursor, self.name, n)
         self._count_slots(cursor, locked.lock_more(others), held)
 

@@ -46,7 +46,6 @@ from vtrr_django.engines.sql.slots import recount
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.exceptions import count_progress
 from vtrr_django.models.tables import (
-    AVERAGE,
     JOB,
     JOB_ORDER,
     LEASED,
@@ -249,7 +248,7 @@ class Partitions:
         """
         rows, changes = self._lock(cursor, keys, shares)
         found = self._read_eligibility(cursor, rows, changes)
-        if self.config.cost == "runtime":  # Older workers don't update the number of held slots.
+        if self.config.cost == "runtime":
             recount(cursor, self.name, [row for row in rows if row.held_slots])
         changes.activated = [key for key, one in found.items() if one.is_activated]
         changes.deactivated = [key for key, one in found.items() if one.is_deactivated]
@@ -438,8 +437,7 @@ class Partitions:
             for state in (SCHEDULED, READY, LEASED)
         )
         rows = cursor.rows(
-            f"SELECT id, partition_key FROM {PARTITION} p"
-            f"{cursor.dialect.using('vtrr_partition_next')} "
+            f"SELECT id FROM {PARTITION} p{cursor.dialect.using('vtrr_partition_next')} "
             "WHERE queue = %s AND eligible = %s AND paused = %s "
             "AND share IS NULL AND in_flight_limit IS NULL AND rate IS NULL "
             f"AND COALESCE(throttled_until, 0) <= {now:d} "
@@ -449,7 +447,4 @@ class Partitions:
             f"ORDER BY virtual_time LIMIT %s{cursor.dialect.lock_skip}",
             [self.name, False, False, period, current, current, chunk],
         )
-        keys = [key for _, key in rows]
-        averages = Lookup(AVERAGE, "partition_key", "id").rows(cursor, self.name, keys)
-        cursor.delete(AVERAGE, "id", [pk for (pk,) in averages])
-        return cursor.delete(PARTITION, "id", [pk for pk, _ in rows])
+        return cursor.delete(PARTITION, "id", [pk for (pk,) in rows])

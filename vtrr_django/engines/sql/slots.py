@@ -4,8 +4,9 @@ Jobs prefetched for one slot have the same ``claimed_at``. ``RESERVE`` needs the
 total, so it reads every lease. ``COST="runtime"`` instead stores each partition's number in its
 row, where an index finds the least loaded.
 
-Older workers don't update that number, so a lease recounts the partitions that it compares. One
-that is too low is therefore soon corrected. :class:`SlotRepair` finds those that are too high.
+That number is saved after a job has ended, so a crash can leave it wrong. A lease recounts the
+partitions that it compares, which soon corrects one that is too low. :func:`repair_slots` finds
+those that are too high.
 """
 
 from __future__ import annotations
@@ -13,7 +14,6 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
@@ -26,7 +26,6 @@ from vtrr_django.engines.sql.partition_rows import COUNTED_SLOTS, PartitionRow, 
 from vtrr_django.engines.sql.stuck import StuckPartitions
 from vtrr_django.models.tables import JOB, LEASED, NOT_ACTIVATED, PARTITION
 
-MIN_SLOTS_PER_REPAIR = 20
 _REPAIR_CHUNK = 100
 
 _CLAIMS = Lookup(JOB, "partition_key", "claimed_at, partition_key", f" AND state = {LEASED}")
@@ -123,40 +122,26 @@ class _Slots(NamedTuple):
     id: int
 
 
-@dataclass
-class SlotRepair:
-    """Corrects the stored slots that are too high, which would hide a partition from leases."""
+def repair_slots(store: Store, queue: str, stuck: StuckPartitions) -> None:
+    """Correct the stored slots that are too high, which would hide a partition from leases."""
 
-    queue: str
-    store: Store
-    stuck: StuckPartitions
-    _slots_left: int = MIN_SLOTS_PER_REPAIR
-
-    def after_lease(self, slots: int) -> None:
-        """Count the slots that a lease has filled, and repair when enough have been."""
-        self._slots_left -= slots
-        if self._slots_left <= 0:
-            self.run()
-
-    def run(self) -> None:
-        self._slots_left = MIN_SLOTS_PER_REPAIR
-        for keys in chunked(self.store.call(self._too_high), _REPAIR_CHUNK):
-            self.store.transact(partial(self._correct, keys=keys), durable=False)
-
-    def _too_high(self, cursor: Cursor) -> list[str]:
-        # With two queries, a job that ends between them would look like a wrong number.
-        rows = cursor.rows(
-            f"SELECT *, 0 FROM ({_by_load(cursor, '> 0')}) loads "
-            f"UNION ALL SELECT *, 1 FROM ({_leases(cursor)}) leases",
-            [self.queue, True, self.queue],
-        )
-        held = Counter(key for key, _, is_lease in set(rows) if is_lease)
-        self._slots_left = max(MIN_SLOTS_PER_REPAIR, held.total())
-        return sorted(key for key, slots, is_lease in rows if not is_lease and slots > held[key])
-
-    def _correct(self, cursor: Cursor, keys: Sequence[str]) -> None:
-        rows, _ = self.stuck.lock(cursor, keys)
-        _count(cursor, self.queue, rows)
+    def correct(cursor: Cursor, keys: Sequence[str]) -> None:
+        rows, _ = stuck.lock(cursor, keys)
+        _count(cursor, queue, rows)
         save_partitions(
             cursor, [_Slots(row.held_slots, row.slots_per_share, row.id) for row in rows]
         )
+
+    for keys in chunked(store.call(partial(_too_high, queue=queue)), _REPAIR_CHUNK):
+        store.transact(partial(correct, keys=keys), durable=False)
+
+
+def _too_high(cursor: Cursor, queue: str) -> list[str]:
+    # With two queries, a job that ends between them would look like a wrong number.
+    rows = cursor.rows(
+        f"SELECT *, 0 FROM ({_by_load(cursor, '> 0')}) loads "
+        f"UNION ALL SELECT *, 1 FROM ({_leases(cursor)}) leases",
+        [queue, True, queue],
+    )
+    held = Counter(key for key, _, is_lease in set(rows) if is_lease)
+    return sorted(key for key, slots, is_lease in rows if not is_lease and slots > held[key])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from argparse import SUPPRESS, Action, ArgumentParser, ArgumentTypeError, Namespace
+from argparse import Action, ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Sequence
 from typing import Any
 
@@ -93,8 +93,6 @@ def add_tenant_argument(parser: CommandParser, help_text: str, *, alias: bool = 
         parser.add_argument(
             "--partition", action=Repeatable, metavar="KEY", help="An alias of --tenant."
         )
-    # --tenant would make this abbreviation of --traceback ambiguous.
-    parser.add_argument("--t", dest="traceback", action="store_true", help=SUPPRESS)
 
 
 def tenant_option(option: Any) -> Any:

@@ -42,9 +42,6 @@ class TaskPauser:
     def check(self, name: str) -> None:
         """Raise ConfigurationError if a pause would not stop this task."""
         queue = self._queue
-        if queue.engine.set_aside_cursor is None:
-            problem = f"The ENGINE of queue {queue.name!r} doesn't support pausing a task."
-            raise ConfigurationError(problem)
         if queue.holds_for and integrations.fair_tasks().stays_in_broker(queue, name):
             raise ConfigurationError(
                 f"Task {name} cannot be paused, because make_fair() leaves it in Celery's broker."

@@ -33,8 +33,7 @@ _FIRST_PAGE_SIZE: Final = 10
 
 def is_outdated(engine: Engine) -> bool:
     """Return whether the paused tasks must be read again before a job starts."""
-    is_old = time.monotonic() > engine.pauses_read_at + FRESH_SECONDS
-    return is_old and engine.set_aside_cursor is not None
+    return time.monotonic() > engine.pauses_read_at + FRESH_SECONDS
 
 
 def end_leases(queue: BaseQueue, jobs: Sequence[LeasedJob]) -> dict[str, Outcome]:

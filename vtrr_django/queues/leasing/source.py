@@ -26,7 +26,6 @@ from vtrr_django.domain.job.forced_stop import failure, forced_stop_of
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.domain.job.refusals import SKIPPED_BASE
 from vtrr_django.domain.job.states import State
-from vtrr_django.domain.leasing import released
 from vtrr_django.domain.leasing.listener import Listener
 from vtrr_django.domain.leasing.outage_grace import Contact
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
@@ -119,10 +118,7 @@ class LocalSource(JobSource):
     def group(self, trackers: Sequence[LeaseTracker]) -> QueueGroup | None:
         from vtrr_django.queues.leasing.group import LocalGroup  # noqa: PLC0415 - it imports models
 
-        # A project's own engine or source may do more in each call than the group would.
-        is_builtin = self.config.engine in ("orm", "redis")
-        are_local = all(type(one.source) is LocalSource for one in trackers)
-        return LocalGroup(trackers) if is_builtin and are_local else None
+        return LocalGroup(trackers)
 
     def claim_step(self, step: str, interval: float) -> bool:
         from vtrr_django.engines.shared import other_stores  # noqa: PLC0415 - it imports models
@@ -183,7 +179,7 @@ class LocalSource(JobSource):
 
     def reclaim_before(self, deadline: float, *, dispatch: bool = False) -> int:
         dispatcher = self.queue.dispatcher if dispatch else None  # Without Celery, fail first.
-        reclaimed = self.queue.engine.reclaim_before(deadline)
+        reclaimed = self.queue.engine.reclaim(deadline=deadline)
         self.queue.recorder.record_reclaim()
         if dispatcher is not None:
             after_commit(self.queue.engine.transaction_alias, dispatcher.dispatch_waiting)
@@ -215,17 +211,6 @@ class LocalSource(JobSource):
         done = self.queue.engine.renew(renewals, lease_seconds=seconds)
         self.queue.recorder.renewed(renewals, done, seconds)
         return done
-
-    def finish_and_lease(
-        self,
-        outcomes: Sequence[Outcome],
-        n: int,
-        *,
-        worker_id: str,
-        lease_seconds: Duration | None = None,
-    ) -> tuple[list[bool], list[LeasedJob]]:
-        seconds = self.lease_seconds(lease_seconds)
-        return released.call_exchange(self.exchange, outcomes, n, worker_id, seconds)
 
     def exchange(self, request: LeaseRequest) -> LeaseReply:
         """Save outcomes and lease more jobs in one transaction."""
@@ -387,10 +372,7 @@ class LocalSource(JobSource):
         self.finish([failure(job, token)])
         return True
 
-    def step_store(self) -> StepRows | None:
-        return self.steps() if self.queue.engine.resumes_jobs else None
-
-    def steps(self) -> StepRows:
+    def step_store(self) -> StepRows:
         """Return the rows of resumable jobs."""
         from vtrr_django.queues.leasing.step_rows import StepRows  # noqa: PLC0415 - it imports models
 

@@ -6,6 +6,7 @@ from importlib.util import find_spec
 
 import pytest
 
+from tests.engine_calls import finish_and_lease
 from tests.races.waiting import WAIT_TIMEOUT, until
 from tests.worker.fakes import MemorySource
 from vtrr_django.contrib.celery.gate import LONG_JOB_SECONDS, Gate, Slot
@@ -24,7 +25,7 @@ def make_suspect(site, queue, label, *steps):
     """Enqueue a job whose lease has expired twice. The queue must have no other jobs."""
     job_id = site.enqueue(queue, label, *steps)
     for _ in range(2):
-        site.queue(queue).engine.finish_and_lease([], 1, worker_id="crashed", lease_seconds=60)
+        finish_and_lease(site.queue(queue).engine, [], 1, worker_id="crashed", lease_seconds=60)
         site.expire_leases(queue)
         site.queue(queue).reclaim()
     return job_id

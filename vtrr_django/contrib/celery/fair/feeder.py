@@ -220,7 +220,7 @@ class Feeder(BackgroundThread):
         stores: dict[object, list[Feed]] = {}
         for queue in queues.values():
             if queue.name not in self._feeds:
-                store = queue.config.place, queue.config.database
+                store = queue.config.stores
                 stores.setdefault(store, []).append(Feed(queue, self, self._fair))
         for feeds in stores.values():
             for feed in feeds:

@@ -156,7 +156,7 @@ class Consumer:
         # Threads of one kind take turns, so that a process doesn't need connections for each queue.
         self._turns = []
         for thread in (self.maintenance, self.renewer, self.tracker.monitor):
-            key = queue.config.place, queue.config.database, type(thread)
+            key = queue.config.stores, type(thread)
             thread.guard = turns = _shared.setdefault(key, ConnectionTurns())
             self._turns.append(turns)
 

@@ -162,7 +162,7 @@ CREATE FUNCTION vtrr_v_candidates(
     INOUT locked anyarray, config jsonb, request jsonb, slots int[], outdated text[],
     may_wait boolean,
     OUT tenants anyarray, OUT current_period bigint, OUT current_tag float8,
-    OUT busy int, OUT first_reserved int, OUT compared_loads boolean,
+    OUT busy int, OUT first_reserved int,
     OUT skipped_tag float8, OUT stalled jsonb
 ) LANGUAGE plpgsql AS $$
 DECLARE
@@ -208,8 +208,7 @@ BEGIN
     current_tag := vtrr_v_virtual_time(name);
     tenants := vtrr_v_catch_up(locked, config, current_period, current_tag, holders);
 
-    compared_loads := measured AND vtrr_v_may_pass_front(tenants, slots);
-    IF compared_loads THEN
+    IF measured AND vtrr_v_may_pass_front(tenants, slots) THEN
         others := vtrr_v_least_loaded(name, n);
     END IF;
     IF first_reserved <= ANY(slots) THEN

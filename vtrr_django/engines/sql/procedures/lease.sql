@@ -189,7 +189,7 @@ BEGIN
         changed := saved.activated || saved.deactivated;
         still_active := saved.still_active;
         result := jsonb_strip_nulls(jsonb_build_object(
-            'busy_slots', candidates.busy, 'compared_loads', candidates.compared_loads,
+            'busy_slots', candidates.busy,
             'kept_reserve', picked.kept_reserve, 'waits', saved.waits,
             'deactivated', saved.deactivated, 'unknown_plans', saved.unknown_plans,
             'stalled', candidates.stalled

@@ -15,6 +15,7 @@ from functools import cache
 from importlib import resources
 
 from django.db import DatabaseError, connections, router, transaction
+from django.db.backends.utils import CursorWrapper
 
 from vtrr_django.db import planner, timeouts
 from vtrr_django.db.failover import is_forbidden
@@ -44,6 +45,9 @@ _CONSTANT = re.compile(r"(?<!:):([A-Z][A-Z_]+)\b")
 _CREATE = re.compile(r"CREATE (FUNCTION|PROCEDURE) ")
 _ANY_VERSION = "^vtrr_[0-9a-f]{8}_"
 
+_LATEST_RELEASE = "vtrr_bab1645a_"
+"""The :func:`prefix` of the latest release, whose workers may run beside this version's."""
+
 # Each statement must see what was committed while it waited for a lock.
 _READ_COMMITTED = """IF current_setting('transaction_isolation') <> 'read committed' THEN
         COMMIT;
@@ -55,12 +59,17 @@ _READ_COMMITTED = """IF current_setting('transaction_isolation') <> 'read commit
 _SEQUENCE = "CREATE SEQUENCE IF NOT EXISTS {0}; GRANT SELECT, UPDATE ON SEQUENCE {0} TO PUBLIC;"
 
 _INSTALLED = f"""
-    SELECT 'ROUTINE ' || p.oid::regprocedure
+    SELECT substring(proname FROM '{_ANY_VERSION}'), 'ROUTINE ' || p.oid::regprocedure,
+        pronamespace::regnamespace::text, p.oid
     FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
     WHERE proname ~ '{_ANY_VERSION}' AND nspname = ANY(current_schemas(false))
+        AND pg_has_role(proowner, 'USAGE')
     UNION ALL
-    SELECT 'SEQUENCE ' || oid::regclass FROM pg_class
-    WHERE relname ~ '{_ANY_VERSION}commits$' AND pg_table_is_visible(oid)
+    SELECT substring(relname FROM '{_ANY_VERSION}'), 'SEQUENCE ' || oid::regclass,
+        relnamespace::regnamespace::text, oid
+    FROM pg_class WHERE relname ~ '{_ANY_VERSION}commits$' AND pg_table_is_visible(oid)
+        AND pg_has_role(relowner, 'USAGE')
+    ORDER BY 4
 """
 _STATE = f"""
     SELECT relnamespace::regnamespace::text,
@@ -137,9 +146,10 @@ def install(using: str) -> None:
             schema, is_installed = cursor.fetchone() or (None, False)
             if schema is None:
                 cursor.execute(_INSTALLED)
-                for (installed,) in cursor.fetchall():
+                for _, installed, *_ in cursor.fetchall():
                     cursor.execute(f"DROP {installed}")
             elif not is_installed:
+                _drop_old_versions(cursor, schema)
                 source = _CREATE.sub(lambda at: f"CREATE OR REPLACE {at[1]} {schema}.", _source())
                 source += _SEQUENCE.format(f"{schema}.vtrr_v_commits")
                 source = source.replace("vtrr_v_", prefix())
@@ -151,3 +161,15 @@ def install(using: str) -> None:
         if not is_forbidden(error):
             raise
         logger.warning("Could not install the procedures in database %r: %s", using, error)
+
+
+def _drop_old_versions(cursor: CursorWrapper, schema: str) -> None:
+    """Keep the version that was installed last, and the latest release's.
+
+    Those are usually the same, but a restored dump doesn't show in which order they came.
+    """
+    cursor.execute(_INSTALLED)
+    found = [(version, one) for version, one, where, _ in cursor.fetchall() if where == schema]
+    for version, installed in found:
+        if version not in (found[-1][0], _LATEST_RELEASE, prefix()):
+            cursor.execute(f"DROP {installed}")

@@ -1,7 +1,7 @@
 -- Shared: choose and lease jobs in fair order.
 --
 -- NEEDS    finish
--- USES     legacy cost rates rounds slots
+-- USES     vtrr_queue cost rates rounds slots
 -- KEYS     queue line task inflight inflight_task lease lease_info details
 --          timeouts attempts blocked
 
@@ -145,7 +145,7 @@ local function lease(n, worker, seconds, token, demand)
       take(job, part, entry.tag, current)
       jobs[#jobs + 1] = job
     else
-      part = legacy().adopt(entry.id)
+      part = vtrr_queue().adopt(entry.id)
       if part and part.head ~= '' then adopted = adopted or part end
       adoptions = adoptions + 1
     end

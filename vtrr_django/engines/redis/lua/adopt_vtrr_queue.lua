@@ -1,7 +1,7 @@
 -- Import one chunk of the jobs that vtrr-queue wrote to `queue`.
 --
 -- NEEDS    meta
--- USES     legacy
+-- USES     vtrr_queue
 -- KEYS     queue task scheduled line state staged
 -- ARGV     2 offset in `queue`, 3 chunk size
 -- RETURNS  the number of members scanned, and how many of them needed no import
@@ -18,7 +18,7 @@ for _, id in ipairs(ids) do
   if job and partition_of(job.name).head == id then
     stay = stay + 1
   else
-    legacy().adopt(id)
+    vtrr_queue().adopt(id)
   end
 end
 save()

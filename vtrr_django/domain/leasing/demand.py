@@ -1,4 +1,0 @@
-"""A published import path for custom engines."""
-
-from vtrr_django.domain.leasing.released import *  # noqa: F403
-from vtrr_django.domain.leasing.request import PREFETCH_BYTES as BATCH_BYTES  # noqa: F401
