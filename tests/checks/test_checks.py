@@ -6,6 +6,7 @@ import copy
 import itertools
 import os
 import sqlite3
+import sys
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
@@ -112,7 +113,7 @@ def test_e002_unknown_database():
 
 def test_e003_engine_that_cannot_be_imported(monkeypatch):
     monkeypatch.setitem(sys.modules, "vtrr_django.engines.redis.engine", None)
-    [message] = [one for one in check(ENGINE="redis") if one.id == "vtrr.E003"]
+    [message] = [one for one in found(ENGINE="redis") if one.id == "vtrr.E003"]
     assert "vtrr-django[redis]" in message.hint
 
 

@@ -5,7 +5,6 @@ from django.db import transaction
 
 from tests.errors import invalid
 from tests.locks.helpers import put, run, take
-from vtrr_django import ConfigurationError
 
 pytestmark = pytest.mark.stores("sqlite", "redis", "postgres", "mariadb")
 
@@ -74,10 +73,7 @@ def test_it_waits_for_the_commit(queue, commits):
 
 
 @pytest.mark.stores("sqlite")
-def test_a_bad_id_or_engine_is_refused(queue, monkeypatch):
+def test_a_bad_id_is_refused(queue):
     [job_id] = put(queue, "a", lock=None, delay=HOURS)
     with invalid("job_id"):
         queue.run_now([job_id])
-    monkeypatch.setattr(queue.engine, "has_locks", False)
-    with pytest.raises(ConfigurationError, match="run_now"):
-        queue.run_now(job_id)

@@ -18,7 +18,7 @@ from tests.worker.fakes import MemorySource
 from vtrr_django.connections import DjangoHooks
 from vtrr_django.db import failover
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.engines import LeaseReply
+from vtrr_django.domain.leasing.request import LeaseReply
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.signals import job_finished

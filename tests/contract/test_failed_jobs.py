@@ -213,15 +213,14 @@ def test_a_letter_with_the_msg_id_of_a_live_job_comes_back_without_it(store):
     assert msg_ids(engine) == {live: "m", first: "other", second: None, third: None}
 
 
-@pytest.mark.parametrize("by_id", [False, True])
-def test_the_oldest_failed_job_that_is_not_live_keeps_a_shared_msg_id(store, by_id):
+def test_the_oldest_failed_job_that_is_not_live_keeps_a_shared_msg_id(store):
     engine = store.engine()
     ids = kill(engine, *"abc")
     [live] = put(engine, "d")
     rewrite(store, engine, ids[0], id=live, msg_id="m")
     for job_id in ids[1:]:
         rewrite(store, engine, job_id, msg_id="m")
-    assert engine.requeue([live, *ids[1:]] if by_id else None) == ids[1:]
+    assert engine.requeue([live, *ids[1:]]) == ids[1:]
     assert msg_ids(engine) == {live: None, ids[1]: "m", ids[2]: None}
 
 

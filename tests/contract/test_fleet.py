@@ -21,6 +21,7 @@ from tests.contract.jobs import (
 )
 from tests.contract.oracle import FairQueue
 from tests.contract.rows_read import work_of
+from tests.engine_calls import prune_engine
 from vtrr_django.domain.job import Expiry, OutcomeKind
 from vtrr_django.domain.leasing.request import LeaseRequest
 
@@ -122,8 +123,8 @@ def test_a_large_share_counts_although_long_jobs_are_first_in_line(store):
     assert starts["large"] / starts.total() == pytest.approx(0.5, abs=0.1)
 
 
-class TestBesideAnOlderWorker:
-    """An engine with the other COST doesn't update the stored slots, like an earlier release."""
+class TestWhileTheCostIsChanged:
+    """An engine with the other COST doesn't update the stored slots."""
 
     def start(self, store, **config):
         """Return an engine whose tenant "hidden" is last, and wrongly seems to hold slots."""
@@ -137,6 +138,7 @@ class TestBesideAnOlderWorker:
 
     def test_a_stream_of_new_tenants_does_not_starve_a_tenant(self, store):
         engine, started = self.start(store), []
+        prune_engine(engine)
         for number in range(3 * 11 + 20):
             put(engine, f"new {number}")
             [job] = take(engine)

@@ -105,7 +105,7 @@ def test_a_result_expires_although_its_job_is_in_the_history(store):
     for table in (rows, CompletedJob.objects.using(store.history_alias)):
         table.filter(id=old).update(completed_at=F("completed_at") - timedelta(seconds=61))
     assert (engine.find(old).status, engine.find(old).has_result) == ("completed", False)
-    store.engine_named(engine.name, result_ttl=None).prune()
+    prune_engine(store.engine_named(engine.name, result_ttl=None))
     assert rows.count() == 2
     prune_engine(engine)
     assert [row.id for row in rows] == [new]

@@ -12,7 +12,7 @@ from tests.docs.pages import PAGES, ROOT, blocks, read, section, table_rows
 from vtrr_django import RetryPolicy, __version__, conf, signals
 from vtrr_django.conf.keys import ENGINE_OPTIONS, GLOBAL_KEYS, QUEUE_KEYS
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.engines import Engine
+from vtrr_django.engines.base import Engine
 
 
 def source(pattern):

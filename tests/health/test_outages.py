@@ -13,7 +13,7 @@ from django.db import connections
 from tests.health.conftest import findings
 from tests.races.roles import Note
 from tests.races.waiting import until
-from vtrr_django import StoreUnavailable, get_queue
+from vtrr_django import StoreUnavailable, conf, get_queue
 from vtrr_django.db.sessions import socket_of
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.engines.base import Engine
@@ -171,7 +171,7 @@ def test_an_outage_during_the_check(monkeypatch, owner, method, finding):
 
 
 class Failing(SQLEngine):
-    """An engine of somebody's own, with a fault in one queue."""
+    """An engine with a fault in one queue."""
 
     def depth(self) -> QueueStats:
         if self.name == "faulty":
@@ -189,8 +189,8 @@ class Failing(SQLEngine):
 @pytest.fixture
 def faulty(settings, monkeypatch):
     monkeypatch.setattr(probe, "_logged", {})
-    failing = {"ENGINE": f"{__name__}.Failing"}
-    settings.VTRR = {"QUEUES": {"faulty": failing, "sound": failing}}
+    monkeypatch.setitem(conf.ENGINES, "orm", f"{__name__}.Failing")
+    settings.VTRR = {"QUEUES": {"faulty": {}, "sound": {}}}
 
 
 def test_a_bug_is_logged_and_is_no_outage_of_others(faulty, caplog):

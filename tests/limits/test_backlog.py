@@ -11,7 +11,6 @@ from tests.contract.stores import STORES
 from tests.errors import invalid
 from tests.races.roles import Note
 from vtrr_django import ConfigurationError, QuotaExceeded, ValidationError
-from vtrr_django.engines.base import Engine
 from vtrr_django.limits import backlog
 from vtrr_django.limits.pending import JobIndex
 from vtrr_django.models import FailedJob
@@ -44,7 +43,6 @@ def test_the_tenants_ready_and_scheduled_jobs_count_but_not_its_running_jobs(mak
     keys = ["A", *map(str, range(60)), "a"]
     expected = dict.fromkeys(keys, 0) | {"a": 5, "A": 5}
     assert queue.engine.count_waiting(keys, 10) == expected
-    assert Engine.count_waiting(queue.engine, ["a", "0"], 10) == {"a": 5, "0": 0}
 
 
 def test_a_backlog_that_is_older_than_its_limit_is_not_counted_in_full(make_queue, monkeypatch):

@@ -9,7 +9,7 @@ from django.test import override_settings
 from tests.backend.tasks import FAIR, framework
 from tests.errors import invalid
 from tests.locks.helpers import put
-from vtrr_django import ConfigurationError, get_queue, tenant
+from vtrr_django import get_queue, tenant
 from vtrr_django.backend import fair_task
 from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.testing import assert_enqueued, run_jobs
@@ -95,12 +95,6 @@ def test_an_unsuitable_argument_stores_nothing(queue, value):
     with invalid("tasks[1].lock"):
         task.queue(tasks=[{"args": [1]}, {"args": [value]}])
     assert queue.partitions() == []
-
-
-def test_an_engine_without_locks_refuses_them(queue, monkeypatch):
-    monkeypatch.setattr(queue.engine, "has_locks", False)
-    with pytest.raises(ConfigurationError, match="doesn't support locks"):
-        put(queue, "A")
 
 
 def test_assert_enqueued_finds_held_jobs_by_their_lock(queue):

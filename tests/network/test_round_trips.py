@@ -11,7 +11,7 @@ from tests.engine_calls import finish_and_lease
 from tests.network.conftest import SECONDS
 from tests.relay import Link
 from vtrr_django.domain.job import Outcome, OutcomeKind
-from vtrr_django.engines import LeaseRequest
+from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.models import JobResult
 from vtrr_django.models.tables import QUEUE
 

@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar
 from django.db import connections, transaction
 
 from tests.races.waiting import WAIT_TIMEOUT
-from vtrr_django.engines import Engine
+from vtrr_django.engines.base import Engine
 
 T = TypeVar("T")
 

@@ -240,13 +240,13 @@ class TestMaintenance:
 
     def test_one_worker_prunes_and_takes_the_inventory(self, store, make_queue, calls):
         queue, alias = make_queue(), store.history_alias
-        calls.watch(queue.engine, "prune")
+        calls.watch(queue.engine, "prune_in_chunks")
         calls.watch(queue.engine, "inventory")
         workers = [maintenance([queue], name) for name in "abc"]
         for minutes in (1, 2):
             for run in workers:
                 run("inventory", "prune")
-            assert calls["prune"] == minutes
+            assert calls["prune_in_chunks"] == minutes
             assert calls["inventory"] == (minutes if store.name == "redis" else 0)
             QueueTotals.objects.using(alias).update(pruned_at=ago(minutes=1))
             StoreSighting.objects.using(alias).update(seen_at=ago(minutes=1))
@@ -257,10 +257,10 @@ class TestMaintenance:
     def test_quiet_queues_are_pruned_less_often(self, make_queues, calls, leased, pruned, count):
         (run := maintenance(queues := make_queues({}, {})))()
         for queue in queues:
-            calls.watch(queue.engine, "prune")
+            calls.watch(queue.engine, "prune_in_chunks")
         QueueTotals.objects.update(leased_at=ago(minutes=leased), pruned_at=ago(minutes=pruned))
         run("prune")
-        assert calls["prune"] == count
+        assert calls["prune_in_chunks"] == count
 
 
 @pytest.mark.extended

@@ -10,7 +10,7 @@ import pytest
 
 from tests.worker.fakes import Hanging, MemorySource, running, tune, wait_until
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.engines import LeaseReply
+from vtrr_django.domain.leasing.request import LeaseReply
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.renewal import LeaseRenewer
 

@@ -11,7 +11,7 @@ _PROGRESS = re.compile(r" \[run \S+ \S+ \{.*\}\]\Z", re.DOTALL)
 
 def empty_averages(apps: Apps, schema_editor: BaseDatabaseSchemaEditor) -> None:
     """Delete the rows, which name tenants. 0.6.0's workers still need the table."""
-    model = apps.get_model("vtrr_django", "RuntimeAverage")
+    model = apps.get_model("vtrr_django", "RuntimeAverage")  # type: ignore[misc]
     model.objects.using(schema_editor.connection.alias).all().delete()
 
 

@@ -28,7 +28,7 @@ VERBS: dict[str, Callable[[RedisEngine], Any]] = {
     "renew": lambda engine: engine.renew([Renewal(job_id="x", token="t")], lease_seconds=1.0),
     "reclaim": lambda engine: engine.reclaim(),
     "archive": lambda engine: engine.archive(),
-    "prune": lambda engine: prune_engine(engine),
+    "prune": prune_engine,
     "pause": lambda engine: engine.pause(),
     "pause a partition": lambda engine: engine.pause("a"),
     "set_partition": lambda engine: engine.set_partition("a", share=2.0),

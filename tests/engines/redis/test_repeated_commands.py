@@ -17,6 +17,7 @@ from tests.races.waiting import WAIT_TIMEOUT
 from tests.relay import Link, Relay
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.settings.config import QueueConfig
+from vtrr_django.engines.redis.engine import RedisEngine
 from vtrr_django.exceptions import StoreUnavailable
 
 pytestmark = [pytest.mark.extended, pytest.mark.stores("redis"), pytest.mark.service("redis")]
