@@ -10,7 +10,7 @@ from tests.clock import Clock
 from tests.network.conftest import SECONDS, SLEEP
 from tests.races.waiting import until
 from vtrr_django import StoreUnavailable
-from vtrr_django.db import activity, sessions
+from vtrr_django.db import other_sessions, sessions
 from vtrr_django.domain.leasing import outage_grace
 from vtrr_django.execution.listening import ListenerThread
 from vtrr_django.health import check_health
@@ -90,7 +90,7 @@ def test_sigterm_stops_a_worker_that_cannot_reach_its_database(site):
 
 
 def is_connected(connection, session):
-    with activity.inspect(connection, SECONDS) as server:
+    with other_sessions.inspect(connection) as server:
         return session in server.read()
 
 

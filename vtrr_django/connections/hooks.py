@@ -34,7 +34,6 @@ from vtrr_django.domain.context import startup
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.exceptions import WorkerError
 from vtrr_django.execution.hooks import NoHooks
-from vtrr_django.execution.interruptions import raise_if_due
 from vtrr_django.execution.threads import StoreThread
 
 MAX_KEEPING_THREADS: Final = 8
@@ -219,7 +218,7 @@ def _watch_connection(connection: BaseDatabaseWrapper) -> None:
     if _thread.prepared and connection.vendor != "sqlite" and _expire_if_read_only not in wrappers:
         # execute_wrapper() removes the last one on exit.
         wrappers[:0] = _expire_if_read_only, track_query
-        deadlines.watch_health_checks(connection, after_call=raise_if_due)
+        deadlines.watch_health_checks(connection)
     if _thread.prepared:
         sessions.remember(connection.connection)
 

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final
 
-from vtrr_django.db import activity, sessions
+from vtrr_django.db import other_sessions, sessions
 from vtrr_django.exceptions import JobStopped
 from vtrr_django.execution.interruptions import raise_if_due
 from vtrr_django.execution.logs import logger
@@ -70,7 +70,7 @@ def _cancel(connection: Any, cancelled: threading.Event) -> None:
         if connection.vendor == "postgresql":  # This also works through a pooler.
             getattr(driver, "cancel_safe", driver.cancel)()
         elif connection.vendor == "mysql":
-            with activity.inspect(connection, CANCEL_SECONDS) as server:
+            with other_sessions.inspect(connection) as server:
                 session = sessions.session_id(driver)
                 found = server.read()
                 if server.is_pooled:  # The id may be that of another client's session.
