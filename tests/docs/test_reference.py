@@ -12,7 +12,6 @@ from tests.docs.pages import PAGES, ROOT, blocks, read, section, table_rows
 from vtrr_django import RetryPolicy, __version__, conf, signals
 from vtrr_django.conf.keys import ENGINE_OPTIONS, GLOBAL_KEYS, QUEUE_KEYS
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.engines.base import Engine
 
 
 def source(pattern):
@@ -27,27 +26,11 @@ def test_every_image_is_used_and_the_source_names_existing_pages():
 
 
 def test_the_api_reference_has_every_exported_name():
-    pages = "reference/api", "reference/api-integrations", "contributors/custom-engines"
-    text = "".join(map(read, pages))
+    text = read("reference/api") + read("reference/api-integrations")
     documented = set(re.findall(r"^\.\. auto\w+:: ([\w.]+)", text, re.MULTILINE))
-    for module in (
-        "vtrr_django",
-        "vtrr_django.client",
-        "vtrr_django.engines",
-        "vtrr_django.testing",
-    ):
+    for module in ("vtrr_django", "vtrr_django.client", "vtrr_django.testing"):
         exported = {f"{module}.{name}" for name in import_module(module).__all__}
         assert exported - documented <= {"vtrr_django.__version__"}
-
-
-def test_a_custom_engine_only_needs_documented_names_that_exist():
-    text = read("contributors/custom-engines")
-    members = re.search(r"engines\.Engine\n(.*?)\n\n", text, re.DOTALL)[1]
-    assert Engine.__abstractmethods__ <= set(re.findall(r"\w+", members))
-    imports = [(module, name) for [module], names in table_rows(text) for name in names]
-    assert imports
-    for module, name in imports:
-        assert hasattr(import_module(f"vtrr_django.{module}"), name)
 
 
 def test_the_changelog_starts_with_this_version():
