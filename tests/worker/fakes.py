@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from tests.races.waiting import WAIT_TIMEOUT, until
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.source import JobSource
@@ -83,7 +84,8 @@ class Call(NamedTuple):
 
 
 class FakeTask:
-    store_result = atomic = False
+    has_lock = has_own_limits = False
+    options = TaskOptions()
 
     def __init__(
         self,
