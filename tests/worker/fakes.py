@@ -14,10 +14,10 @@ from typing import Any, NamedTuple
 
 from tests.races.waiting import WAIT_TIMEOUT, until
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.source import JobSource
+from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.worker import TaskContext, Worker, WorkerSummary
 
 

@@ -25,6 +25,7 @@ from tests.worker.fakes import (
 from vtrr_django.domain.job import LeasedJob, OutcomeKind
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.execution.leases import LeaseTracker
+from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.worker import NoHooks, TaskContext, Worker, WorkerError
 from vtrr_django.worker.fetcher import ExecutorState, Fetcher
 
@@ -382,7 +383,7 @@ def test_one_bad_outcome_holds_up_nothing_and_is_given_up(source, caplog):
 @pytest.mark.usefixtures("short_pauses")
 @pytest.mark.parametrize(("error", "size"), [(ValueError, 1), (StoreUnavailable, 500_000)])
 def test_a_result_that_can_never_be_saved_fails_its_job(source, error, size):
-    source.task(lambda context, size=0: "x" * size).store_result = True
+    source.task(lambda context, size=0: "x" * size).options = TaskOptions(store_result=True)
     bad, finish = source.put(size), source._finish
 
     def reject(outcome):
@@ -410,7 +411,7 @@ def test_a_result_survives_a_long_outage(source, error, size):
         source.down = error("down")
         return "x" * size
 
-    source.task(job).store_result = True
+    source.task(job).options = TaskOptions(store_result=True)
     job_id = source.put()
     with running([source]):
         wait_until(lambda: source.failed_calls > 30)
