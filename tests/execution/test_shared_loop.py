@@ -430,27 +430,6 @@ def test_queues_share_the_loop_unless_they_opt_out(make_queues):
     assert [loop.is_closed() for loop in loops] == [False, True, False]
 
 
-@pytest.mark.parametrize("error", ["closed", "wrapped", "unrelated"])
-def test_with_a_loop_for_each_job_the_error_says_what_to_do(make_queue, error):
-    queue, loops = make_queue(EVENT_LOOP="job", RETRY=None), []
-
-    @queue.task
-    async def reuse(self):
-        loops.append(asyncio.get_running_loop())
-        if error == "unrelated":
-            raise RuntimeError("The file is closed")
-        try:
-            loops[0].call_soon(int)
-        except RuntimeError as cause:
-            if error == "wrapped":
-                raise ConnectionError from cause
-            raise
-
-    with working(queue):
-        job = ended(queue, reuse.queue("acme", [{}] * 2)[1])
-    assert ('"EVENT_LOOP": "shared"' in job.reason) is (error != "unrelated")
-
-
 def test_beside_greenlets_each_job_gets_its_own_loop(queue, monkeypatch):
     monkeypatch.setattr("vtrr_django.connections.async_jobs.is_green", lambda: True)
     loops = []

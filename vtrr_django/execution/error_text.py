@@ -32,17 +32,6 @@ _PUBLISHED_NAMES = {
 }
 _OWN_MODULES = "vtrr_django."
 
-_WRONG_LOOP = (
-    "Event loop is closed",
-    "is bound to a different event loop",
-    "attached to a different loop",
-    "Timeout context manager should be used inside a task",  # aiohttp
-)
-_WRONG_LOOP_ADVICE = (
-    " (An object such as an async client was used in more than one event loop. Create it inside "
-    'the task, or use it only in "async def" tasks whose queues have "EVENT_LOOP": "shared".)'
-)
-
 
 def describe_exception(exc: BaseException) -> dict[str, Any]:
     """Return the fields of an ``Outcome`` that describe an exception."""
@@ -66,13 +55,7 @@ def reason(exc: BaseException | None) -> str:
     if exc is None:
         return "The task requested a retry."
     name, text = type(exc).__name__, _message(exc)
-    advice = _WRONG_LOOP_ADVICE if any(map(_is_wrong_loop, _parts(exc))) else ""
-    return storable((f"{name}: {text}" if text else name) + advice, MAX_REASON)
-
-
-def _is_wrong_loop(exc: BaseException) -> bool:
-    """Recognize asyncio's errors by their text, because they have no class of their own."""
-    return type(exc) is RuntimeError and _message(exc).endswith(_WRONG_LOOP)
+    return storable(f"{name}: {text}" if text else name, MAX_REASON)
 
 
 def given_reason(value: object, prefix: str = "") -> str:

@@ -19,7 +19,6 @@ from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS, key_names
 from vtrr_django.engines.redis.listener import RedisListener, subscribe
 from vtrr_django.engines.redis.ownership import NO_OWNER, Mode, Ownership
-from vtrr_django.engines.redis.packed import PackedCommand
 from vtrr_django.engines.redis.routing import NotReplicated, Router
 from vtrr_django.engines.redis.scripts import load
 from vtrr_django.exceptions import ConfigurationError, DataRejected, StoreUnavailable, VTRRError
@@ -99,7 +98,7 @@ class Commands:
         self.is_guarded = config.reliable_enqueue
         self.memory_advice: Callable[[], str] = lambda: ""
         self._min_replicas = config.options.get("MIN_REPLICAS", 0)
-        self._scripts: dict[tuple[str, bool, str], tuple[PackedCommand, Command]] = {}
+        self._scripts: dict[tuple[str, bool, str], tuple[Command, Command]] = {}
         self._verified = False
         self.ownership: Ownership | None = None
         if not is_fake(self.client):  # No other site can reach that.
@@ -127,15 +126,13 @@ class Commands:
 
     def _run_script(self, name: str, guarded: bool, token: str, *args: Any) -> Any:
         by_digest, by_source = self._script(name, guarded, token)
-        replicated = self._is_replicated(name)
+        send = self._send_and_wait if self._is_replicated(name) else _send
 
         def operation(node: Any) -> Any:
             try:
-                if replicated:
-                    return self._send_and_wait(node, *by_digest.start, *args)
-                return by_digest.send(node, args)
+                return send(node, *by_digest, *args)
             except errors.NoScriptError:
-                return (self._send_and_wait if replicated else _send)(node, *by_source, *args)
+                return send(node, *by_source, *args)
 
         return self._execute(operation, [args])
 
@@ -215,7 +212,7 @@ class Commands:
     def _is_replicated(self, name: str) -> bool:
         return bool(self._min_replicas) and name in _REPLICATED_SCRIPTS
 
-    def _script(self, name: str, guarded: bool, token: str) -> tuple[PackedCommand, Command]:
+    def _script(self, name: str, guarded: bool, token: str) -> tuple[Command, Command]:
         """Return the start of a script's EVALSHA and EVAL commands."""
         if (found := self._scripts.get((name, guarded, token))) is None:
             has_guard = guarded and self.is_guarded and name in _GUARDED_SCRIPTS
@@ -226,8 +223,8 @@ class Commands:
                 # again, and is left half done. With a missing key, Redis doesn't start it.
                 keys.append(self._router.absent_key)
             rest = (len(keys), *keys, f"{token} {self.rules}")
-            by_digest = PackedCommand(("EVALSHA", script.digest, *rest))
-            found = self._scripts[name, guarded, token] = by_digest, ("EVAL", script.source, *rest)
+            found = ("EVALSHA", script.digest, *rest), ("EVAL", script.source, *rest)
+            self._scripts[name, guarded, token] = found
         return found
 
     def _send_and_wait(self, node: Any, *command: Any) -> Any:
