@@ -13,7 +13,7 @@ from django.test import TestCase
 from tests.backend import tasks as django_tasks
 from tests.races.roles import Note
 from vtrr_django import DuplicateJobError, QuotaExceeded, current_tenant, get_queue, tenant
-from vtrr_django.db.read_only import is_read_only
+from vtrr_django.db.other_transactions import is_read_only
 from vtrr_django.signals import job_enqueued
 from vtrr_django.testing import assert_enqueued, run_jobs
 

@@ -86,7 +86,7 @@ def test_workers_are_not_late_for_a_job_that_has_just_yielded(store, make_queue,
     assert status(queue, "workers") == "warning"
     queue.measure(worker_id="worker")
     idle(queue, 120)
-    monkeypatch.setattr("vtrr_django.health.stuck.STARVING_SECONDS", 300)
+    monkeypatch.setattr("vtrr_django.health.blocked.STARVING_SECONDS", 300)
     monkeypatch.setattr(queue.engine, "stuck_partitions", list)
     assert (status(queue, "workers"), "starving" in findings(queue)) == ("ok", False)
 

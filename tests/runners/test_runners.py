@@ -489,7 +489,7 @@ def test_a_retry_can_be_forced_to_stop_and_be_requeued(runner, key):
 
 @unsupported("Forced stops")
 def test_a_forced_stop_names_the_worker_to_restart(runner, key, monkeypatch):
-    monkeypatch.setattr("vtrr_django.queues.explain.stop_reasons.ANSWER_SECONDS", -10)
+    monkeypatch.setattr("vtrr_django.queues.explain.job_reasons.ANSWER_SECONDS", -10)
     with runner.running(key) as job_id:
         try:
             runner.queue.stop(job_id, force=True)

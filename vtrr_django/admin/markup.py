@@ -16,7 +16,7 @@ from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
-from vtrr_django.domain.statistics.estimates import Estimate
+from vtrr_django.domain.estimates import Estimate
 from vtrr_django.stats import durations
 from vtrr_django.stats.reader import MAX_HISTORY_COUNT
 

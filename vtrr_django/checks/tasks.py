@@ -9,22 +9,24 @@ from __future__ import annotations
 import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 from typing import Any
 
 from django.apps import AppConfig, apps
 from django.conf import settings
 from django.core import checks
-from django.core.checks import CheckMessage
+from django.core.checks import CheckMessage, Error
 from django.db import Error as DatabaseError
 
 from vtrr_django.checks.fair_celery import check_fair_celery
 from vtrr_django.checks.leases import check_time_limits
-from vtrr_django.checks.schedules import check_schedules
 from vtrr_django.checks.utils import configured_queues
 from vtrr_django.conf import get_config
 from vtrr_django.conf.task_backends import fair_backends, outdated_backport
-from vtrr_django.exceptions import ConfigurationError, UnknownQueueError
+from vtrr_django.exceptions import ConfigurationError, UnknownQueueError, ValidationError
 from vtrr_django.queues.registry import known_queues
+from vtrr_django.schedules.schedule import Schedule
+from vtrr_django.schedules.tenants import tenants_function
 from vtrr_django.tasks.discovery import import_tasks, is_unrelated
 
 
@@ -101,3 +103,22 @@ def _check_backport() -> Iterator[CheckMessage]:
     if (problem := outdated_backport()) and fair_backends():
         hint = "Until then, tasks from django_tasks may be refused, and its signals are not sent."
         yield checks.Warning(problem, hint=hint, obj="settings.TASKS", id="vtrr.W025")
+
+
+def check_schedules() -> Iterator[CheckMessage]:
+    """E022: A schedule could not enqueue its jobs."""
+    for queue in known_queues() if configured_queues() else ():
+        for name, schedule in list(queue.schedules.items()):
+            try:
+                _try(schedule)
+            except (ConfigurationError, ImportError, ValidationError) as error:
+                message = f"Schedule {name!r} on queue {queue.name!r} cannot run. {error}"
+                yield Error(message, obj=schedule.task_name, id="vtrr.E022")
+
+
+def _try(schedule: Schedule) -> None:
+    if schedule.queue.holds_for:
+        raise ConfigurationError("make_fair() uses that queue, so it only runs Celery messages.")
+    if schedule.tenants is not None:
+        tenants_function(schedule.tenants)
+    schedule.jobs([(schedule.only_tenant, datetime.now(UTC))], None)

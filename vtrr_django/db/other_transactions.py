@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from contextvars import copy_context
 from functools import partial
 from typing import Any, Final
@@ -17,12 +17,22 @@ from typing import Any, Final
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from vtrr_django.db.read_only import is_read_only
 from vtrr_django.db.store import in_test_case, in_transaction
 from vtrr_django.db.transactions import disable_callback, separate_callbacks
 
 _FAILED_STATE: Final = 3
 """libpq's state of a transaction in which a query has failed."""
+
+_QUERIES: Final = {
+    "postgresql": "SHOW transaction_read_only",
+    "mysql": (
+        "SHOW VARIABLES WHERE Variable_name IN "
+        "('read_only', 'innodb_read_only', 'tx_read_only', 'transaction_read_only')"
+    ),
+    "sqlite": "PRAGMA query_only",
+}
+_READY_STATES: Final = (0, 2)
+"""libpq's states of a connection that is neither busy nor in a failed transaction."""
 
 
 def unless_rolled_back(callback: Callable[[], object]) -> None:
@@ -234,3 +244,16 @@ def _run(waits: Sequence[CommitWait]) -> None:
                 f"Other enqueues that failed after this commit: {len(errors) - 1:,}."
             )
         raise errors[0]
+
+
+def is_read_only(connection: Any) -> bool:
+    """Return whether the server reports a replica or a read-only transaction, which can't write."""
+    query, driver = _QUERIES.get(connection.vendor), connection.connection
+    if query is None or connection.needs_rollback:
+        return False
+    if connection.vendor == "postgresql" and driver.info.transaction_status not in _READY_STATES:
+        return False
+    # The driver's own cursor keeps this out of assertNumQueries() and the project's wrappers.
+    with connection.wrap_database_errors, closing(driver.cursor()) as cursor:
+        cursor.execute(query)
+        return any(str(row[-1]).lower() in ("on", "1") for row in cursor.fetchall())

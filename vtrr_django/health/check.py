@@ -9,19 +9,20 @@ from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.beat import beat_finding
+from vtrr_django.health.blocked import (
+    limits_finding,
+    paused_tasks_finding,
+    rate_finding,
+    starving_finding,
+)
 from vtrr_django.health.locks import locks_finding
-from vtrr_django.health.losses import losses_finding
-from vtrr_django.health.orphans import orphans_finding
-from vtrr_django.health.paused_tasks import paused_tasks_finding
 from vtrr_django.health.probe import Probe, ProbeSession
-from vtrr_django.health.rates import rate_finding
 from vtrr_django.health.reclaim import overdue_after, reclaim_finding
 from vtrr_django.health.report import Fact, Finding, HealthReport, QueueHealth, Status, finding
 from vtrr_django.health.schedules import schedules_finding
 from vtrr_django.health.status import reached_limit
-from vtrr_django.health.stuck import limits_finding, starving_finding
+from vtrr_django.health.stores import losses_finding, orphans_finding, unsent_finding
 from vtrr_django.health.tenants import tenants_finding
-from vtrr_django.health.unsent import unsent_finding
 from vtrr_django.health.workers import workers_finding
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue

@@ -17,11 +17,11 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
+from vtrr_django.domain.estimates import Estimate
 from vtrr_django.domain.job.batch_status import MAX_NAME_LENGTH, BatchStage, BatchStatus
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.job.status import BatchResult, JobStatus
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Key, storable
 from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError

@@ -13,6 +13,7 @@ from django.db import Error
 
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain import values as checks
+from vtrr_django.domain.estimates import Estimate
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.domain.job.locks import stored_lock
@@ -20,7 +21,6 @@ from vtrr_django.domain.job.merging import has_yielded
 from vtrr_django.domain.job.progress import LISTENERS, STOPPED
 from vtrr_django.domain.job.requeued import Requeued, no_callback_text
 from vtrr_django.domain.settings.rates import check_rate
-from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import UNSET, Unset
 from vtrr_django.enqueuing import events
@@ -34,10 +34,10 @@ from vtrr_django.queues import purging, unsent
 from vtrr_django.queues.all_tenants import ALL_TENANTS, changed_tenant
 from vtrr_django.queues.batches import BatchMixin
 from vtrr_django.queues.by_task.names import find_task
-from vtrr_django.queues.copying import copy_failed_job
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.leasing.source import LocalSource
+from vtrr_django.queues.requeue import copy_failed_job
 from vtrr_django.queues.run_now import run_all_now
 
 MAX_PER_REQUEUE = 1_000_000

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
+from vtrr_django.domain.estimates import Estimate
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.batch_status import BatchStatus
-from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.queues.inspect import InspectMixin
 from vtrr_django.stats.counts import MAX_PARTITIONS
 from vtrr_django.stats.forecast import MAX_COMPARED, Forecast

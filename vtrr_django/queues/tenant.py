@@ -9,11 +9,11 @@ from typing import Literal, TypeVar
 from asgiref.sync import sync_to_async
 
 from vtrr_django.domain import values as checks
+from vtrr_django.domain.estimates import Estimate
 from vtrr_django.domain.job.batch_status import BatchStage, BatchStatus
 from vtrr_django.domain.job.explanation import Explanation, for_customer
 from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.domain.job.status import BatchResult, JobStatus, Status, StatusPage
-from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues import unsent

@@ -9,19 +9,23 @@ import difflib
 import logging
 import unicodedata
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import chain, compress, islice
 from typing import Final
+
+from django.db import connections
 
 from vtrr_django.conf import get_settings
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import check_partition_key
-from vtrr_django.exceptions import ValidationError
+from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.limits.plans import declared_shares, read_plans
 from vtrr_django.models.tables import COMPLETED, FAILED
 from vtrr_django.queues import unsent
 from vtrr_django.queues.queue import Queue
+from vtrr_django.stats.counts import OTHER_TENANTS
 from vtrr_django.stats.statements import TENANTS
 
 logger = logging.getLogger("vtrr_django.admin")
@@ -35,6 +39,9 @@ MAX_RANKED: Final = 10_000
 _MAX_COMPARED_LENGTH = 64  # difflib takes quadratic time.
 _PER_TENANT = ("shares", "partition_limit", "partition_rate", "partition_backlog")
 _HISTORY = {COMPLETED: "completed_at", FAILED: "failed_at"}
+
+MAX_KEYS: Final = 10_000
+"""The most keys that are read from the store, from the statistics and from each history table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,3 +207,44 @@ def _recent_keys(queue: Queue) -> list[str]:
     )
     sql = " UNION ALL ".join(select.format(*item, SAMPLE_SIZE) for item in _HISTORY.items())
     return [key for (key,) in Store(queue.config.database).read(sql, [queue.name] * len(_HISTORY))]
+
+
+def is_known(queue: Queue, key: str) -> bool:
+    """Return whether a tenant has jobs, history, recent statistics or an entry in a setting."""
+    if not is_valid_key(key):
+        return False
+    with suppress(StoreUnavailable):  # A tenant's jobs in Redis can be listed without a database.
+        if known_keys(queue, [key]):
+            return True
+    return any(map(has_jobs, queue.partitions(key)))
+
+
+def all_keys(queue: Queue) -> set[str]:
+    """Return the tenants that have jobs, history or recent statistics."""
+    tenants = filter(has_jobs, queue.partitions(limit=MAX_KEYS))
+    return {tenant.partition_key for tenant in tenants} | recorded_keys(queue)
+
+
+def recorded_keys(queue: Queue) -> set[str]:
+    """Return the tenants that have history or recent statistics."""
+    store = Store(queue.config.database)
+    # MariaDB skips through an index by itself, and limits recursion.
+    read_history = _distinct if connections[store.alias].vendor == "mysql" else _skip_through
+    queries = [_distinct(TENANTS), read_history(FAILED), read_history(COMPLETED)]
+    rows = (row for sql in queries for row in store.read(sql, [queue.name] * sql.count("%s")))
+    return {key for (key,) in rows} - {OTHER_TENANTS}
+
+
+def _distinct(table: str) -> str:
+    return f"SELECT DISTINCT partition_key FROM {table} WHERE queue = %s LIMIT {MAX_KEYS}"  # noqa: S608
+
+
+def _skip_through(table: str) -> str:
+    """Return a loose index scan, which reads one row for each tenant."""
+    first = f"SELECT MIN(partition_key) FROM {table} WHERE queue = %s"  # noqa: S608
+    return (
+        f"WITH RECURSIVE seen (n, name) AS (SELECT 1, ({first}) "  # noqa: S608 - no user input
+        f"UNION ALL SELECT n + 1, ({first} AND partition_key > name) "
+        f"FROM seen WHERE name IS NOT NULL AND n < {MAX_KEYS}) "
+        "SELECT name FROM seen WHERE name IS NOT NULL"
+    )

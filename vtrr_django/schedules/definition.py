@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Final
 
@@ -12,16 +12,20 @@ from django.conf import settings
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.ids import derived_job_id
+from vtrr_django.domain.job.merging import StoredJob
+from vtrr_django.domain.job.unique_keys import LIVE, RUNNING, WAITING, digest_of
+from vtrr_django.domain.payloads.payload import change_options
+from vtrr_django.engines.base import Engine
 from vtrr_django.enqueuing.base import BaseQueue, require_database
 from vtrr_django.enqueuing.targets import Target
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.schedules.skipping import skip_unfinished
 from vtrr_django.schedules.tenants import ScheduleTenant, tenants_function
 from vtrr_django.schedules.timetable import Timetable, check_zone
 from vtrr_django.tasks.job_options import Trait, options_without
 from vtrr_django.tasks.registration import Registration
 from vtrr_django.tasks.task import BaseTask
 from vtrr_django.tasks.validation import new_jobs
+from vtrr_django.unique.merging import join
 
 OPTIONS: Final = ("partition_key", *options_without(Trait.ONE_JOB | Trait.DELAY))
 """The job options that make sense for every run."""
@@ -30,6 +34,9 @@ _UNITS: Final = {"d": 86_400, "h": 3600, "min": 60}
 
 _MAX_BYTES: Final = 2**28
 """The limit at import time, when the queue's settings must not be read yet."""
+
+SCHEDULE_OPTION: Final = "vtrr_schedule"
+"""The payload option with the ``until_finished`` key of a job's schedule and tenant."""
 
 
 class Definition:
@@ -148,3 +155,37 @@ class Definition:
         if skips and kind == "until_started":
             return skip_unfinished(engine, jobs)
         return jobs
+
+
+def skip_unfinished(engine: Engine, jobs: Sequence[NewJob]) -> list[NewJob]:
+    """Drop the ``until_finished`` jobs that have a predecessor, and convert the others.
+
+    This applies ``skip_if_running`` to an ``until_started`` task. Other tasks' jobs keep the
+    schedule's own key until they finish. These exchange it when they start, for the key that keeps
+    identical jobs from overlapping. Their payload therefore names the schedule.
+    """
+    by_key = {str(job.msg_id): job for job in jobs}
+    previous = _predecessors(engine, by_key)
+    # A skipped job still extends its predecessor's expiry.
+    join(engine, {job.id: [by_key[key]._replace(msg_id=None)] for key, job in previous.items()})
+    return [
+        job._replace(
+            msg_id=_waiting_key(key), payload=change_options(job.payload, {SCHEDULE_OPTION: key})
+        )
+        for key, job in by_key.items()
+        if key not in previous
+    ]
+
+
+def _predecessors(engine: Engine, keys: Collection[str]) -> dict[str, StoredJob]:
+    """Return the unfinished job for each key. Only one from an earlier release has that key."""
+    engine.lock_for_writing()
+    # In this order, the two reads cannot miss a job that is starting.
+    found = engine.read_jobs(msg_ids=[*keys, *map(_waiting_key, keys)])
+    found += engine.read_jobs(msg_ids=[RUNNING + digest_of(key) for key in keys])
+    by_key = {str(job.options.get(SCHEDULE_OPTION, job.msg_id)): job for job in found}
+    return {key: job for key, job in by_key.items() if key in keys and not job.is_closed}
+
+
+def _waiting_key(key: str) -> str:
+    return WAITING + key.removeprefix(LIVE)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import Final
+from itertools import chain
+from typing import Final, NamedTuple
 
 from vtrr_django.domain.values import MAX_TASK_NAME_LENGTH
-from vtrr_django.stats.attempts import AttemptBuffer, RetriedAttempt
 from vtrr_django.stats.histogram import Histogram
 
 OTHER_TENANTS: Final = "\x1f"
@@ -28,6 +28,53 @@ MAX_WORKERS: Final = 500
 
 MAX_MESSAGE_RETRIES: Final = 10_000
 """The limit for retries that wait in Celery's broker. Unrecorded ones look like running jobs."""
+
+MAX_BURST: Final = 1000
+"""The number of attempts that a process can save at once, after a time with few failures."""
+
+PER_SAVE: Final = 50
+"""The number in each save while failures continue. More would soon displace all older rows."""
+
+
+class RetriedAttempt(NamedTuple):
+    """A failed attempt that will be retried. ``at`` is monotonic time. Unknown values are ""."""
+
+    job_id: str
+    at: float
+    worker_id: str
+    error_class: str
+    reason: str
+    partition_key: str
+
+
+@dataclass(slots=True)
+class AttemptBuffer:
+    """Holds up to ``limit`` attempts. Beyond that, the tenant with the most loses its oldest."""
+
+    limit: int = field(default=MAX_BURST, compare=False)
+    _by_tenant: dict[str, deque[RetriedAttempt]] = field(default_factory=dict)
+    _count: int = 0
+
+    def __iter__(self) -> Iterator[RetriedAttempt]:
+        return chain.from_iterable(self._by_tenant.values())
+
+    def append(self, attempt: RetriedAttempt) -> None:
+        self._by_tenant.setdefault(attempt.partition_key, deque()).append(attempt)
+        if self._count < self.limit:
+            self._count += 1
+            return
+        longest = max(self._by_tenant.values(), key=len)
+        dropped = longest.popleft()
+        if not longest:
+            del self._by_tenant[dropped.partition_key]
+
+    def extend(self, attempts: Iterable[RetriedAttempt]) -> None:
+        for attempt in attempts:
+            self.append(attempt)
+
+    def successor(self) -> AttemptBuffer:
+        """Return the buffer for the next save, which also gets the room that this one has left."""
+        return AttemptBuffer(min(MAX_BURST, self.limit - self._count + PER_SAVE))
 
 
 @dataclass(slots=True)

@@ -10,9 +10,9 @@ from functools import cached_property
 from itertools import islice
 from typing import Final, NamedTuple
 
+from vtrr_django.domain.estimates import Estimate
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.batch_status import BatchStatus
-from vtrr_django.domain.statistics.estimates import Estimate
 
 SLOT: Final = timedelta(seconds=10)
 """Finished jobs are counted per time slot of this length. Workers save about once per slot."""

@@ -22,8 +22,7 @@ from vtrr_django.domain.job import (
     Renewal,
 )
 from vtrr_django.domain.job.steps import STEPS_OPTION
-from vtrr_django.stats.attempts import RetriedAttempt
-from vtrr_django.stats.counts import Counts, TenantCounts
+from vtrr_django.stats.counts import Counts, RetriedAttempt, TenantCounts
 from vtrr_django.stats.histogram import bucket_of
 
 EndedLeases = dict[str, tuple[str | None, str, int | None, float | None]]

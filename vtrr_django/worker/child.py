@@ -22,7 +22,7 @@ from vtrr_django.domain.leasing.request import new_prefix
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.execution.context import TaskContext
 from vtrr_django.execution.hooks import call_hook
-from vtrr_django.execution.interrupt_call import has_interrupted_call
+from vtrr_django.execution.interrupt_thread import has_interrupted_call
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.run import Runner, make_outcome

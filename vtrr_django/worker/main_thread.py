@@ -16,7 +16,7 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
-from vtrr_django.execution.interrupt_call import WAKE_SIGNAL, on_wake_signal
+from vtrr_django.execution.interrupt_thread import WAKE_SIGNAL, on_wake_signal
 from vtrr_django.execution.logs import logger
 from vtrr_django.worker.process import SIGNALS, exit_hard
 from vtrr_django.worker.signals import has_project_handlers

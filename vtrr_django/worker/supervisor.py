@@ -23,11 +23,10 @@ from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.store_threads import StoreThreads, group_by_store
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.time_limits import Watchdog
-from vtrr_django.worker.busy_poller import BusyPoller
+from vtrr_django.worker.busy_poller import BusyPoller, RivalQueues
 from vtrr_django.worker.executor import Executor, WatchingParent
 from vtrr_django.worker.fetcher import Fetcher
 from vtrr_django.worker.heartbeat_file import HeartbeatFile, MonitoredThread
-from vtrr_django.worker.rival_queues import RivalQueues
 from vtrr_django.worker.shared_store import SharedStore, share_stores
 from vtrr_django.worker.shutdown import Flusher, join_all, release_leases
 from vtrr_django.worker.slow_prefetches import SlowPrefetches

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from copy import copy
+from dataclasses import dataclass
+from datetime import date, datetime, timedelta
 from typing import Any, Final
 
 from django.contrib import messages
@@ -15,8 +18,8 @@ from django.db.models.functions import Left
 from django.http import HttpRequest
 from django.utils.translation import gettext_lazy
 
+from vtrr_django.admin import markup
 from vtrr_django.admin.arguments import MAX_PAYLOAD_LENGTH
-from vtrr_django.admin.history.date_hierarchy import DateRange
 from vtrr_django.admin.history.pagination import Position, newest_window
 from vtrr_django.admin.history_queries import HistoryModel, all_rows, queue_spans, recent_names
 from vtrr_django.admin.links import Links, admin_url, job_key
@@ -31,6 +34,36 @@ BEFORE_VAR: Final = "before"
 INVALID_FILTER: Final = gettext_lazy(
     "The URL contained an invalid filter, so the list is not filtered."
 )
+
+MAX_YEARS: Final = 50
+
+
+@dataclass(frozen=True, slots=True)
+class DateRange:
+    """A stand-in for the queryset in the ``date_hierarchy`` template tag.
+
+    ``QuerySet.datetimes()`` scans the table. This offers every date from ``first`` to ``last``.
+    """
+
+    first: datetime
+    last: datetime
+    params: Mapping[str, str]
+
+    def aggregate(self, **kwargs: Any) -> dict[str, datetime]:
+        return {"first": self.first, "last": self.last}
+
+    def datetimes(self, field_name: str, kind: str) -> list[date]:
+        first, last = markup.local(self.first).date(), markup.local(self.last).date()
+        if kind == "year":
+            return [date(year, 1, 1) for year in range(first.year, last.year + 1)[-MAX_YEARS:]]
+        # Django preselects the year and the month if there is only one.
+        year = int(self.params.get(f"{field_name}__year", first.year))
+        if kind == "month":
+            months = (date(year, month, 1) for month in range(1, 13))
+            return [month for month in months if first.replace(day=1) <= month <= last]
+        month = int(self.params.get(f"{field_name}__month", first.month))
+        days = (date(year, month, 1) + timedelta(days=n) for n in range(31))
+        return [day for day in days if day.month == month and first <= day <= last]
 
 
 def parse_query(model: HistoryModel, request: HttpRequest) -> tuple[Selection, Position | None]:

@@ -25,7 +25,7 @@ from vtrr_django.reports.paused_jobs import is_waiting, paused_ids
 from vtrr_django.reports.retry_errors import RetryError
 from vtrr_django.reports.search_terms import SearchTerms
 from vtrr_django.reports.task_terms import TaskTerm, read_task_term
-from vtrr_django.reports.tenant_keys import is_known
+from vtrr_django.reports.tenant_lookup import is_known
 
 
 class JobSearchView(QueueView):

@@ -18,8 +18,7 @@ from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession
 from vtrr_django.models import QueueState
 from vtrr_django.queues import unsent
 from vtrr_django.reports.job_search import find_celery_task
-from vtrr_django.reports.tenant_keys import recorded_keys
-from vtrr_django.reports.tenant_lookup import closest_key, is_valid_key, known_keys
+from vtrr_django.reports.tenant_lookup import closest_key, is_valid_key, known_keys, recorded_keys
 from vtrr_django.stats.counts import OTHER_TENANTS
 
 MAX_LISTED: Final = 50

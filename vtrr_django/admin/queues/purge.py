@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property
 from time import monotonic
 from typing import Any, Final
+from zlib import crc32
 
 from django.contrib import messages
 from django.core import signing
@@ -14,10 +17,10 @@ from django.http import HttpRequest, HttpResponse
 from django.utils.translation import gettext, ngettext
 
 from vtrr_django.admin import markup
+from vtrr_django.admin.bulk import confirmation
 from vtrr_django.admin.markup import number
 from vtrr_django.admin.permissions import PURGE
 from vtrr_django.admin.queues.changes import BaseActionView
-from vtrr_django.admin.queues.purge_plan import PurgePlan
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job.states import State
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError, count_progress
@@ -26,6 +29,7 @@ from vtrr_django.queues import purging, unsent
 from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.by_task.names import find_task
 from vtrr_django.queues.inspect import checked_key
+from vtrr_django.queues.purging import FoundJob
 
 COUNT_SECONDS: Final = 5.0
 PURGE_SECONDS: Final = 15.0
@@ -33,6 +37,55 @@ PURGE_SECONDS: Final = 15.0
 
 MAX_CHECKSUMS: Final = 50_000
 """The most jobs that a plan names. Its token must fit in a request's body."""
+
+SALT: Final = "vtrr_django.admin.queues.purge"
+
+
+@dataclass
+class PurgePlan:
+    """What a purge may delete.
+
+    Attributes:
+        count: The number of jobs that the page has shown.
+        until: Jobs that were enqueued after this time are kept.
+        checksums: Those of the counted jobs' ids, unless there were too many. They also protect
+            jobs that were running at the time, or whose transaction had not been committed.
+        done: The number of jobs that earlier requests have deleted.
+    """
+
+    count: int
+    until: datetime
+    checksums: Collection[int] | None = None
+    done: int = 0
+
+    @classmethod
+    def of(cls, jobs: Collection[FoundJob], now: datetime) -> PurgePlan:
+        """Return a plan for exactly these jobs."""
+        until = max([now, *(job.enqueued_at for job in jobs)])
+        return cls(len(jobs), until, {_checksum(job.id) for job in jobs})
+
+    def covers(self, job_id: str, enqueued_at: datetime) -> bool:
+        """Return whether the user has confirmed a job's deletion."""
+        is_counted = self.checksums is None or _checksum(job_id) in self.checksums
+        return is_counted and enqueued_at <= self.until
+
+    def to_token(self, scope: str) -> str:
+        """Return a token that is only valid for the same queue, tenant and task."""
+        checksums = None if self.checksums is None else sorted(self.checksums)
+        fields = [self.count, self.until.isoformat(), checksums, self.done]
+        return signing.dumps(fields, salt=f"{SALT}:{scope}", compress=True)
+
+    @classmethod
+    def from_token(cls, scope: str, token: str) -> PurgePlan:
+        """Reverse ``to_token()``, or raise BadSignature."""
+        fields = signing.loads(token, salt=f"{SALT}:{scope}", max_age=confirmation.MAX_AGE)
+        count, until, checksums, done = fields
+        checksums = None if checksums is None else set(checksums)
+        return cls(count, datetime.fromisoformat(until), checksums, done)
+
+
+def _checksum(job_id: str) -> int:
+    return crc32(job_id.encode())
 
 
 class PurgeView(BaseActionView):

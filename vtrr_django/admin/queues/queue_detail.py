@@ -30,8 +30,8 @@ from vtrr_django.exceptions import ValidationError
 from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession
 from vtrr_django.health.schedules import schedule_statuses
 from vtrr_django.health.status import infer_due, stall_notes
+from vtrr_django.health.stores import unsent_warning
 from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
-from vtrr_django.health.unsent import unsent_warning
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.reports.losses import loss_warnings
 from vtrr_django.reports.paused_jobs import SetAsideJobs, count_set_aside

@@ -17,7 +17,7 @@ from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.health.probe import Probe, overviews
 from vtrr_django.health.status import queue_notes, queue_state
-from vtrr_django.health.unsent import unsent_warning
+from vtrr_django.health.stores import unsent_warning
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.reports import orphans

@@ -14,8 +14,8 @@ from vtrr_django.admin.markup import duration, number
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.queue_list import Stat, job_counts, paused_task_notes, throttle_notes
 from vtrr_django.admin.queues.tenant_rows import tenant_badge
+from vtrr_django.domain.estimates import Estimate
 from vtrr_django.domain.job import PartitionStats, QueueStats
-from vtrr_django.domain.statistics.estimates import Estimate
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, QueueState

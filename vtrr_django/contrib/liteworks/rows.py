@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple
 
 from vtrr_django.contrib.liteworks.envelope import Envelope, Message, describe_keys, read_object
@@ -18,11 +19,10 @@ from vtrr_django.contrib.liteworks.source import (
     lossy_text,
 )
 from vtrr_django.contrib.liteworks.task_resolver import ResolvedTask, TaskResolver
-from vtrr_django.contrib.liteworks.timestamps import parse_timestamp
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payloads.payload import dump_payload
-from vtrr_django.domain.values import MAX_WORKER_ID_LENGTH, storable
+from vtrr_django.domain.values import MAX_WORKER_ID_LENGTH, check_due_at, describe, storable
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_REASON, MAX_TRACEBACK
 from vtrr_django.queues.queue import Queue
@@ -32,6 +32,13 @@ _MAX_EXAMPLES: Final = 3
 _DIGEST = re.compile("liteworks-[0-9a-f]{32}")
 
 _TRACEBACK: Final = "Traceback (most recent call last)"
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+_MAX_SECONDS = 10**11
+"""The year 5138. Larger numbers are milliseconds, from 1973 on."""
+
+_MAX_MILLISECONDS = 10**14
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -274,3 +281,36 @@ def _error_columns(reason: str) -> dict[str, str]:
         "reason": storable(short, MAX_REASON),
         "traceback": storable(long, MAX_TRACEBACK),
     }
+
+
+def parse_timestamp(value: object, path: str) -> datetime:
+    """Return an aware datetime in the years 1970 to 2199. Text without an offset is UTC."""
+    timestamp: datetime | None = None
+    with contextlib.suppress(ValueError, OverflowError):
+        if isinstance(value, str):
+            timestamp = _from_text(value.strip())
+        elif isinstance(value, (int, float)):
+            timestamp = _from_number(value)
+    if timestamp is None:
+        raise ValidationError(
+            path,
+            "Must be an ISO 8601 timestamp or Unix time in seconds or milliseconds, not "
+            f"{describe(value)}.",
+        )
+    return check_due_at(timestamp, path)
+
+
+def _from_text(text: str) -> datetime | None:
+    try:
+        number = float(text)
+    except ValueError:
+        timestamp = datetime.fromisoformat(text)
+        return timestamp.replace(tzinfo=UTC) if timestamp.tzinfo is None else timestamp
+    return _from_number(number)
+
+
+def _from_number(number: float) -> datetime | None:
+    if not 0 <= number <= _MAX_MILLISECONDS:
+        return None
+    unit = timedelta(seconds=1) if number <= _MAX_SECONDS else timedelta(milliseconds=1)
+    return _EPOCH + number * unit

@@ -6,16 +6,19 @@ hold up the maintenance of every tenant.
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.models import Count, Min, Q, QuerySet
 
-from vtrr_django.db.cursor import MAX_KEYS, Cursor, placeholders
+from vtrr_django.db.cursor import MAX_KEYS, Cursor, insert_chunks, placeholders
+from vtrr_django.db.dialect import Dialect
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
@@ -27,7 +30,6 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.shared import record_format
 from vtrr_django.engines.shared.lookups import Lookup, first_values, list_seqs, rows_of_all
 from vtrr_django.engines.shared.record_format import Record, Row
-from vtrr_django.engines.shared.record_inserts import insert_records
 from vtrr_django.models import JobRecord, UnsentJob
 from vtrr_django.models.records import CONFIRMED, LEFT, NEW, REMOVED, UNCONFIRMED
 from vtrr_django.models.tables import RECORD
@@ -37,6 +39,10 @@ _WAS_PUSHED: Final = Q(sender=NEW) | Q(stage=CONFIRMED)
 _BY_ID: Final = Lookup(RECORD, "id", ", ".join(Row._fields), _NOT_REMOVED)
 _WITHOUT_PAYLOAD: Final = _BY_ID._replace(columns=_BY_ID.columns.replace("payload", "''"))
 _BY_MSG_ID: Final = _BY_ID._replace(column="msg_id")
+
+_COLUMNS: Final = ("queue", "store", "stage", "sender", "slot", *record_format.COLUMNS)
+
+Rows = Sequence[Sequence[Any]]
 
 
 class Entry(NamedTuple):
@@ -316,3 +322,46 @@ def _among(cursor: Cursor, seqs: Sequence[int]) -> tuple[str, list[str]]:
     if cursor.dialect.serial:  # The driver would keep each long statement in its cache.
         return "IN (SELECT value FROM json_each(%s))", [f"[{listed}]"]
     return f"= ANY(ARRAY[{listed}]::bigint[])" if cursor.dialect.lateral else f"IN ({listed})", []
+
+
+def insert_records(cursor: Cursor, rows: Rows, *, are_new: bool) -> int:
+    """Insert rows with the database's time, in one statement if they fit. Return their number.
+
+    This skips the rows whose keys are taken, unless ``are_new`` promises that there are none.
+    """
+    dialect, inserted = cursor.dialect, 0
+    end = "" if are_new else dialect.ignore_conflict.format(key="queue, id, slot")
+    for chunk in insert_chunks(rows, lambda row: len(row[-1])):
+        as_json = len(chunk) > 1 and (dialect.json_rows or dialect.serial)
+        inserted += cursor.insert(chunk, partial(_as_json if as_json else _as_values, dialect, end))
+    return inserted
+
+
+def _as_values(dialect: Dialect, end: str, rows: Rows) -> tuple[str, list[Any]]:
+    values = ", ".join([f"({'%s, ' * len(_COLUMNS)}{dialect.clock})"] * len(rows))
+    sql = f"{_start(dialect, _COLUMNS)} VALUES {values}{end}"
+    return sql, [*chain(*rows), *dialect.clock_params()]
+
+
+def _as_json(dialect: Dialect, end: str, rows: Rows) -> tuple[str, list[Any]]:
+    """Send the values that all rows share only once. An upload's jobs differ in three columns."""
+    shared, varying = {}, {}
+    for name, values in zip(_COLUMNS, zip(*rows, strict=True), strict=True):
+        if name != "id" and values.count(values[0]) == len(values):
+            shared[name] = values[0]
+        else:
+            varying[name] = values
+    data: list[Any] = list(zip(*varying.values(), strict=True))
+    if dialect.json_rows:
+        data = [dict(zip(varying, row, strict=True)) for row in data]
+        columns, source = list(varying), f"json_populate_recordset(NULL::{RECORD}, %s::json)"
+    else:  # Without a WHERE, SQLite would take ON CONFLICT for part of a join.
+        columns = [f"json_extract(value, '$[{at}]')" for at in range(len(varying))]
+        source = "json_each(%s) WHERE TRUE"
+    selected = ", ".join([*["%s"] * len(shared), *columns, dialect.clock])
+    sql = f"{_start(dialect, [*shared, *varying])} SELECT {selected} FROM {source}{end}"
+    return sql, [*shared.values(), *dialect.clock_params(), json.dumps(data, ensure_ascii=False)]
+
+
+def _start(dialect: Dialect, columns: Sequence[str]) -> str:
+    return f"{dialect.insert_new} {RECORD} ({', '.join(columns)}, created_at)"

@@ -19,7 +19,7 @@ from vtrr_django.domain.settings.config import QueueRate
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.status import queue_state, tenant_state
-from vtrr_django.health.unsent import unsent_warning
+from vtrr_django.health.stores import unsent_warning
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
 from vtrr_django.management.commands._messages import (
     describe_recovery,

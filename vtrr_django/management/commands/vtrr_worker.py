@@ -43,11 +43,11 @@ from vtrr_django.worker import Worker, launch, replace_process
 from vtrr_django.worker.child import EXIT_SECONDS, ParentLink
 from vtrr_django.worker.forked_threads import lost_threads, stop_log_listeners
 from vtrr_django.worker.heartbeat_file import HeartbeatFile
+from vtrr_django.worker.launch import is_debugged, script_cleans_up
 from vtrr_django.worker.parent import Parent, ParentOptions
 from vtrr_django.worker.process import exit_hard, exit_within
 from vtrr_django.worker.shutdown import join_all
 from vtrr_django.worker.shutdown_timeout import stop_on_signals
-from vtrr_django.worker.start_method import is_debugged, script_cleans_up
 
 BACKOFF_INTERVAL = 2.0
 RELOAD_SECONDS = 5.0

@@ -9,7 +9,7 @@ from vtrr_django.domain.job.explanation import Explanation
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.values import Key, check_lookup_id
 from vtrr_django.queues import unsent
-from vtrr_django.queues.explain import job_reasons, queue_reasons, stop_reasons
+from vtrr_django.queues.explain import job_reasons, queue_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.inspect import InspectMixin
 
@@ -35,7 +35,7 @@ def explain_job(snapshot: Snapshot, job: JobInfo) -> Explanation:
         if reasons := list(job_reasons.lease(snapshot, job)):
             reasons += queue_reasons.missing_worker(snapshot)
         if not any(one.code == "retry" for one in reasons):  # No process has a retry message's job.
-            reasons += stop_reasons.stopping(snapshot, job)
+            reasons += job_reasons.stopping(snapshot, job)
         return Explanation(status="running", reasons=tuple(reasons))
     tenant = snapshot.tenant(job.partition_key)
     own = job_reasons.obstacles(snapshot, job)

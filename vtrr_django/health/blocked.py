@@ -1,4 +1,4 @@
-"""Find the tenants whose jobs cannot start, although they are not paused or limited."""
+"""Report what keeps ready jobs from starting: locked tenants, limits, rates and paused tasks."""
 
 from __future__ import annotations
 
@@ -6,10 +6,12 @@ from collections.abc import Sequence
 from functools import partial
 
 from vtrr_django.domain.job import QueueStats
+from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Finding, finding
 from vtrr_django.limits.plans import read_plans
 from vtrr_django.limits.settings import read_each
+from vtrr_django.stats.durations import duration
 from vtrr_django.stats.unblocking import STARVING_SECONDS
 
 _MAX_CHECKED, _MAX_NAMES = 50, 3
@@ -53,3 +55,27 @@ def limits_finding(probe: Probe) -> Finding | None:
 def _names(keys: Sequence[str]) -> str:
     names = ", ".join(map(repr, keys[:_MAX_NAMES]))
     return f"{names} and {len(keys) - _MAX_NAMES} more" if keys[_MAX_NAMES:] else names
+
+
+def rate_finding(probe: Probe, depth: QueueStats) -> Finding | None:
+    """Warn if jobs must wait for longer than the rate's period until its debt is repaid."""
+    queue = probe.queue
+    rate, limiter = queue.config.rate, queue.limits.limiter
+    if rate is None or limiter is None or depth.paused or not depth.ready:
+        return None
+    seconds = probe.query_database(limiter.debt_seconds, "reading the rate") or 0.0
+    period = rate.rate.period / SECOND
+    if seconds <= period or all(tenant.paused for tenant in probe.waiting):
+        return None
+    message = (
+        f"A job with a large weight has overdrawn the RATE of {rate.rate}, so no job can start for "
+        f'{duration(seconds)}. To end the wait, run "manage.py vtrr_resume --queue={queue.name}".'
+    )
+    return finding("rate", "warning", message, wait_seconds=seconds, limit_seconds=period)
+
+
+def paused_tasks_finding(depth: QueueStats) -> Finding | None:
+    """List the paused tasks, if any. An operator has chosen that, so the status is "ok"."""
+    if not (names := depth.task_pauses.names):
+        return None
+    return finding("paused_tasks", "ok", f"Paused tasks: {', '.join(names)}.", tasks=len(names))
