@@ -1,6 +1,9 @@
 """Filter and search finished jobs, for the history lists and for bulk actions.
 
 Django's ``search_fields`` would scan the whole table. This uses an index wherever there is one.
+
+Arguments are compared in Python, once they are redacted. A condition on the stored payload would
+let a user confirm a hidden value by searching for it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Prepare batches for a requeue of their members. The engines then reopen them."""
+"""Prepare batches for a requeue of their members. The engines then reopen them.
+
+That happens in the requeue's transaction, so a requeue that fails causes no callback. Redis has the
+job before that commit, so a job whose member is still failed completes the reopening itself. A
+*hold* keeps the batch from ending between a requeue's transactions.
+"""
 
 from __future__ import annotations
 

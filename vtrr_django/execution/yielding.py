@@ -1,4 +1,8 @@
-"""Decide when a *slice* (one run of a resumable job) saves its state, and when it yields."""
+"""Decide when a *slice* (one run of a resumable job) saves its state, and when it yields.
+
+The thread of ``monitor.py`` saves the steps on its own connection, so that the job's transactions,
+role and time limits cannot affect that.
+"""
 
 from __future__ import annotations
 

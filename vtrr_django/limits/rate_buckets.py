@@ -1,4 +1,8 @@
-"""Store the token buckets of ``RATE`` in the database, for every engine."""
+"""Store the token buckets of ``RATE`` in the database, for every engine.
+
+Queues in different stores can share such a bucket. A tenant's is stored with its partition instead,
+so that a lease spends its token in the same operation.
+"""
 
 from __future__ import annotations
 

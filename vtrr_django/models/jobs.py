@@ -65,6 +65,7 @@ class Job(JobFields):
     class Meta:
         constraints: ClassVar = [
             models.UniqueConstraint(fields=["queue", "id"], name="vtrr_job_id"),
+            # It can't be partial while workers name it in ON CONFLICT and INDEXED BY.
             models.UniqueConstraint(fields=["queue", "msg_id"], name="vtrr_job_msg_id"),
         ]
         indexes: ClassVar = [

@@ -1,6 +1,8 @@
 """Erase a tenant: pause it, delete its data in chunks, and remove the pause if no job is left.
 
 Each step finds its own work, so a call that was interrupted is completed by the next one.
+
+It covers its queues together, because a running job can enqueue in any.
 """
 
 from __future__ import annotations

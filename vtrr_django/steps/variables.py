@@ -2,6 +2,9 @@
 
 Each step and loop saves a snapshot, which a later run restores when it skips them. Code between
 steps therefore sees the same values again, and its changes count only once.
+
+A state is a plain container that is compared with its last copy, because a subclass that tracks
+changes would miss those made through aliases or ``heapq``.
 """
 
 from __future__ import annotations

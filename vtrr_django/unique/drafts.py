@@ -1,4 +1,7 @@
-"""Track a transaction's drafts: unique jobs that have temporary keys until it commits."""
+"""Track a transaction's drafts: unique jobs that have temporary keys until it commits.
+
+Inserting the real key in a transaction would block other requests until its commit.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The messages between the parent and a worker process."""
+"""The messages between the parent and a worker process.
+
+A parent of the latest release can outlive an upgrade and start newer children, so keep these
+messages, ``ledger.py`` and the paths of pickled classes compatible with it.
+"""
 
 from __future__ import annotations
 

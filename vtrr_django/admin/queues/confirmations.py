@@ -1,4 +1,7 @@
-"""The pages that confirm an action on many jobs. Their forms are sent to the action's view."""
+"""The pages that confirm an action on many jobs. Their forms are sent to the action's view.
+
+A form names the jobs that it covers, because counts can stay equal while jobs come and go.
+"""
 
 from __future__ import annotations
 

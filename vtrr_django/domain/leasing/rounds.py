@@ -10,6 +10,9 @@ are a *round*, which ends in two steps:
 
 Nothing stores the count. A tenant that joins a round or advances the time records that time as its
 *leased tag*, and the round's members are those whose leased tag is at least :func:`round_start`.
+
+Advancing the time with every job would need the number of waiting tenants, and would put new
+tenants behind others even when none is starving.
 """
 
 from __future__ import annotations

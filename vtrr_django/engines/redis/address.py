@@ -1,4 +1,8 @@
-"""Describe where a queue's keys are, without credentials and without contacting Redis."""
+"""Describe where a queue's keys are, without credentials and without contacting Redis.
+
+The address names the store, because a random id in Redis would make a flushed server look like
+another one.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Keep a Redis queue for one site's database. ``claim.lua`` has the rules."""
+"""Keep a Redis queue for one site's database. ``claim.lua`` has the rules.
+
+A copy of a database has its id too, so a site must also share the owner's address or cache prefix.
+Either alone changes in healthy deployments. A refusal is stored in the refused site's database,
+because its own ``cache.clear()`` erases the owner.
+"""
 
 from __future__ import annotations
 

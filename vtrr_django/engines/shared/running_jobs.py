@@ -1,4 +1,8 @@
-"""Store jobs' progress, stop requests and merged ids in the database, for every engine."""
+"""Store jobs' progress, stop requests and merged ids in the database, for every engine.
+
+A stop request is stored twice. A running job polls for its row, and a worker that leases the job
+again finds the request in the payload, without a query.
+"""
 
 from __future__ import annotations
 

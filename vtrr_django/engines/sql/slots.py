@@ -4,7 +4,7 @@ Jobs prefetched for one slot have the same ``claimed_at``. ``RESERVE`` needs the
 total, so it reads every lease. ``COST="runtime"`` instead stores each partition's number in its
 row, where an index finds the least loaded.
 
-That number is saved after a job has ended, so a crash can leave it wrong. A lease recounts the
+A crash or a worker with another ``COST`` can leave that number wrong. A lease recounts the
 partitions that it compares, which soon corrects one that is too low. :func:`repair_slots` finds
 those that are too high.
 """

@@ -2,6 +2,8 @@
 
 A worker that has leased such a job first sets aside those that follow it, so that a large backlog
 takes few turns. It then releases the job, which keeps its place and rate, and sets that aside too.
+
+Leases ignore paused tasks, because no index could skip their jobs.
 """
 
 from __future__ import annotations

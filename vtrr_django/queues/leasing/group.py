@@ -1,4 +1,7 @@
-"""Poll and maintain the queues of one store together, so that an idle one costs almost nothing."""
+"""Poll and maintain the queues of one store together, so that an idle one costs almost nothing.
+
+If you give a maintenance step more to do, make this and the engines' ``idle.py`` notice that work.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Keep a job from starting until the backlog that has refused its new jobs has room for them."""
+"""Keep a job from starting until the backlog that has refused its new jobs has room for them.
+
+Waiting is a snooze whose reason carries the request, so that it also works over HTTP.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 A sender stores each message as a job instead of publishing it (``sending``). A worker's main
 process leases jobs when its pool has room (``feeder``), and handles their messages as if they came
 from the broker (``delivery``). Celery then runs them in its usual way (``running``).
+
+A leased job never waits in the broker, where a worker without ``make_fair()`` could run it and fail
+to report its outcome.
 """
 
 from __future__ import annotations

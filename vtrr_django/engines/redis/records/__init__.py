@@ -1,4 +1,9 @@
-"""``RELIABLE_ENQUEUE``: keep Redis and the database's records in step."""
+"""``RELIABLE_ENQUEUE``: keep Redis and the database's records in step.
+
+A record is inserted once, and only maintenance confirms and deletes it. Leases, retries and
+outcomes don't touch it, so they cost no query. Workers instead take their jobs back in a *roll
+call* after a loss.
+"""
 
 from __future__ import annotations
 

@@ -5,6 +5,8 @@ what only Redis had, "records" marks every record as lost, and in "jobs" the sen
 
 If the database has lost data instead, Redis keeps its jobs, and the first stage is "receipts". It
 lets maintenance record those that the database no longer has. "records" and "jobs" follow.
+
+Repairing each combination of lost keys instead would need its own rules.
 """
 
 from __future__ import annotations

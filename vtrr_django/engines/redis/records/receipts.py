@@ -1,4 +1,8 @@
-"""Compare job records with Redis's receipts, and delete the records of jobs that have ended."""
+"""Compare job records with Redis's receipts, and delete the records of jobs that have ended.
+
+Receipts make a push safe to repeat, so no sender locks rows while Redis may hang. A receipt is
+deleted after its record. If another process may still be pushing the job, a *fence* refuses that.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,10 @@
 
 Any process does this when a guarded script refuses to run, and maintenance does it regularly. It
 is safe for several to do so at once.
+
+An older snapshot is consistent in itself, so Redis raises a *stamp* before the database saves
+anything that it has seen there, and a lower one proves a loss. The *epoch* refuses a transaction
+that read Redis before the loss, and would commit after the rebuild has begun.
 """
 
 from __future__ import annotations
