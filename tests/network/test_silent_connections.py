@@ -90,7 +90,7 @@ def test_sigterm_stops_a_worker_that_cannot_reach_its_database(site):
 
 
 def is_connected(connection, session):
-    with other_sessions.inspect(connection) as server:
+    with other_sessions.inspect(connection, connection.connection) as server:
         return session in server.read()
 
 

@@ -70,7 +70,7 @@ def _cancel(connection: Any, cancelled: threading.Event) -> None:
         if connection.vendor == "postgresql":  # This also works through a pooler.
             getattr(driver, "cancel_safe", driver.cancel)()
         elif connection.vendor == "mysql":
-            with other_sessions.inspect(connection) as server:
+            with other_sessions.inspect(connection, driver) as server:
                 session = sessions.session_id(driver)
                 found = server.read()
                 if server.is_pooled:  # The id may be that of another client's session.

@@ -4,7 +4,7 @@ The drivers wait for a reply forever, and TCP keepalive only reaches as far as a
 deadline would also end statements that are only slow, such as an atomic job's commit. Instead,
 after ``SILENT_SECONDS`` without traffic, a thread asks the server whether it runs the statement.
 
-If it can't tell, a ``repeatable()`` call gives up, and any other keeps waiting. The project's own
+If nothing answers, a ``repeatable()`` call gives up, and any other waits. The project's own
 queries are never watched, because a retry after a late reply would repeat their writes.
 """
 
@@ -31,7 +31,7 @@ logger = logging.getLogger("vtrr_django.queue")
 TICK = 1.0
 """Waits are counted in ticks, so that the time for which this process was frozen is ignored."""
 
-SILENT_SECONDS: Final = 5
+SILENT_SECONDS: Final = 4
 
 LOCKED_SECONDS: Final = 20
 """How long a statement outside a transaction waits for a lock. See ``timeouts`` for the others."""
@@ -40,7 +40,7 @@ _VENDORS: Final = ("postgresql", "mysql")
 _SLOWEST_RATE: Final = 100_000  # Characters per second.
 _LOCKED: Final = f"A statement waited for a lock for over {LOCKED_SECONDS} s."
 _NOT_RUNNING: Final = "There was no reply, and the server is not running the statement."
-_UNKNOWN: Final = "There was no reply, and a new connection could not find out why."
+_UNREACHABLE: Final = "There was no reply, and a new connection gets none either."
 
 
 class NoReply(OperationalError):
@@ -110,9 +110,11 @@ class _Watch(DatabaseErrorWrapper):
     def _end_unless_running(self, call: _Call) -> None:
         try:
             reason = self._ask_server(call)
-        except Exception:  # Nothing answers, or the server is full.
+        except other_sessions.Unreachable:
+            reason = _UNREACHABLE if call.is_repeatable else ""
+        except Exception:  # This proves nothing about the call.
             logger.debug("Could not check on a slow statement.", exc_info=True)
-            reason = _UNKNOWN if call.is_repeatable else ""
+            reason = ""
         call.ticks_left = SILENT_SECONDS
         if reason and call in self._calls:
             call.reason = reason
@@ -122,7 +124,7 @@ class _Watch(DatabaseErrorWrapper):
 
     def _ask_server(self, call: _Call) -> str:
         """Return the reason to close the connection, or "". End its session if it has one."""
-        with other_sessions.inspect(self.django) as server:
+        with other_sessions.inspect(self.django, call.driver) as server:
             found, waited = server.read(), time.monotonic() - call.began
             _sleep(TICK / 2)  # The reply may be on its way.
             if server.is_pooled:  # Only its age can show which statement is the call's.

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import socket
+import struct
 import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Any, Final, NamedTuple
 
 from vtrr_django.db import sessions
+from vtrr_django.db.failover import error_code
+
+_GREETING_SECONDS: Final = 2
+_SSL_REQUEST: Final = struct.pack("!ii", 8, 80877103)
+_MYSQL_NO_ANSWER: Final = (2002, 2003, 2005, 2006, 2013)
 
 # The columns are the session's id, whether it is the asking one, and the fields of Session. A
 # server that is stuck sending a reply doesn't count as working, but a hidden state does.
@@ -23,6 +29,10 @@ _MYSQL: Final = """
         state LIKE 'Waiting for % lock', time
     FROM information_schema.processlist WHERE db = DATABASE()
 """
+
+
+class Unreachable(Exception):
+    """Nothing answers a new connection. A full server or a paused pooler does answer."""
 
 
 class Session(NamedTuple):
@@ -76,13 +86,18 @@ class Inspector:
 
 
 @contextmanager
-def inspect(original: Any) -> Iterator[Inspector]:
-    """Connect like ``original``. The login and the queries each fail after a few seconds."""
+def inspect(original: Any, driver: Any) -> Iterator[Inspector]:
+    """Connect like ``original``, which has ``driver``. Each step fails after a few seconds."""
     seconds = sessions.CONNECT_SECONDS // 2
     with closing(sessions.copy_without_pool(original)) as django:
         # connect() would also run the project's receivers.
         params = django.get_connection_params()
-        django.connection = sessions.connect_with_timeout(django, params, seconds)
+        try:
+            django.connection = sessions.connect_with_timeout(django, params, seconds)
+        except django.Database.OperationalError as error:
+            if not _has_answered(original.vendor, driver, error):
+                raise Unreachable from error
+            raise
         sessions.remember(django.connection)
         timer = threading.Timer(seconds, hang_up, [django.connection])
         timer.daemon = True
@@ -94,6 +109,20 @@ def inspect(original: Any) -> Iterator[Inspector]:
         finally:
             timer.cancel()
             timer.join()
+
+
+def _has_answered(vendor: str, driver: Any, error: Exception) -> bool:
+    if vendor == "mysql":
+        return error_code(error) not in _MYSQL_NO_ANSWER
+    # PostgreSQL's drivers give no code for a failed login, so repeat its first step.
+    with sessions.socket_of(driver) as borrowed:
+        family, address = borrowed.family, borrowed.getpeername()
+    with suppress(OSError), socket.socket(family) as new:
+        new.settimeout(_GREETING_SECONDS)
+        new.connect(address)
+        new.sendall(_SSL_REQUEST)
+        return bool(new.recv(1))
+    return False
 
 
 def hang_up(driver: Any) -> None:
