@@ -11,7 +11,7 @@ from urllib.parse import unquote
 
 from tests import services
 from tests.api.signing import SECRET
-from vtrr_django.api.schema import JOB_ID
+from vtrr_django.api.fields import JOB_ID
 
 STRESS = os.environ.get("VTRR_STRESS", "") not in {"", "0"}
 EXAMPLES = 40 if STRESS else 10

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 from django.db import connections
-from django.http import HttpResponse
+from django.test import RequestFactory
+from django.urls import resolve
 
 from tests.api.instrumentation import LIMITS
 from tests.api.server import (
@@ -145,8 +146,9 @@ def test_maintenance_runs_after_the_response_and_does_not_wait_for_locks(monkeyp
     queue.source.contact.assume()  # Like the reclaim, a grace period would need the lock.
     monkeypatch.setattr(queue.source, "reclaim_before", lambda *_, **__: done.append("reclaim"))
     monkeypatch.setattr("vtrr_django.execution.maintenance.FIRST_MEASURE", 0.0)
-    response: Any = HttpResponse()
-    maintenance.maintain_after(response, queue)
+    request = RequestFactory(HTTP_HOST="localhost").get("/default/partitions")
+    response = resolve(request.path, "vtrr_django.api.urls").func(request, queue="default")
+    assert response.status_code == 200
     assert done == []
     with locked(default_file()):
         response.close()

@@ -39,7 +39,7 @@ def test_every_route_is_described_but_those_of_the_page_and_the_document():
 def test_each_operation_matches_its_endpoint(operation):
     described = DOCUMENT["paths"][operation.path][operation.method.lower()]
     query = {one["name"] for one in described.get("parameters", []) if one["in"] == "query"}
-    assert set(operation.query.required) <= query == set(operation.query.fields)
+    assert operation.query.__required_keys__ <= query == set(operation.query.__annotations__)
     assert described["operationId"] == operation.name
     optional = [{}, *DOCUMENT["paths"]["/queues"]["get"]["security"]]
     assert (described["security"] == optional) == operation.public
@@ -97,7 +97,8 @@ def test_schemas_and_references_are_valid(jsonschema_rs):
         ),
         ("Job", {"task": "t", "kwargs": {"": {}}}, {"task": "t", "kwargs": {"\x00": 1}}),
         ("Requeue", {"ids": ["a"], "limit": None}, {"ids": ["a"], "limit": 1}),
-        ("Change", {"action": "release", "token": "x"}, {"action": "ack", "token": "x"}),
+        ("Requeue", {"limit": 1}, {"limit": None}),
+        ("Release", {"action": "release", "token": "x"}, {"action": "ack", "token": "x"}),
     ],
 )
 def test_schemas_say_what_the_api_does(jsonschema_rs, name, good, bad):

@@ -117,7 +117,7 @@ def test_statistics_do_not_reveal_arguments(api, make_queue):
 
 
 def test_metrics_without_prometheus_client(api, monkeypatch):
-    monkeypatch.setattr("vtrr_django.api.routes.METRICS", "vtrr_django.contrib.nothere.metrics")
+    monkeypatch.setattr("vtrr_django.api.queries.METRICS", "vtrr_django.contrib.nothere.metrics")
     found = api.send("GET", "/metrics")
     assert found.status == 404
     assert "vtrr-django[metrics]" in found.body["error"]

@@ -319,6 +319,11 @@ def test_without_gunicorn_it_names_what_to_install(monkeypatch, no_resolver):
     assert "vtrr-django[server]" in error_of("vtrr_serve")
 
 
+def test_an_old_pydantic_names_what_to_install(monkeypatch, no_resolver):
+    monkeypatch.setattr("pydantic.VERSION", "1.10.22")
+    assert "vtrr-django[server]" in error_of("vtrr_serve")
+
+
 @pytest.mark.parametrize(
     ("option", "value"),
     [

@@ -165,6 +165,37 @@ def test_fields(api):
     assert stats["ready"] == stats["scheduled"] == stats["failed"] == 0
 
 
+@pytest.mark.parametrize(
+    ("route", "body", "path", "hint"),
+    [
+        ("claim", {"worker": "w"}, "worker", "worker_id"),
+        ("finish", {"outcomes": [], "claim": {"limt": 1}}, "claim.limt", "limit"),
+        ("jobs", {"jobs": [{"task": "t", "tenant": "a"}]}, "jobs[0].tenant", "partition_key"),
+    ],
+)
+def test_an_unknown_key_gets_a_suggestion(api, route, body, path, hint):
+    error = api.post(route, body).body
+    assert error["path"] == path
+    assert error["error"].endswith(f"Did you mean {hint!r}?")
+
+
+@pytest.mark.parametrize(
+    ("route", "body"),
+    [
+        ("jobs", {"kwargs": {"password": "hunter2"}}),
+        ("jobs", {"task": "t", "args": "hunter2"}),
+        ("jobs", {"task": "t", "options": {"context": {"value": "hunter2"}}}),
+        ("jobs", {"jobs": ["hunter2"]}),
+        ("finish", {"outcomes": [OUTCOME | {"result": "hunter2"}]}),
+        ("fail", {"id": "x", "token": "hunter2" * 1000}),
+    ],
+)
+def test_an_error_does_not_quote_a_payload_or_a_token(api, route, body):
+    answer = api.post(route, body)
+    assert answer.status == 400
+    assert "hunter2" not in json.dumps(answer.body)
+
+
 def test_queries(api):
     for query in QUERIES:
         answer = api.send("DELETE" if query.startswith("jobs/") else "GET", f"/{api.name}/{query}")

@@ -1,16 +1,15 @@
 """Endpoints that tell what they got, and one for each way to go wrong."""
 
-from __future__ import annotations
-
-from typing import Any
+from typing import Annotated, Any
 
 from django.core.exceptions import SuspiciousOperation
 from django.db import InterfaceError, OperationalError
 from django.urls import path, re_path
+from pydantic import Field
 
 from vtrr_django import exceptions
 from vtrr_django.api.endpoint import ApiCall, Endpoint, as_view
-from vtrr_django.api.fields import Field, Object, integer, seconds, text
+from vtrr_django.api.fields import IN_QUERY, WHOLE, Request
 from vtrr_django.api.server_urls import not_found
 
 ERRORS: dict[str, Exception] = {
@@ -43,21 +42,31 @@ def fail(call: ApiCall, name: str) -> dict[str, Any]:
     raise ERRORS[name]
 
 
+class Texts(Request, total=False):
+    n: str
+    text: str
+
+
+class Numbers(Request, total=False):
+    n: Annotated[int, Field(default=1, ge=1, le=10), WHOLE, IN_QUERY]
+    seconds: Annotated[float, IN_QUERY]
+
+
 OPTIONS = {
-    echo: {"permission": "vtrr_django.steer_queues", "body": Field({})},
-    who: {"permission": "vtrr_django.view_queuestate", "query": Object(n=text(""), text=text(""))},
+    echo: {"permission": "vtrr_django.steer_queues", "body": Any},
+    who: {"permission": "vtrr_django.view_queuestate", "query": Texts},
     remove: {
         "permission": "vtrr_django.steer_queues",
-        "query": Object(n=integer(1, 10, "", default=1), seconds=seconds("")),
+        "query": Numbers,
     },
-    named: {"permission": "vtrr_django.requeue_jobs", "body": Field({})},
+    named: {"permission": "vtrr_django.requeue_jobs", "body": Any},
     fail: {"public": True},
 }
 
 
 def view(**handlers):
     endpoints = [
-        Endpoint(method=method, path="", name="", handler=handler, **OPTIONS[handler])
+        Endpoint(method=method, path="", handler=handler, **OPTIONS[handler])
         for method, handler in handlers.items()
     ]
     return as_view(*endpoints)

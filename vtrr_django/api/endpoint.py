@@ -15,6 +15,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 
 from django.contrib.auth.decorators import login_not_required
@@ -27,10 +28,9 @@ from django.views.decorators.csrf import csrf_exempt
 
 from vtrr_django.api import parsing
 from vtrr_django.api.auth import Caller, authenticate, authorize
-from vtrr_django.api.fields import Field, Object
-from vtrr_django.api.maintenance import maintain_after
-from vtrr_django.api.responses import ApiError, json_response
-from vtrr_django.api.schema import Schema
+from vtrr_django.api.fields import Request, Schema, validate
+from vtrr_django.api.maintenance import maintain
+from vtrr_django.api.responses import ApiError, ApiResponse, json_response
 from vtrr_django.conf import get_config
 from vtrr_django.connections import outside_transactions
 from vtrr_django.db.store import lock_timeout
@@ -53,7 +53,20 @@ LOCK_TIMEOUT: Final = 3.0
 
 _UNAVAILABLE: Final = (StoreUnavailable, ConfigurationError, OperationalError, InterfaceError)
 
+VIEW: Final = "vtrr_django.view_queuestate"
+
+_LOGGED: Final = "vtrr_django.outage_logged"
+
 logger = logging.getLogger("vtrr_django.api")
+
+
+def _is_not_a_logged_outage(record: logging.LogRecord) -> bool:
+    """Django logs each 503 as an error, and would email ADMINS about every request in an outage."""
+    meta = getattr(getattr(record, "request", None), "META", ())
+    return getattr(record, "status_code", None) != 503 or _LOGGED not in meta
+
+
+logging.getLogger("django.request").addFilter(_is_not_a_logged_outage)
 
 
 @dataclass
@@ -76,29 +89,30 @@ class Endpoint:
     """One method of one path.
 
     Attributes:
-        name: The URL name and the OpenAPI operation id.
-        handler: Returns a response, or the data for a JSON response with ``status``.
+        handler: Returns a response, or the data for a JSON response with ``status``. Its name is
+            the URL's name, and its docstring is the description in the OpenAPI document.
         public: Whether to skip authentication.
         permission: The permission that staff need. If None, staff sessions aren't accepted.
         headers: The schemas of optional request headers, which the handler validates.
-        response: The name of the response's schema. It is empty if the response is plain text.
+        response: The response's type, or None if it is plain text.
         errors: Descriptions of the statuses that are specific to this endpoint.
     """
 
     method: str
     path: str
-    name: str
     handler: Callable[..., Any]
     public: bool = False
     permission: str | None = None
-    query: Object = field(default_factory=Object)
+    query: Any = Request
     headers: Mapping[str, Schema] = field(default_factory=dict)
-    body: Field | None = None
-    response: str = ""
+    body: Any = None
+    response: Any = None
     status: int = 200
-    summary: str = ""
-    description: str = ""
     errors: Mapping[int, str] = field(default_factory=dict)
+
+    @property
+    def name(self) -> str:
+        return self.handler.__name__
 
     def dispatch(self, request: HttpRequest, **kwargs: str) -> HttpResponseBase:
         raw = parsing.read_body(request, required=self.body is not None)
@@ -110,10 +124,10 @@ class Endpoint:
         queue = None
         if "queue" in kwargs:
             queue = call.queue = _get_queue_or_404(kwargs.pop("queue"))
-        call.data = parsing.parse_query(request, self.query)
+        call.data = validate(self.query, parsing.parse_query(request))
         if self.body is not None:
             body = parsing.parse_body(request, raw, queue.config.max_payload_bytes if queue else 0)
-            call.data = self.body.clean(body, "")
+            call.data = validate(self.body, body)
         elif raw:
             raise ApiError(400, f"A {request.method} request must not have a body.")
         if "job_id" in kwargs:
@@ -121,9 +135,14 @@ class Endpoint:
         result = self.handler(call, **kwargs)
         is_response = isinstance(result, HttpResponseBase)
         response: HttpResponseBase = result if is_response else json_response(result, self.status)
-        if queue is not None:
-            maintain_after(response, queue)
+        if queue is not None and isinstance(response, ApiResponse):
+            response.after_sending = partial(maintain, queue)
         return response
+
+
+def route(method: str, path: str, **options: Any) -> Callable[[Callable[..., Any]], Endpoint]:
+    """Turn a handler into an :class:`Endpoint` with these attributes."""
+    return lambda handler: Endpoint(method=method, path=path, handler=handler, **options)
 
 
 def as_view(*endpoints: Endpoint) -> Callable[..., HttpResponseBase]:
@@ -149,7 +168,7 @@ def as_view(*endpoints: Endpoint) -> Callable[..., HttpResponseBase]:
             details = {name: getattr(error, name) for name in QUOTA_FIELDS}
             return ApiError(QUOTA_STATUS, str(error), **details).response()
         except (ValidationError, DuplicateJobError, SuspiciousOperation, *_UNAVAILABLE) as error:
-            return _to_api_error(error).response()
+            return _to_api_error(request, error).response()
 
     # The view does its own authentication, and checks CSRF tokens for sessions only. It opts out
     # of ATOMIC_REQUESTS so that an error doesn't roll back the progress it reports.
@@ -165,7 +184,7 @@ def _get_queue_or_404(name: str) -> Queue:
     return get_queue(name)
 
 
-def _to_api_error(error: Exception) -> ApiError:
+def _to_api_error(request: HttpRequest, error: Exception) -> ApiError:
     extra: dict[str, Any] = {}
     if isinstance(error, VTRRError) and error.done:
         extra["done"] = error.done
@@ -178,6 +197,7 @@ def _to_api_error(error: Exception) -> ApiError:
     if isinstance(error, _UNAVAILABLE):
         # The error may contain host names or settings, so it is logged and not sent.
         logger.warning("Could not serve a request: %s", error)
+        request.META[_LOGGED] = True
         message = "The queue's storage is unavailable. Try again, or check the server log."
         return ApiError(503, message, **extra)
     return ApiError(409 if isinstance(error, DuplicateJobError) else 400, str(error), **extra)

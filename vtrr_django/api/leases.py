@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -10,17 +11,19 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
+from django.db import Error
 from django.http import HttpResponse
 
-from vtrr_django.api.demand import read_concurrency, report_slots
-from vtrr_django.api.endpoint import ApiCall
+from vtrr_django.api.request_schemas import Ack, Change, Claim, Fail, Finish, Renew
+from vtrr_django.api.response_schemas import Claimed, Done, DoneEach, Finished
+from vtrr_django.api.endpoint import ApiCall, route
 from vtrr_django.api.maintenance import maintain
 from vtrr_django.api.polling import polls
 from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.api.tokens import ClientToken, decode_token, encode_token
-from vtrr_django.domain.http.protocol import MAX_CLAIMED_BYTES, inferred_fields, job_to_json
+from vtrr_django.domain.http.protocol import CONCURRENCY_HEADER, MAX_CLAIMED_BYTES, inferred_fields, job_to_json
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
+from vtrr_django.domain.leasing.request import REPORT_SECONDS, LeaseReply, LeaseRequest
 from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import MAX_DELAY, storable
@@ -40,18 +43,40 @@ Data = dict[str, Any]
 _MAX_LOOKUPS = 10
 """Each lookup is a query, so a request's further jobs are counted without their task."""
 
+_LEASE_LOST = {409: "You no longer hold the lease. Stop working on the job."}
+_HEADERS = {
+    CONCURRENCY_HEADER: {
+        "type": "integer",
+        "minimum": 1,
+        "maximum": 999_999,
+        "description": (
+            "The number of jobs that the worker runs at once. Send it if the claimed jobs will run "
+            "one after another, so that they count as one slot."
+        ),
+    },
+}
 
+_MAX_WORKERS = 1000
+_reported_at: dict[tuple[str, str], float] = {}
+"""When this process last recorded the slots of each queue's workers."""
+
+
+@route("POST", "/{queue}/claim", headers=_HEADERS, body=Claim, response=Claimed)
 def claim(call: ApiCall) -> HttpResponse:
-    """Lease jobs, and wait for them if requested."""
+    """Lease jobs in fair order.
+
+    Renew or end each lease before it expires, or the job will run again.
+    """
     queue, wait = call.queue, call.data.get("wait", 0)
-    lease = partial(_lease, queue, _request(queue, call.data, read_concurrency(call)), wait)
+    lease = partial(_lease, queue, _request(queue, call.data, _read_concurrency(call)), wait)
     return _jobs_response(queue, *polls.poll(queue, lease, wait, call.request))
 
 
+@route("POST", "/{queue}/finish", headers=_HEADERS, body=Finish, response=Finished)
 def finish(call: ApiCall) -> Any:
-    """End leases and lease more jobs in one transaction."""
+    """Report outcomes and lease more jobs in one transaction."""
     queue, claim = call.queue, call.data.get("claim", {})
-    concurrency = read_concurrency(call)
+    concurrency = _read_concurrency(call)
     requested = _outcomes(queue, call.data["outcomes"], claim.get("worker_id", ""))
     outcomes = [outcome for outcome in requested if outcome is not None]
     if not claim:
@@ -81,21 +106,29 @@ def finish(call: ApiCall) -> Any:
     return _jobs_response(queue, reply, retry_after, done=_align(requested, done))
 
 
+@route("POST", "/{queue}/renew", body=Renew, response=DoneEach)
 def renew(call: ApiCall) -> Data:
     """Renew several leases."""
     return {"done": _renew(call, call.data["leases"])}
 
 
+@route("DELETE", "/{queue}/jobs/{id}", query=Ack, response=Done, errors=_LEASE_LOST)
 def ack(call: ApiCall) -> Data:
-    """Mark a job as completed."""
+    """Mark a running job as completed.
+
+    For a job whose id is . or .., use the finish route, because most clients remove those from a
+    path.
+    """
     return _finish_one(call, "ack")
 
 
+@route("POST", "/{queue}/fail", body=Fail, response=Done, errors=_LEASE_LOST)
 def fail(call: ApiCall) -> Data:
-    """Mark a job as failed."""
+    """Mark a running job as failed. It is not retried, but it can be requeued."""
     return _finish_one(call, "fail")
 
 
+@route("PATCH", "/{queue}/jobs/{id}", body=Change, response=Done, errors=_LEASE_LOST)
 def change(call: ApiCall) -> Data:
     """Snooze, retry or release a job, or renew its lease."""
     if call.data["action"] == "renew":
@@ -109,9 +142,31 @@ def _request(queue: Queue, claim: Data, concurrency: int | None) -> LeaseRequest
     count = max(1, min(claim.get("limit", 1), MAX_CLAIMED_BYTES // queue.config.max_payload_bytes))
     seconds = queue.source.lease_seconds(claim.get("visibility_timeout"))
     if concurrency and queue.config.reserve:
-        report_slots(queue, claim["worker_id"], concurrency)
+        _report_slots(queue, claim["worker_id"], concurrency)
     prefetches = (count,) if concurrency else ()
     return LeaseRequest((), count, claim["worker_id"], seconds, prefetches, concurrency or 0)
+
+
+def _read_concurrency(call: ApiCall) -> int | None:
+    if (text := call.request.headers.get(CONCURRENCY_HEADER)) is None:
+        return None
+    if not (text.isdecimal() and len(text) <= 6 and int(text)):
+        raise ValidationError(CONCURRENCY_HEADER, "Must be a positive integer below 1,000,000.")
+    return int(text)
+
+
+def _report_slots(queue: Queue, worker_id: str, slots: int) -> None:
+    """Record a remote worker's slots, at most once in ``REPORT_SECONDS``."""
+    key, now = (queue.name, worker_id), time.monotonic()
+    if now - _reported_at.get(key, -math.inf) < REPORT_SECONDS:
+        return
+    if len(_reported_at) >= _MAX_WORKERS:
+        _reported_at.clear()
+    _reported_at[key] = now
+    try:
+        queue.source.report_slots(worker_id, slots)
+    except (StoreUnavailable, Error) as error:  # Redis can lease without the database.
+        queue.engine.on_left_undone(error)
 
 
 def _with_grace(queue: Queue, send: Exchange, request: LeaseRequest) -> LeaseReply:

@@ -9,8 +9,6 @@ import threading
 import time
 from typing import Final
 
-from django.http.response import HttpResponseBase
-
 from vtrr_django.db.store import SHORT_TIMEOUT, lock_timeout
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.execution.maintenance import create_steps
@@ -54,19 +52,6 @@ class RequestMaintenance:
 
 _known: dict[str, RequestMaintenance] = {}
 at_fork(after_in_child=_known.clear)  # Threads of the parent may hold their locks.
-
-
-def maintain_after(response: HttpResponseBase, queue: Queue) -> None:
-    """Maintain a queue after the server has sent the response."""
-    close = response.close
-
-    def maintain_and_close() -> None:
-        try:
-            maintain(queue)
-        finally:
-            close()
-
-    response.close = maintain_and_close  # type: ignore[method-assign]
 
 
 def maintain(queue: Queue) -> None:

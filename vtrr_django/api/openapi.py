@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from copy import deepcopy
+import inspect
+from functools import cache
 from typing import Any, Final
 
 from django.conf import settings
+from pydantic import TypeAdapter
+from pydantic.json_schema import GenerateJsonSchema
 
 from vtrr_django import __version__
 from vtrr_django.api.endpoint import Endpoint
 from vtrr_django.api.parsing import DEFAULT_BODY_BYTES, MAX_BODY_BYTES
-from vtrr_django.api.request_schemas import REQUEST_SCHEMAS
-from vtrr_django.api.response_schemas import RESPONSE_SCHEMAS, RETRY_AFTER
+from vtrr_django.api.response_schemas import RETRY_AFTER, Claimed, Error, Finished
 from vtrr_django.api.responses import JSON
 from vtrr_django.api.routes import ENDPOINTS
-from vtrr_django.api.schema import JOB_ID, QUEUE_NAME, Schema, nullable, ref
+from vtrr_django.api.fields import JOB_ID, QUEUE_NAME, Schema
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.http import signature
 
@@ -31,11 +33,14 @@ _SECURITY: Final[list[dict[str, list[str]]]] = [
 ]
 
 
+class _WithoutTitles(GenerateJsonSchema):
+    def field_title_should_be_set(self, schema: object) -> bool:
+        return False
+
+
 def document(root: str = "") -> dict[str, Any]:
     """Return the OpenAPI document of an API whose paths begin with ``root``."""
-    paths: dict[str, dict[str, Any]] = {}
-    for endpoint in ENDPOINTS:
-        paths.setdefault(endpoint.path, {})[endpoint.method.lower()] = _operation(endpoint)
+    paths, schemas = _paths_and_schemas(standalone=get_settings().standalone)
     return {
         "openapi": "3.1.0",
         "info": {
@@ -52,22 +57,34 @@ def document(root: str = "") -> dict[str, Any]:
         },
         "servers": [{"url": root or "/"}],
         "paths": paths,
-        "components": {"schemas": _schemas(), "securitySchemes": _security_schemes()},
+        "components": {"schemas": schemas, "securitySchemes": _security_schemes()},
     }
 
 
-def _schemas() -> dict[str, Schema]:
-    schemas = deepcopy(REQUEST_SCHEMAS | RESPONSE_SCHEMAS)
-    if get_settings().standalone:
+@cache  # Anyone can request the document, and generating it takes a tenth of a second.
+def _paths_and_schemas(*, standalone: bool) -> tuple[dict[str, Any], dict[str, Schema]]:
+    kinds = {Error, *(kind for one in ENDPOINTS for kind in (one.body, one.response) if kind)}
+    generated, definitions = TypeAdapter.json_schemas(
+        [(kind, "validation", TypeAdapter(kind)) for kind in kinds],
+        ref_template="#/components/schemas/{model}",
+        schema_generator=_WithoutTitles,
+    )
+    content = {kind: {JSON: {"schema": schema}} for (kind, _), schema in generated.items()}
+    paths: dict[str, dict[str, Any]] = {}
+    for endpoint in ENDPOINTS:
+        paths.setdefault(endpoint.path, {})[endpoint.method.lower()] = _operation(endpoint, content)
+    schemas = definitions["$defs"]
+    if standalone:
         schemas["Queues"] = {"oneOf": [{"type": "array", "items": QUEUE_NAME}, schemas["Queues"]]}
         unix_time = {"type": "number", "description": "Unix time in seconds."}
-        schemas["Stats"]["properties"]["oldest_ready_at"] = nullable(unix_time)
+        schemas["Stats"]["properties"]["oldest_ready_at"] = unix_time | {"type": ["number", "null"]}
         schemas["Failure"]["properties"]["failed_at"] = unix_time
         schemas["Run"]["properties"]["completed_at"] = unix_time
-    return schemas
+    return paths, schemas
 
 
-def _operation(endpoint: Endpoint) -> dict[str, Any]:
+def _operation(endpoint: Endpoint, content: dict[Any, Schema]) -> dict[str, Any]:
+    summary, _, details = (inspect.getdoc(endpoint.handler) or "").partition("\n\n")
     if endpoint.public:
         access = "Authentication is optional."
     elif endpoint.permission is None:
@@ -76,15 +93,15 @@ def _operation(endpoint: Endpoint) -> dict[str, Any]:
         access = f"Staff users need the {endpoint.permission} permission."
     operation: dict[str, Any] = {
         "operationId": endpoint.name,
-        "summary": endpoint.summary,
-        "description": f"{endpoint.description} {access}".lstrip(),
+        "summary": summary,
+        "description": " ".join([*details.split(), access]),
         "security": [{}, *_SECURITY] if endpoint.public else _SECURITY,
-        "responses": _responses(endpoint),
+        "responses": _responses(endpoint, content),
     }
     if parameters := _parameters(endpoint):
         operation["parameters"] = parameters
     if endpoint.body is not None:
-        operation["requestBody"] = {"required": True, "content": _json(endpoint.body.schema)}
+        operation["requestBody"] = {"required": True, "content": content[endpoint.body]}
     return operation
 
 
@@ -94,14 +111,10 @@ def _parameters(endpoint: Endpoint) -> list[dict[str, Any]]:
         for name, schema in (("queue", QUEUE_NAME), ("id", JOB_ID))
         if f"{{{name}}}" in endpoint.path
     ]
+    query = TypeAdapter(endpoint.query).json_schema(schema_generator=_WithoutTitles)
     in_query: list[dict[str, Any]] = [
-        {
-            "name": name,
-            "in": "query",
-            "required": name in endpoint.query.required,
-            "schema": field.schema,
-        }
-        for name, field in endpoint.query.fields.items()
+        {"name": name, "in": "query", "required": name in query.get("required", ()), "schema": one}
+        for name, one in query["properties"].items()
     ]
     in_headers: list[dict[str, Any]] = [
         {"name": name, "in": "header", "required": False, "schema": schema}
@@ -111,7 +124,7 @@ def _parameters(endpoint: Endpoint) -> list[dict[str, Any]]:
     return [item | {"description": item["schema"]["description"]} for item in parameters]
 
 
-def _responses(endpoint: Endpoint) -> dict[str, Any]:
+def _responses(endpoint: Endpoint, content: dict[Any, Schema]) -> dict[str, Any]:
     errors = {
         400: "The request is invalid. The error names the problem and the field.",
         # The web server sends these three, wherever the URLs are mounted.
@@ -137,22 +150,18 @@ def _responses(endpoint: Endpoint) -> dict[str, Any]:
         }
     responses: dict[int, dict[str, Any]] = {}
     for status, description in {**errors, **endpoint.errors}.items():
-        responses[status] = {"description": description, "content": _json(ref("Error"))}
+        responses[status] = {"description": description, "content": content[Error]}
         if status == 503 and endpoint.name == "health":
-            responses[status]["content"] = _json(ref(endpoint.response))
+            responses[status]["content"] = content[endpoint.response]
         elif status in _HEADERS:
             responses[status]["headers"] = _HEADERS[status]
     plain_text = {"text/plain": {"schema": {"type": "string"}}}
-    content = _json(ref(endpoint.response)) if endpoint.response else plain_text
-    responses[endpoint.status] = {"description": "Success.", "content": content}
-    if endpoint.response in {"Claimed", "Finished"}:
+    success = content.get(endpoint.response, plain_text)
+    responses[endpoint.status] = {"description": "Success.", "content": success}
+    if endpoint.response in {Claimed, Finished}:
         header = {"description": RETRY_AFTER, "schema": {"type": "integer"}}
         responses[endpoint.status]["headers"] = {"Retry-After": header}
     return {str(status): responses[status] for status in sorted(responses)}
-
-
-def _json(schema: Schema) -> dict[str, Any]:
-    return {JSON: {"schema": schema}}
 
 
 def _security_schemes() -> dict[str, Any]:

@@ -9,9 +9,8 @@ import sys
 from typing import Any, Final
 from urllib.parse import unquote_to_bytes
 
-from django.http import HttpRequest
+from django.http import HttpRequest, RawPostDataException
 
-from vtrr_django.api.fields import Object
 from vtrr_django.api.responses import JSON, ApiError
 from vtrr_django.domain.payloads.payload import MAX_INT_DIGITS
 from vtrr_django.domain.values import child_path
@@ -24,7 +23,6 @@ DEFAULT_BODY_BYTES: Final = 4 * 1024 * 1024
 """The largest body that is parsed, unless the queue's ``MAX_PAYLOAD_BYTES`` requires more."""
 
 _NON_ASCII_ESCAPE = re.compile(rb"%[89A-F][0-9A-F]")
-_NUMBER = re.compile(r"-?[0-9]{1,15}(\.[0-9]{1,30})?([eE][+-]?[0-9]{1,3})?")
 
 
 def check_url_encoding(request: HttpRequest) -> None:
@@ -57,26 +55,21 @@ def _path_bytes(request: HttpRequest) -> bytes:
     return _NON_ASCII_ESCAPE.sub(lambda match: unquote_to_bytes(match[0]), request.path.encode())
 
 
-def parse_query(request: HttpRequest, query: Object) -> Any:
-    """Return the cleaned query parameters, including their defaults."""
-    data: dict[str, Any] = {}
+def parse_query(request: HttpRequest) -> dict[str, str]:
+    """Return the query parameters, rejecting repeated ones."""
+    data = {}
     for name, values in request.GET.lists():
         if len(values) != 1:
             raise ValidationError(name, f"Must be given once, not {len(values):,} times.")
         data[name] = values[0]
-    for name, field in query.fields.items():
-        if name not in data and "default" in field.schema:
-            data[name] = field.schema["default"]
-        elif field.schema["type"] != "string" and _NUMBER.fullmatch(data.get(name, "")):
-            data[name] = float(data[name])
-    return query.clean(data, "")
+    return data
 
 
 def read_body(request: HttpRequest, *, required: bool) -> bytes:
     """Return the raw body. ``required`` makes the ``Content-Length`` header mandatory.
 
-    This reads the stream directly, unless middleware already has, to bypass the limit that
-    ``DATA_UPLOAD_MAX_MEMORY_SIZE`` sets for forms.
+    This reads the stream directly, to bypass the limit that ``DATA_UPLOAD_MAX_MEMORY_SIZE`` sets
+    for forms.
     """
     header = request.META.get("CONTENT_LENGTH")
     if "HTTP_TRANSFER_ENCODING" in request.META:
@@ -95,8 +88,8 @@ def read_body(request: HttpRequest, *, required: bool) -> bytes:
     if not length:
         return b""
     try:
-        body = request.body if hasattr(request, "_body") else _read(request, length)
-    except OSError as error:
+        body = _read(request, length) or request.body  # Middleware may have read the stream.
+    except (OSError, RawPostDataException) as error:
         raise ApiError(
             400, f"The body is shorter than its Content-Length of {length:,}."
         ) from error

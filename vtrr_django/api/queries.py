@@ -6,8 +6,13 @@ from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any, Final
 
-from vtrr_django.api.endpoint import ApiCall, logger
-from vtrr_django.api.response_schemas import RESPONSE_SCHEMAS
+from django.utils.module_loading import import_string
+
+from vtrr_django.api import response_schemas as schemas
+from vtrr_django.api.auth import may_read
+from vtrr_django.api.endpoint import VIEW, ApiCall, logger, route
+from vtrr_django.api.request_schemas import PartitionsQuery, QueuesQuery
+from vtrr_django.health.views import health_response
 from vtrr_django.api.responses import ApiError
 from vtrr_django.api.task_names import unknown_task_note
 from vtrr_django.conf import get_settings
@@ -23,18 +28,22 @@ from vtrr_django.redact import redact_result
 from vtrr_django.reports.tenant_lookup import tenant_names
 
 HIDDEN: Final = "(hidden: requires the see_payloads permission)"
+METRICS: Final = "vtrr_django.contrib.prometheus.public_metrics"
+
+_NO_JOB: Final = {404: "The queue or the job does not exist."}
+_CRITICAL: Final = {503: "At least one finding is critical."}
 
 
-def _fields(schema: str, source: object, **values: Any) -> dict[str, Any]:
+def _fields(schema: type, source: object, **values: Any) -> dict[str, Any]:
     """Return the fields that a schema declares. Those not in ``values`` come from ``source``."""
-    names = RESPONSE_SCHEMAS[schema]["properties"]
+    names = schema.__annotations__
     return {name: values[name] if name in values else getattr(source, name) for name in names}
 
 
+@route("GET", "/queues", permission=VIEW, query=QueuesQuery, response=schemas.Queues)
 def queues(call: ApiCall) -> Any:
-    """Return all queues with their counts. Like liteworks, ``vtrr serve`` defaults to names."""
-    wants_counts = "include" in call.data
-    if get_settings().standalone and not wants_counts:
+    """List all queues with their job counts."""
+    if get_settings().standalone and "include" not in call.data:  # As liteworks does.
         return list(get_settings().queues)
     return {"queues": [_serialize(one) for one in overviews(all_queues(), completed=True)]}
 
@@ -60,8 +69,9 @@ def _serialize(probe: Probe) -> dict[str, Any]:
     }
 
 
+@route("GET", "/{queue}/stats", permission=VIEW, response=schemas.Stats)
 def stats(call: ApiCall) -> Any:
-    """Return the counts of a queue, and its most recent runs and failures."""
+    """Get a queue's job counts and its recently completed and failed jobs."""
     data = call.queue.stats()
     if not call.may_see_payloads:
         data["recent_failures"] = [{**job, "reason": HIDDEN} for job in data["recent_failures"]]
@@ -73,13 +83,14 @@ def _names(keys: Iterable[str]) -> dict[str, Any]:
     return {} if get_settings().tenant_names is None else {"tenant_names": tenant_names(keys)}
 
 
+@route("GET", "/{queue}/jobs/{id}", permission=VIEW, response=schemas.JobStatus, errors=_NO_JOB)
 def job(call: ApiCall) -> Any:
-    """Return the status of a job in any state, and its result."""
+    """Get a job's status, progress and result."""
     found = call.queue.find(call.data["id"])
     if found is None:
         raise ApiError(404, f"Job {call.data['id']} was not found in queue {call.queue.name}.")
     data = _fields(
-        "JobStatus", found, task=found.task_name, progress=_progress(call, found), result=None
+        schemas.JobStatus, found, task=found.task_name, progress=_progress(call, found), result=None
     )
     if not call.may_see_payloads:
         hidden = {"reason": found.reason and HIDDEN, "result": HIDDEN if found.has_result else None}
@@ -102,8 +113,9 @@ def _progress(call: ApiCall, job: JobStatus) -> dict[str, Any] | None:
     )
 
 
+@route("GET", "/{queue}/partitions", permission=VIEW, query=PartitionsQuery, response=schemas.Partitions)
 def partitions(call: ApiCall) -> Any:
-    """Return partitions with live jobs or settings, most ready jobs first."""
+    """List the tenants that have jobs or settings, most ready jobs first."""
     key, limit = call.data.get("partition_key"), call.data["limit"]
     if (name := call.data.get("name")) is None:
         found = call.queue.partitions(key, limit=limit)
@@ -119,8 +131,32 @@ def _with_name(tenants: list[PartitionStats], text: str) -> list[PartitionStats]
     return [tenant for tenant in tenants if tenant.partition_key in keys]
 
 
+@route("GET", "/{queue}/minutes", permission=VIEW, response=schemas.Minutes)
 def minutes(call: ApiCall) -> Any:
-    """Return every minute of the last hour, oldest first."""
+    """Get a queue's statistics for each minute of the last hour."""
     rows = call.queue.figures.minutes()
-    data = [_fields("Minute", row) for row in rows]
+    data = [_fields(schemas.Minute, row) for row in rows]
     return {"minutes": data} | _names(key for row in rows for key in row.waiting)
+
+
+@route("GET", "/health", public=True, response=schemas.Health, errors=_CRITICAL)
+def health(call: ApiCall) -> Any:
+    """Check the health of all queues.
+
+    Everyone gets the status. The findings require the secret or the view_queuestate permission.
+    """
+    return health_response(detailed=may_read(call.request, VIEW))
+
+
+@route("GET", "/metrics", permission=VIEW, errors={404: "prometheus-client is not installed."})
+def metrics(call: ApiCall) -> Any:
+    """Get Prometheus metrics for all queues."""
+    try:
+        view = import_string(METRICS)
+    except ImportError as error:
+        raise ApiError(
+            404,
+            'Metrics require prometheus-client on the server. Install it with "pip install '
+            'prometheus-client" (the vtrr-django[metrics] extra).',
+        ) from error
+    return view(call.request)

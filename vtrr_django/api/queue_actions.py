@@ -6,12 +6,14 @@ import re
 from datetime import datetime
 from typing import Any, Final
 
-from vtrr_django.api.endpoint import ApiCall
-from vtrr_django.api.request_schemas import MAX_REQUEUED
+from vtrr_django.api.endpoint import ApiCall, route
+from vtrr_django.api import request_schemas, response_schemas
+from vtrr_django.api.request_schemas import MAX_REQUEUED, Partition, Publish, Throttle
+from vtrr_django.api.response_schemas import Done, Ids
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import field_time
 from vtrr_django.domain.hints import question
-from vtrr_django.domain.http.protocol import GENERATED_IDS_HEADER
+from vtrr_django.domain.http.protocol import GENERATED_IDS_HEADER, QUOTA_STATUS
 from vtrr_django.domain.job.own_ids import with_generated_id
 from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.domain.payloads.payload import restore_arguments
@@ -27,7 +29,8 @@ from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.requeue import Requeue, failed_jobs
 from vtrr_django.tasks.discovery import load_tasks
 
-PUBLISH_HEADERS: Final[dict[str, dict[str, Any]]] = {
+_STEER: Final = "vtrr_django.steer_queues"
+_HEADERS: Final = {
     GENERATED_IDS_HEADER: {
         "type": "integer",
         "enum": [1],
@@ -42,11 +45,13 @@ _SENDS_NULL: Final = re.compile(r"vtrr-django/0\.6\.")
 """0.6.0's clients send null for an omitted tenant. Their jobs must not fail during a deployment."""
 
 
+@route("POST", "/{queue}/jobs", permission="vtrr_django.enqueue_jobs", headers=_HEADERS, body=Publish, response=Ids, status=201, errors={409: "A different job already has this id.", QUOTA_STATUS: "A tenant would exceed its PARTITION_BACKLOG. No jobs were stored.",},)
 def publish(call: ApiCall) -> dict[str, Any]:
-    """Enqueue one job or a list of jobs.
+    """Enqueue jobs.
 
-    Arguments aren't checked against the task's signature, because the worker may run another
-    version of the task or be written in another language.
+    Send one job or a list. Either all jobs are stored or none are. To make the request safe to
+    repeat, give each job an id or a msg_id. Arguments aren't checked against the task's signature,
+    because the worker may run another version of the task or be written in another language.
     """
     if call.queue.holds_for:
         problem = "make_fair() uses this queue, so it only runs tasks that are sent with Celery."
@@ -91,9 +96,18 @@ def _check_celery_task(queue: Queue, task: object, path: str) -> None:
         )
 
 
+@route("POST", "/{queue}/requeue", permission="vtrr_django.requeue_jobs", body=request_schemas.Requeue, response=response_schemas.Requeued)
 def requeue(call: ApiCall) -> dict[str, Any]:
-    """Requeue the given failed jobs, or the oldest ones."""
+    """Requeue failed jobs.
+
+    Send either ids or limit. Each job keeps its id, and its retry count is reset. With limit,
+    stopped jobs and the members of cancelled batches are skipped.
+    """
+    if ("ids" in call.data) == ("limit" in call.data):
+        raise ValidationError("ids", "Specify exactly one of ids and limit.")
     if "ids" in call.data:
+        if "failed_until" in call.data:
+            raise ValidationError("failed_until", "Cannot be combined with ids.")
         result = call.queue.requeue(call.data["ids"])
     else:
         result = _requeue_page(call.queue, call.data["limit"], call.data.get("failed_until"))
@@ -112,14 +126,20 @@ def _requeue_page(queue: Queue, limit: int, until: datetime | None) -> Requeued:
     return result
 
 
+@route("POST", "/{queue}/pause", permission=_STEER, body=Partition, response=Done)
 def pause(call: ApiCall) -> dict[str, Any]:
-    """Pause the queue or one tenant."""
+    """Pause a queue or one tenant. Running jobs will finish. No new jobs will start."""
     call.queue.pause(call.data.get("partition_key", ALL_TENANTS))
     return {"done": True}
 
 
+@route("POST", "/{queue}/throttle", permission=_STEER, body=Throttle, response=Done)
 def throttle(call: ApiCall) -> dict[str, Any]:
-    """Throttle the queue or one tenant."""
+    """Start no jobs of a queue or one tenant for a while.
+
+    Throttling a queue also throttles the queues that share its RATE. This never shortens an
+    earlier throttle. To end one, use the resume route.
+    """
     key = call.data.get("partition_key", ALL_TENANTS)
     if key is None and _SENDS_NULL.match(call.request.headers.get("User-Agent", "")):
         key = ALL_TENANTS
@@ -127,7 +147,8 @@ def throttle(call: ApiCall) -> dict[str, Any]:
     return {"done": True}
 
 
+@route("POST", "/{queue}/resume", permission=_STEER, body=Partition, response=Done)
 def resume(call: ApiCall) -> dict[str, Any]:
-    """Resume the queue or one tenant."""
+    """Resume a queue or one tenant. Resuming a queue does not resume its paused tenants."""
     call.queue.resume(call.data.get("partition_key", ALL_TENANTS))
     return {"done": True}

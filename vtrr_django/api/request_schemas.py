@@ -1,384 +1,425 @@
 """The fields of every request. Both validation and the OpenAPI document use these declarations."""
 
-from __future__ import annotations
-
+from datetime import datetime
 from functools import partial
-from typing import Any, Final
+from typing import Annotated, Any, Final, Literal, Required
 
-from vtrr_django.api import fields, schema
-from vtrr_django.api.fields import Cleaner, Field, Object, array, choice, integer, seconds, text
-from vtrr_django.api.schema import Schema, ref
-from vtrr_django.api.tokens import MAX_TOKEN_LENGTH
+from pydantic import AfterValidator, ConfigDict, Field, SkipValidation, WithJsonSchema, with_config
+from typing_extensions import TypeAliasType
+
+from vtrr_django.api import fields
+from vtrr_django.api.fields import IN_QUERY, WHOLE, Maybe, Request, Schema, Token, checked, doc
 from vtrr_django.domain import values
-from vtrr_django.domain.http import protocol as http_protocol
-from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.domain.http import protocol
 from vtrr_django.domain.job.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
-from vtrr_django.domain.job.unique_keys import PREFIXES, ClientKey
+from vtrr_django.domain.job.unique_keys import ClientKey
 from vtrr_django.enqueuing.enqueue import CHUNK
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
-from vtrr_django.tasks.job_options import ITEM_KEYS
 from vtrr_django.tasks.lock_options import MAX_LOCK_LIMIT
 
 MAX_REQUEUED: Final = 1000
 
-_NO_NUL: Final = r"^[^\u0000]*$"
 
-REQUEST_SCHEMAS: Final[dict[str, Schema]] = {
-    "Value": {
-        "description": "Any JSON value without NUL characters, nested at most 30 levels deep.",
-        "anyOf": [
-            {"type": ["null", "boolean", "number"]},
-            {"type": "string", "pattern": _NO_NUL},
-            {"type": "array", "items": ref("Value")},
-            ref("Arguments"),
-        ],
-    },
-    "Arguments": {
-        "type": "object",
-        "propertyNames": {"pattern": _NO_NUL},
-        "additionalProperties": ref("Value"),
-    },
-}
+def _key(string: Schema) -> WithJsonSchema:
+    """Describe a key or an id, which can also be sent as an integer. This doesn't validate it."""
+    return WithJsonSchema(string | {"type": ["string", "integer"]})
 
 
-def _component(name: str, field: Field) -> Field:
-    """Add a field's schema to ``REQUEST_SCHEMAS``, and return a field that refers to it."""
-    REQUEST_SCHEMAS[name] = field.schema
-    return Field(ref(name), field.clean)
-
-
-def _key(string: Schema, description: str = "", clean: Cleaner = fields.unchecked) -> Field:
-    """Return a field for a key or an id, which can also be sent as an integer."""
-    return Field(string | {"type": ["string", "integer"]}, clean, description)
-
-
-def _worker_id(description: str) -> Field:
-    return _key(schema.printable(values.MAX_WORKER_ID_LENGTH), description, values.check_worker_id)
-
-
-# Enqueuing. Queue.put_all() validates every job, so only values that need conversion from JSON
-# have to be cleaned here.
-
-_EXPIRES_IN = seconds("Seconds from now.", 0.001)
-_EXPIRES_AT = fields.timestamp("A timestamp with a UTC offset.")
-_EXPIRES = Field(
-    {"anyOf": [_EXPIRES_IN.schema, _EXPIRES_AT.schema | {"type": "string"}]},
-    lambda value, path: (_EXPIRES_AT if isinstance(value, str) else _EXPIRES_IN).clean(value, path),
-    "When the job fails instead of starting. It must be due before then. Default: never.",
-)
-_TYPES = fields.of_type(
-    {"type": ["object", "string"]},
-    'The strings that stand for Python types, as in {"kwargs": {"due": "date"}}. Each must be '
-    "valid for its type.",
-)
-_VALUE = Object(value=Field({}, description="The return value. Default: null."), types=_TYPES)
-_CONTEXT = Object(
-    value=fields.of_type(REQUEST_SCHEMAS["Arguments"], "One value for each propagator."),
-    types=_TYPES,
-)
-_OPTIONS = Object(
-    types=_TYPES,
-    expires=_EXPIRES,
-    context=Field(_CONTEXT.schema, _CONTEXT.clean, "The job's context."),
-)
-
-_ITEM_FIELDS = {
-    "expires": _EXPIRES,
-    "args": Field(
-        {"type": "array", "items": ref("Value")},
-        description="Positional arguments. Together with kwargs, they must fit in "
-        "MAX_PAYLOAD_BYTES. Default: [].",
-    ),
-    "kwargs": Field(
-        ref("Arguments"), description="Keyword arguments, or the message's fields. Default: {}."
-    ),
-    "weight": integer(
-        values.MIN_WEIGHT,
-        values.MAX_WEIGHT,
-        "The job's cost, charged against its tenant's share. Default: 1.",
-    ),
-    "priority": integer(
-        values.MIN_PRIORITY,
-        values.MAX_PRIORITY,
-        "Higher priorities run first within a tenant, never across tenants. Default: 0.",
-    ),
-    "delay": seconds(
-        "Seconds until the job is ready. Cannot be combined with scheduled_at. Default: 0."
-    ),
-    "scheduled_at": fields.timestamp(
-        "When the job becomes ready: a timestamp with a UTC offset, or Unix time in seconds. "
-        f"The year must be from {values.MIN_DUE_YEAR} to {values.MAX_DUE_YEAR}. Default: now."
-    ),
-    "msg_id": _key(
-        schema.MSG_ID,
-        "An idempotency key. If the tenant's job with this key is waiting, running or in the "
-        "history, its id is returned and no job is added. A tenant's tasks share these keys.",
-        lambda value, path: ClientKey(value) if isinstance(value, str) else value,
-    ),
-    "unique": choice(
-        PREFIXES,
-        "Add no job if the tenant has one with the same task and arguments that has not started, "
-        "or has not finished. Its id is returned instead. Cannot be combined with msg_id.",
-    ),
-    "unique_on": array(
-        text("A keyword argument."), 0, 100, "What unique and debounce compare. Default: all."
-    ),
-    "debounce": seconds("A delay that also makes the job unique until it starts."),
-    "lock": _key(
-        schema.printable(values.MAX_LOCK_LENGTH),
-        "The name of the tenant's lock that the job needs. Default: that of its task, if any.",
-    ),
-    "lock_limit": integer(1, MAX_LOCK_LIMIT, "How many jobs may hold the lock. Default: 1."),
-    "ordered": fields.boolean("Keep the lock through retries and snoozes. Default: false."),
-    "parent_id": _key(schema.JOB_ID, "The id of the job that created this one."),
-    "id": _key(schema.JOB_ID, f"{schema.JOB_ID['description']} Default: a new UUIDv7."),
-}
-_WAITER = Object(lock=text("The name of the ordered lock that the running job holds, if any."))
-_WAITED = Field(
-    _WAITER.schema,
-    _WAITER.clean,
-    "The Python client sends this for a running job that has waited for room. Other such jobs then "
-    "don't count toward PARTITION_BACKLOG. It is only read at the top level of the request.",
-)
-_JOB = _component(
-    "Job",
-    Object(
-        ["task"],
-        task=Field(schema.TASK),
-        partition_key=_key(schema.PARTITION_KEY),
-        **{name: _ITEM_FIELDS[name] for name in ITEM_KEYS},
-        options=Field(
-            _OPTIONS.schema, _OPTIONS.clean, "What the Python client stores with the arguments."
-        ),
-        successor=fields.boolean(
-            "Exempt the job from PARTITION_BACKLOG, because it is the one follow-up of a running "
-            "job. This is ignored in a list of jobs."
-        ),
-        waited=_WAITED,
-    ),
-)
-_CONFLICTS = (
-    *(("delay", "scheduled_at"), ("debounce", "delay"), ("debounce", "scheduled_at")),
-    *(("msg_id", "unique"), ("msg_id", "debounce")),
-)
+def _items(minimum: int, maximum: int, description: str | None = None) -> Any:
+    return Field(min_length=minimum, max_length=maximum, fail_fast=True, description=description)
 
 
 def _having(*names: str, **others: Schema) -> Schema:
-    """Return a schema for jobs that have these keys. A key that is null doesn't count."""
+    """Return a schema for objects that have these keys. A key that is null doesn't count."""
     given = {name: {"not": {"type": "null"}} for name in names}
     return {"required": list(names), "properties": given | others}
 
 
+def _excluding(*schemas: Schema) -> Any:
+    """Describe the combinations of fields that a request's handler rejects."""
+    extra: Any = {"not": {"anyOf": list(schemas)}}
+    return with_config(fields.STRICT | ConfigDict(json_schema_extra=extra))
+
+
+def _check_timestamp(value: object, path: str) -> datetime:
+    if isinstance(value, str):
+        try:
+            value = protocol.time_from_text(value)
+        except (ValueError, OverflowError):
+            problem = "Must be a timestamp with a UTC offset, such as 2026-11-30T12:00:00Z."
+            raise ValidationError(path, problem) from None
+    return values.check_due_at(value, path)
+
+
+def _check_expires(value: object, path: str) -> datetime | float:
+    if isinstance(value, str):
+        return _check_timestamp(value, path)
+    return values.check_number(value, path, 0.001, values.MAX_DELAY)
+
+
+def _check_types(value: object, path: str) -> object:
+    if not isinstance(value, dict | str):
+        raise ValidationError(path, "Must be a JSON object or string.")
+    return value
+
+
 _NULL, _FILLED = {"type": "null"}, {"type": "array", "minItems": 1}
 _TRUE, _SEVERAL = {"const": True}, {"type": "integer", "minimum": 2}
-REQUEST_SCHEMAS["Job"]["not"] = {
-    "anyOf": [
-        *(_having(*pair) for pair in _CONFLICTS),
-        _having("unique_on", unique=_NULL, debounce=_NULL),
-        _having("unique_on", "args", unique_on=_FILLED, args=_FILLED),
-        _having("ordered", ordered=_TRUE, lock=_NULL),
-        _having("lock_limit", lock_limit=_SEVERAL, lock=_NULL),
-        _having("ordered", "lock_limit", ordered=_TRUE, lock_limit=_SEVERAL),
+_NO_NUL: Final = r"^[^\u0000]*$"
+_TIME: Final = {"format": "date-time", "pattern": "^(19[7-9][0-9]|20[0-9][0-9]|21[0-9][0-9])-"}
+_TIME_OR_NUMBER: Final = _TIME | {"type": ["string", "number"]}
+_PASTED_ID: Final = fields.JOB_ID | {"pattern": rf"^\s*[!-~]{{1,{values.MAX_ID_LENGTH}}}\s*$"}
+
+Text = Annotated[str, Field(max_length=1_000_000)]
+Seconds = Annotated[float, Field(ge=0, le=values.MAX_DELAY)]
+AnyId = Annotated[Any, _key(fields.JOB_ID)]
+JobId = Annotated[AnyId, checked(values.check_job_id)]
+LookupId = Annotated[Any, _key(_PASTED_ID), checked(values.check_lookup_id)]
+TaskName = Annotated[Any, WithJsonSchema(fields.printable(values.MAX_TASK_NAME_LENGTH))]
+TenantKey = Annotated[Any, _key(fields.PARTITION_KEY)]
+Timestamp = Annotated[
+    Any,
+    WithJsonSchema(_TIME_OR_NUMBER | {"minimum": 0, "exclusiveMaximum": values.END_OF_DUE_YEARS}),
+    checked(_check_timestamp),
+]
+
+# Enqueuing. Queue.put_all() validates every job, so keys and argument values are only described here.
+
+String = Annotated[str, WithJsonSchema({"type": "string", "pattern": _NO_NUL})]
+Value = TypeAliasType(
+    "Value",
+    Annotated[
+        "bool | float | String | list[Value] | Arguments | None",
+        doc("Any JSON value without NUL characters, nested at most 30 levels deep."),
+    ],
+)
+Arguments = Annotated[
+    dict[Any, SkipValidation[Value]],
+    Field(json_schema_extra={"propertyNames": {"pattern": _NO_NUL}}),
+]
+_EXPIRY = WithJsonSchema(_TIME_OR_NUMBER | {"minimum": 0.001, "maximum": values.MAX_DELAY})
+Expires = Annotated[
+    Maybe[Annotated[Any, _EXPIRY, checked(_check_expires)]],
+    doc(
+        "When the job fails instead of starting: a timestamp with a UTC offset, or seconds from "
+        "now. It must be due before then. Default: never."
+    ),
+]
+Types = Annotated[
+    Maybe[Annotated[Any, WithJsonSchema({"type": ["object", "string"]}), checked(_check_types)]],
+    doc(
+        'The strings that stand for Python types, as in {"kwargs": {"due": "date"}}. Each must be '
+        "valid for its type."
+    ),
+]
+MsgId = Annotated[
+    Any,
+    _key(fields.printable(values.MAX_MSG_ID_LENGTH)),
+    AfterValidator(lambda value: ClientKey(value) if isinstance(value, str) else value),
+]
+Weight = Annotated[int, Field(ge=values.MIN_WEIGHT, le=values.MAX_WEIGHT), WHOLE]
+Priority = Annotated[int, Field(ge=values.MIN_PRIORITY, le=values.MAX_PRIORITY), WHOLE]
+Lock = Annotated[Any, _key(fields.printable(values.MAX_LOCK_LENGTH))]
+LockLimit = Annotated[int, Field(ge=1, le=MAX_LOCK_LIMIT), WHOLE]
+
+
+class Context(Request, total=False):
+    value: Annotated[
+        Maybe[Arguments], doc("One value for each propagator.")
     ]
-}
-_JOBS = _component(
-    "Jobs", Object(["jobs"], jobs=array(_JOB, 1, CHUNK, "The jobs to enqueue."), waited=_WAITED)
+    types: Types
+
+
+class Options(Request, total=False):
+    types: Types
+    expires: Expires
+    context: Annotated[Maybe[Context], doc("The job's context.")]
+
+
+class Waiter(Request, total=False):
+    lock: Annotated[Maybe[Text], doc("The ordered lock that the running job holds, if any.")]
+
+
+Waited = Annotated[
+    Maybe[Waiter],
+    doc(
+        "The Python client sends this for a running job that has waited for room. Other such jobs "
+        "then don't count toward PARTITION_BACKLOG. It is ignored inside a list of jobs."
+    ),
+]
+
+
+@_excluding(
+    _having("delay", "scheduled_at"),
+    _having("debounce", "delay"),
+    _having("debounce", "scheduled_at"),
+    _having("msg_id", "unique"),
+    _having("msg_id", "debounce"),
+    _having("unique_on", unique=_NULL, debounce=_NULL),
+    _having("unique_on", "args", unique_on=_FILLED, args=_FILLED),
+    _having("ordered", ordered=_TRUE, lock=_NULL),
+    _having("lock_limit", lock_limit=_SEVERAL, lock=_NULL),
+    _having(
+        "ordered",
+        "lock_limit",
+        ordered=_TRUE,
+        lock_limit=_SEVERAL),
 )
-PUBLISH = fields.one_of(
-    _JOB, _JOBS, select=lambda body: _JOB if body.get("jobs") is None else _JOBS
-)
+class Job(Request, total=False):
+    task: Required[Annotated[TaskName, doc("The task's dotted name, or the message's class name.")]]
+    partition_key: Annotated[Maybe[TenantKey], doc("The tenant's key. Default: no tenant.")]
+    args: Annotated[
+        Maybe[list[SkipValidation[Value]]],
+        doc("Positional arguments. Together with kwargs, they must fit in MAX_PAYLOAD_BYTES."),
+    ]
+    kwargs: Annotated[Maybe[Arguments], doc("Keyword arguments or message fields.")]
+    weight: Annotated[Maybe[Weight], doc("The job's cost in its tenant's share. Default: 1.")]
+    priority: Annotated[Maybe[Priority], doc("The highest runs first within a tenant. Default: 0.")]
+    id: Annotated[Maybe[AnyId], doc("The job's id. Default: a new UUIDv7.")]
+    msg_id: Annotated[
+        Maybe[MsgId],
+        doc(
+            "An idempotency key. If the tenant's job with this key is waiting, running or in the "
+            "history, its id is returned and no job is added. A tenant's tasks share these keys."
+        ),
+    ]
+    parent_id: Annotated[Maybe[AnyId], doc("The id of the job that created this one.")]
+    delay: Annotated[Maybe[Seconds], doc("Seconds until the job is ready. Default: 0.")]
+    scheduled_at: Annotated[
+        Maybe[Timestamp],
+        doc("Instead of delay, a timestamp with a UTC offset, or Unix time in seconds."),
+    ]
+    expires: Expires
+    unique: Annotated[
+        Maybe[Literal["until_started", "until_finished"]],
+        doc(
+            "Add no job if the tenant has one with the same task and arguments that has not "
+            "started, or has not finished. Its id is returned. Cannot be combined with msg_id."
+        ),
+    ]
+    unique_on: Annotated[
+        Maybe[Annotated[list[Text], _items(0, 100)]],
+ doc("The kwargs that unique and debounce compare. Default: all.")
+    ]
+    debounce: Annotated[Maybe[Seconds], doc("A delay that makes the job unique until it starts.")]
+    lock: Annotated[Maybe[Lock], doc("The tenant's lock that the job needs. Default: its task's.")]
+    lock_limit: Annotated[Maybe[LockLimit], doc("How many jobs may hold the lock. Default: 1.")]
+    ordered: Annotated[Maybe[bool], doc("Keep the lock through retries and snoozes.")]
+    options: Annotated[Maybe[Options], doc("What the Python client stores with the arguments.")]
+    successor: Annotated[
+        Maybe[bool],
+        doc(
+            "Exempt the job from PARTITION_BACKLOG, because it is the one follow-up of a running "
+            "job. This is ignored in a list of jobs."
+        ),
+    ]
+    waited: Waited
+
+
+class Jobs(Request, total=False):
+    jobs: Required[Annotated[list[Job], _items(1, CHUNK, "The jobs to enqueue.")]]
+    waited: Waited
+
+
+Publish = fields.one_of(Job | Jobs, lambda body: Job if body.get("jobs") is None else Jobs)
 
 # Leases.
 
-TOKEN = text(
-    "An opaque value that identifies one lease. Send it back unchanged.", 1, MAX_TOKEN_LENGTH
-)
-_RUNTIME = seconds("Seconds that the job has run. Default: the time since it was leased.")
-_DELAY = seconds("Seconds until a retried or snoozed job is ready. Default: 0.")
-_VISIBILITY_TIMEOUT = seconds(
-    "Seconds until the lease expires. Default: the queue's LEASE_SECONDS.",
-    http_protocol.MIN_LEASE_SECONDS,
-    http_protocol.MAX_LEASE_SECONDS,
-)
-_LEASE = {"id": _key(schema.JOB_ID, clean=values.check_job_id), "token": TOKEN, "runtime": _RUNTIME}
-_ERROR = {
-    "reason": text(f"Why the job did not complete. Truncated to {MAX_REASON:,} characters."),
-    "error_class": text(
-        f"The exception's class name. Truncated to {MAX_ERROR_CLASS:,} characters."
-    ),
-    "traceback": text(f"The traceback. Truncated to {MAX_TRACEBACK:,} characters."),
-}
-_EFFECTS = {
-    "ack": "Mark the job as completed.",
-    "fail": "Mark the job as failed.",
-    "retry": "Run the job again after the delay. This counts as a retry.",
-    "snooze": "Run the job again after the delay. This does not count as a retry.",
-    "release": "Make the job ready again now. This does not count as a retry.",
-    "renew": "Extend the lease.",
-}
-_KINDS = [kind.value for kind in OutcomeKind]
-_KIND = choice(_KINDS, " ".join(f"{kind}: {_EFFECTS[kind]}" for kind in _KINDS))
-_RESULT = Field(
-    _VALUE.schema,
-    _VALUE.clean,
-    "For an ack, a result to store. If it breaks the rules for arguments or exceeds "
-    "MAX_RESULT_BYTES, the job fails instead. Default: no result.",
-)
-_OUTCOME = _component(
-    "Outcome",
-    Object(["kind", "id", "token"], kind=_KIND, **_LEASE, delay=_DELAY, **_ERROR, result=_RESULT),
-)
+WorkerId = Annotated[
+    Any, _key(fields.printable(values.MAX_WORKER_ID_LENGTH)), checked(values.check_worker_id)
+]
+Runtime = Annotated[Maybe[Seconds], doc("Seconds that the job has run. Default: the lease's age.")]
+Delay = Annotated[Maybe[Seconds], doc("Seconds until a retried or snoozed job is ready.")]
+Reason = Annotated[Maybe[Text], doc(f"Why the job ended. Truncated to {MAX_REASON:,} characters.")]
+Amount = Annotated[float, Field(ge=0, le=MAX_AMOUNT)]
+LeaseSeconds = Annotated[
+    Maybe[Annotated[float, Field(ge=protocol.MIN_LEASE_SECONDS, le=protocol.MAX_LEASE_SECONDS)]],
+    doc("Seconds until the lease expires. Default: the queue's LEASE_SECONDS."),
+]
 
-ACK = Object(["token"], token=TOKEN, runtime=_RUNTIME)
-FAIL = _component("Fail", Object(["id", "token"], **_LEASE, **_ERROR))
-CLAIM = _component(
-    "Claim",
-    Object(
-        ["worker_id"],
-        worker_id=_worker_id("A name for the worker, shown in the admin and the history."),
-        limit=integer(
-            1,
-            http_protocol.MAX_CLAIMED,
-            "The maximum number of jobs. The server caps it at "
-            f"{http_protocol.MAX_CLAIMED_BYTES:,} divided by MAX_PAYLOAD_BYTES. Default: 1.",
+
+class Ack(Request, total=False):
+    token: Required[Token]
+    runtime: Annotated[Seconds, IN_QUERY, doc("Seconds that the job has run.")]
+
+
+class Lease(Request, total=False):
+    id: Required[JobId]
+    token: Required[Token]
+    runtime: Runtime
+
+
+class Fail(Lease, total=False):
+    reason: Reason
+    error_class: Annotated[Maybe[Text], doc(f"Truncated to {MAX_ERROR_CLASS:,} characters.")]
+    traceback: Annotated[Maybe[Text], doc(f"Truncated to {MAX_TRACEBACK:,} characters.")]
+
+
+class Result(Request, total=False):
+    value: Annotated[Maybe[Any], doc("The return value. Default: null.")]
+    types: Types
+
+
+class Outcome(Fail, total=False):
+    kind: Annotated[
+        Required[Literal["ack", "fail", "retry", "snooze", "release"]],
+        doc(
+            "ack completes the job, and fail fails it. retry and snooze run it again after the "
+            "delay, and release does so now. Only retry counts as a retry."
         ),
-        visibility_timeout=_VISIBILITY_TIMEOUT,
-        wait=seconds(
-            "Seconds to wait for a job if none is available (long polling). VTRR['LONG_POLLS'] "
-            "limits how many requests can wait. Default: 0.",
-            maximum=http_protocol.MAX_WAIT,
+    ]
+    delay: Delay
+    result: Annotated[
+        Maybe[Result],
+        doc(
+            "For an ack, a result to store. If it breaks the rules for arguments or exceeds "
+            "MAX_RESULT_BYTES, the job fails instead."
         ),
-    ),
-)
-FINISH = _component(
-    "Finish",
-    Object(
-        ["outcomes"],
-        outcomes=array(_OUTCOME, 0, http_protocol.MAX_OUTCOMES, "The outcome of each job."),
-        claim=Field(
-            CLAIM.schema, CLAIM.clean, "Also lease more jobs. Default: no jobs are leased."
+    ]
+
+
+class Claim(Request, total=False):
+    worker_id: Required[Annotated[WorkerId, doc("The worker's name in the admin and the history.")]]
+    limit: Annotated[
+        Maybe[Annotated[int, Field(ge=1, le=protocol.MAX_CLAIMED), WHOLE]],
+        doc(
+            f"The maximum number of jobs. The server caps it at {protocol.MAX_CLAIMED_BYTES:,} "
+            "divided by MAX_PAYLOAD_BYTES. Default: 1."
         ),
-    ),
-)
-RENEW = _component(
-    "Renew",
-    Object(
-        ["leases"],
-        worker_id=_worker_id("The worker that holds the leases. It is recorded as active."),
-        leases=array(
-            Object(["id", "token"], **_LEASE), 1, http_protocol.MAX_RENEWALS, "The leases to renew."
-        ),
-        stopping=fields.boolean(
+    ]
+    visibility_timeout: LeaseSeconds
+    wait: Annotated[
+        Maybe[Annotated[float, Field(ge=0, le=protocol.MAX_WAIT)]],
+        doc("Seconds to wait for a job. VTRR['LONG_POLLS'] limits how many requests can wait."),
+    ]
+
+
+class Finish(Request, total=False):
+    outcomes: Required[Annotated[list[Outcome], _items(0, protocol.MAX_OUTCOMES, "One per job.")]]
+    claim: Annotated[Maybe[Claim], doc("Also lease more jobs.")]
+
+
+class Renew(Request, total=False):
+    worker_id: Annotated[Maybe[WorkerId], doc("The worker, which is then recorded as active.")]
+    leases: Required[Annotated[list[Lease], _items(1, protocol.MAX_RENEWALS, "Leases to renew.")]]
+    stopping: Annotated[
+        Maybe[bool],
+        doc(
             "Whether the worker is shutting down. If so, these leases count no timeout if they "
-            "expire. Default: no change.",
+            "expire. Default: no change."
         ),
-        visibility_timeout=_VISIBILITY_TIMEOUT,
-    ),
-)
-_REPORT = Object(
-    ["id", "token"],
-    id=_LEASE["id"],
-    token=TOKEN,
-    done=seconds("The amount of work that is done. Without it, nothing is saved.", 0, MAX_AMOUNT),
-    total=seconds("The whole amount. Default: unknown.", 0, MAX_AMOUNT),
-    text=text(f"A description. Truncated to {MAX_TEXT_LENGTH} characters."),
-)
-REPORTS = _component(
-    "Reports",
-    Object(["jobs"], jobs=array(_REPORT, 1, http_protocol.MAX_RENEWALS, "Your running jobs.")),
-)
+    ]
+    visibility_timeout: LeaseSeconds
 
 
-def _action(name: str, **extra: Field) -> Field:
-    action = Field({"const": name}, description=_EFFECTS[name])
-    return Object(["action", "token"], token=TOKEN, action=action, runtime=_RUNTIME, **extra)
+class Report(Request, total=False):
+    id: Required[JobId]
+    token: Required[Token]
+    done: Annotated[Maybe[Amount], doc("The amount that is done. Without it, nothing is saved.")]
+    total: Annotated[Maybe[Amount], doc("The whole amount. Default: unknown.")]
+    text: Annotated[Maybe[Text], doc(f"A description. Truncated to {MAX_TEXT_LENGTH} characters.")]
 
 
-def _select_action(body: dict[str, Any]) -> Field:
-    return _ACTIONS[choice(_ACTIONS).clean(body.get("action"), "action")]
+class Reports(Request):
+    jobs: Annotated[list[Report], _items(1, protocol.MAX_RENEWALS, "Your running jobs.")]
 
 
-_ACTIONS = {
-    "snooze": _action("snooze", delay=_DELAY, reason=_ERROR["reason"]),
-    "retry": _action("retry", delay=_DELAY, reason=_ERROR["reason"]),
-    "renew": _action("renew", visibility_timeout=_VISIBILITY_TIMEOUT),
-    "release": _action("release"),
-}
-CHANGE = _component("Change", fields.one_of(*_ACTIONS.values(), select=_select_action))
+class _Action(Request, total=False):
+    token: Required[Token]
+    runtime: Runtime
+
+
+class Postpone(_Action, total=False):
+    action: Required[Annotated[Literal["snooze", "retry"], doc("A snooze counts no retry.")]]
+    delay: Delay
+    reason: Reason
+
+
+class Extend(_Action, total=False):
+    action: Required[Annotated[Literal["renew"], doc("Extend the lease.")]]
+    visibility_timeout: LeaseSeconds
+
+
+class Release(_Action):
+    action: Annotated[Literal["release"], doc("Make the job ready now, without counting a retry.")]
+
+
+def _select_action(body: dict[str, Any]) -> Any:
+    forms = {"snooze": Postpone, "retry": Postpone, "renew": Extend, "release": Release}
+    if not isinstance(action := body.get("action"), str) or action not in forms:
+        raise ValidationError("action", f"Must be one of {', '.join(forms)}.")
+    return forms[action]
+
+
+Change = fields.one_of(Postpone | Extend | Release, _select_action)
 
 # Managing and inspecting queues.
 
-_clean_tenant = partial(values.check_partition_key, required=False)
-_TENANT = fields.NotNull(  # The queue's methods validate it.
-    _key(schema.PARTITION_KEY).schema, description="The tenant's key. Omit it for the whole queue."
-)
-PARTITION = _component("Partition", Object(partition_key=_TENANT))
-THROTTLE = _component(
-    "Throttle",
-    Object(["seconds"], seconds=seconds("How long to start no jobs."), partition_key=_TENANT),
-)
-PARTITIONS = Object(
-    partition_key=Field(
-        schema.PARTITION_KEY, _clean_tenant, "Return only this tenant. Default: all tenants."
-    ),
-    name=fields.text('Return only the tenants for which "Name (key)" contains this text.', 1, 1000),
-    limit=integer(1, 1000, "The maximum number of tenants.", default=100),
-)
-TASKS = Object(
-    task=Field(
-        schema.TASK,
-        values.check_task_name,
-        "Return only this task or, if it is unknown, the most similar ones.",
-    )
-)
-QUEUES = Object(
-    include=choice(
-        ["counts"],
-        "Without this, the standalone server returns only a list of names.",
-        type="string",
-    )
-)
-
-_LOOKUP_ID = _key(
-    schema.JOB_ID | {"pattern": rf"^\s*[!-~]{{1,{values.MAX_ID_LENGTH}}}\s*$"},
-    clean=values.check_lookup_id,
-)
-_BY_IDS = Object(
-    ["ids"],
-    ids=array(
-        _LOOKUP_ID,
-        1,
-        MAX_REQUEUED,
-        "The jobs to requeue. Ids that are not failed jobs are ignored.",
-    ),
-    limit=Field({"type": "null"}, description="Cannot be combined with ids."),
-    failed_until=Field({"type": "null"}, description="Cannot be combined with ids."),
-)
-_OLDEST = Object(
-    ["limit"],
-    ids=Field({"type": "null"}, description="Cannot be combined with limit."),
-    limit=integer(1, MAX_REQUEUED, "Requeue up to this many failed jobs, oldest first."),
-    failed_until=fields.timestamp("Leave the jobs that failed after this time."),
-)
+PageSize = Annotated[int, Field(ge=1, le=1000), WHOLE, IN_QUERY]
+TenantFilter = Annotated[
+    Any,
+    WithJsonSchema(fields.PARTITION_KEY),
+    checked(partial(values.check_partition_key, required=False)),
+    doc("Return only this tenant. Default: all tenants."),
+]
 
 
-def _select_requeue(body: dict[str, Any]) -> Field:
-    _BY_IDS.check_keys(body, "")
-    if (body.get("ids") is None) == (body.get("limit") is None):
-        raise ValidationError("ids", "Specify exactly one of ids and limit.")
-    if body.get("ids") is not None and body.get("failed_until") is not None:
-        raise ValidationError("failed_until", "Cannot be combined with ids.")
-    return _OLDEST if body.get("ids") is None else _BY_IDS
+class Partition(Request, total=False):
+    # The queue's methods validate it, and reject null.
+    partition_key: Annotated[TenantKey, doc("The tenant's key. Omit it for the whole queue.")]
 
 
-REQUEUE = _component("Requeue", fields.one_of(_BY_IDS, _OLDEST, select=_select_requeue))
+class Throttle(Partition):
+    seconds: Annotated[Seconds, doc("How long to start no jobs.")]
 
-_BATCH_ID = _key(_LOOKUP_ID.schema, "The batch's id.", values.check_lookup_id)
-STOP = _component("Stop", Object(["id"], id=_LOOKUP_ID))
-CANCEL_BATCH = _component("CancelBatch", Object(["id"], id=_BATCH_ID))
-BATCHES = Object(
-    partition_key=PARTITIONS.fields["partition_key"],
-    before=Field(schema.JOB_ID, values.check_job_id, "The last id of the previous page."),
-    limit=integer(1, 1000, "The maximum number of batches.", default=20),
+
+@_excluding(
+    _having("ids", "limit"), _having("ids", "failed_until"), _having(ids=_NULL, limit=_NULL)
 )
+class Requeue(Request, total=False):
+    ids: Annotated[
+        Maybe[Annotated[list[LookupId], _items(1, MAX_REQUEUED)]],
+        doc("The jobs to requeue. Ids that are not failed jobs are ignored."),
+    ]
+    limit: Annotated[
+        Maybe[Annotated[int, Field(ge=1, le=MAX_REQUEUED), WHOLE]],
+        doc("Requeue up to this many failed jobs, oldest first."),
+    ]
+    failed_until: Annotated[Maybe[Timestamp], doc("With limit, leave the jobs that failed later.")]
+
+
+class Stop(Request):
+    id: LookupId
+
+
+class CancelBatch(Request):
+    id: Annotated[LookupId, doc("The batch's id.")]
+
+
+class BatchesQuery(Request, total=False):
+    partition_key: TenantFilter
+    before: Annotated[JobId, WithJsonSchema(fields.JOB_ID), doc("The previous page's last id.")]
+    limit: Annotated[PageSize, Field(default=20, description="The maximum number of batches.")]
+
+
+class PartitionsQuery(Request, total=False):
+    partition_key: TenantFilter
+    name: Annotated[
+        str,
+        Field(min_length=1, max_length=1000),
+        doc('Return only the tenants for which "Name (key)" contains this text.'),
+    ]
+    limit: Annotated[PageSize, Field(default=100, description="The maximum number of tenants.")]
+
+
+class TasksQuery(Request, total=False):
+    task: Annotated[
+        TaskName,
+        checked(values.check_task_name),
+        doc("Return only this task or, if it is unknown, the most similar ones."),
+    ]
+
+
+class QueuesQuery(Request, total=False):
+    include: Annotated[Literal["counts"], doc("Without it, the standalone server lists names.")]

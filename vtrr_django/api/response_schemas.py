@@ -1,23 +1,15 @@
-"""The schemas of responses, for the OpenAPI document."""
+"""The fields of every response, for the OpenAPI document. Responses are not validated."""
 
-from __future__ import annotations
+from datetime import datetime
+from typing import Annotated, Any, Final, Literal, NotRequired
 
-from typing import Final, get_args
+from pydantic import NonNegativeInt as Count
+from pydantic import PositiveInt, WithJsonSchema
+from typing_extensions import TypedDict
 
-from vtrr_django.api.request_schemas import TOKEN
-from vtrr_django.api.schema import (
-    JOB_ID,
-    MSG_ID,
-    PARTITION_KEY,
-    QUEUE_NAME,
-    TASK,
-    Schema,
-    doc,
-    nullable,
-    ref,
-)
+from vtrr_django.api.fields import JOB_ID, PARTITION_KEY, QUEUE_NAME, Token, doc
 from vtrr_django.domain.job.status import Status
-from vtrr_django.health import STATUSES
+from vtrr_django.health import report
 from vtrr_django.health.status import QUEUE_STATES, TENANT_STATES
 from vtrr_django.stats.reader import MAX_HISTORY_COUNT
 
@@ -25,296 +17,269 @@ RETRY_AFTER: Final = (
     "Seconds to wait before polling again. Present only if no job was available and the request "
     "could not wait because the server's long poll limit was reached."
 )
+_UP_TO: Final = f"up to {MAX_HISTORY_COUNT + 1:,}"
 
-_NUMBER: Final[Schema] = {"type": "number"}
-_COUNT: Final[Schema] = {"type": "integer", "minimum": 0}
-_BOOLEAN: Final[Schema] = {"type": "boolean"}
-_TIME: Final[Schema] = {"type": "string", "format": "date-time"}
-_STATUS: Final[Schema] = doc({"enum": list(STATUSES)}, "The worst status of any finding.")
-
-_FINDINGS: Final[Schema] = {"type": "array", "items": ref("Finding")}
-_TEXT: Final[Schema] = {"type": "string"}
-_ENGINE: Final = doc(_TEXT, "The queue's ENGINE setting.")
-_PAUSED: Final = doc(_BOOLEAN, "Whether the queue is paused.")
-_READY: Final = doc(_COUNT, "The number of ready jobs.")
-_SCHEDULED: Final = doc(_COUNT, "The number of jobs scheduled to run later.")
-_RUNNING: Final = doc(_COUNT, "The number of running jobs.")
-_TENANTS: Final = doc(_COUNT, "The number of tenants with ready jobs.")
-_RETRIES: Final = doc(_COUNT, "How many times the job has been retried.")
-_OLDEST_WAIT: Final = doc(_NUMBER, "Age of the oldest ready job in seconds, or 0.")
-_OLDEST_AT: Final = doc(nullable(_TIME), "When the oldest ready job became ready, if any.")
-_DONE_EACH: Final = doc(
-    {"type": "array", "items": _BOOLEAN},
-    "One result per item, in request order. False means that you no longer hold that lease.",
-)
+JobId = Annotated[str, WithJsonSchema(JOB_ID)]
+QueueName = Annotated[str, WithJsonSchema(QUEUE_NAME)]
+TenantKey = Annotated[str, WithJsonSchema(PARTITION_KEY)]
+QueueState = Annotated[str, WithJsonSchema({"type": "string", "enum": list(QUEUE_STATES)})]
+TenantState = Annotated[str, WithJsonSchema({"type": "string", "enum": list(TENANT_STATES)})]
+TaskName = Annotated[str, doc("The task's dotted name, or the message's class name.")]
+Engine = Annotated[str, doc("The queue's ENGINE setting.")]
+OldestReadyAt = Annotated[datetime | None, doc("When the oldest ready job became ready, if any.")]
+WorstStatus = Annotated[report.Status, doc("The worst status of any finding.")]
 
 
-def _object(**properties: Schema) -> Schema:
-    return {"type": "object", "required": list(properties), "properties": properties}
-
-
-def _with_names(**properties: Schema) -> Schema:
-    names = doc(
-        {"type": "object", "additionalProperties": {"type": "string"}},
-        "The display names of the tenants in this response, by key, if TENANT_NAMES is set.",
-    )
-    return _object(**properties) | {"properties": properties | {"tenant_names": names}}
-
-
-def _list_of(name: str, description: str) -> Schema:
-    return doc({"type": "array", "items": ref(name)}, description)
-
-
-def _finished_job(**extra: Schema) -> Schema:
-    return _object(
-        id=JOB_ID,
-        task_name=doc(_TEXT, TASK["description"]),
-        partition_key=PARTITION_KEY,
-        worker_id=doc(_TEXT, "The worker that last ran the job."),
-        delivery_count=_RETRIES,
-        **extra,
-    )
-
-
-def _claim_result(**extra: Schema) -> Schema:
-    schema = _object(**extra, jobs=_list_of("LeasedJob", "The leased jobs, if any."))
-    schema["properties"]["retry_after"] = _COUNT | {"description": RETRY_AFTER}
-    schema["properties"]["rate_limit"] = doc(
-        _object(
-            seconds=doc(_NUMBER, "Claim again after this time, even if retry_after is longer."),
-            whole_queue=doc(_BOOLEAN, "Whether the limit also applies to other tenants' new jobs."),
+class Error(TypedDict):
+    error: Annotated[str, doc("A description of the problem. The wording may change.")]
+    path: NotRequired[Annotated[str, doc("The invalid field, such as jobs[3].weight.")]]
+    done: Annotated[
+        NotRequired[Literal[False] | PositiveInt],
+        doc(
+            "False if you no longer hold the lease. A number if the request partly succeeded: the "
+            "number of jobs requeued, or 1 if the pause or resume took effect."
         ),
-        "Present only if a rate limit or throttle is holding jobs back.",
-    )
-    return schema
+    ]
+    queue: NotRequired[QueueName]
+    partition_key: NotRequired[Annotated[TenantKey, doc("The tenant whose backlog is full.")]]
+    limit: NotRequired[Annotated[Count, doc("That tenant's PARTITION_BACKLOG.")]]
+    count: NotRequired[Annotated[Count, doc("That tenant's ready and scheduled jobs.")]]
+    requested: NotRequired[Annotated[Count, doc("That tenant's new jobs in this request.")]]
 
 
-_COUNT_LIMIT = f"{MAX_HISTORY_COUNT + 1:,}"
+class Ids(TypedDict):
+    ids: Annotated[list[JobId], doc("The ids of the enqueued jobs in request order.")]
 
-RESPONSE_SCHEMAS: Final[dict[str, Schema]] = {
-    "Error": {
-        "type": "object",
-        "required": ["error"],
-        "properties": {
-            "error": doc(_TEXT, "A description of the problem. The wording may change."),
-            "path": {"type": "string", "description": "The invalid field, such as jobs[3].weight."},
-            "done": {
-                "anyOf": [{"const": False}, {"type": "integer", "minimum": 1}],
-                "description": (
-                    "False if you no longer hold the lease. A number if the request partly "
-                    "succeeded: the number of jobs requeued, or 1 if the pause or resume took "
-                    "effect."
-                ),
-            },
-            "queue": QUEUE_NAME,
-            "partition_key": doc(PARTITION_KEY, "The tenant that would exceed its backlog limit."),
-            "limit": doc(_COUNT, "That tenant's PARTITION_BACKLOG."),
-            "count": doc(_COUNT, "That tenant's ready and scheduled jobs."),
-            "requested": doc(_COUNT, "That tenant's new jobs in this request."),
-        },
-    },
-    "Ids": _object(
-        ids=doc(
-            {"type": "array", "items": JOB_ID},
-            "The ids of the enqueued jobs in request order.",
-        )
-    ),
-    "Requeued": _object(
-        ids=doc({"type": "array", "items": JOB_ID}, "The ids of the requeued jobs."),
-        skipped=doc(_COUNT, "Stopped or cancelled jobs that were left out."),
-        without_callback=doc(
-            {"type": "array", "items": _TEXT}, "These jobs' batches that can no longer call back."
-        ),
-    ),
-    "Done": _object(done=doc({"const": True}, "The request succeeded.")),
-    "DoneEach": _object(done=_DONE_EACH),
-    "LeasedJob": _object(
-        id=JOB_ID,
-        queue=QUEUE_NAME,
-        task=TASK,
-        args=doc({"type": "array"}, "Positional arguments."),
-        kwargs=doc({"type": "object"}, "Keyword arguments, or the message's fields."),
-        partition_key=PARTITION_KEY,
-        weight=doc(_COUNT, "The job's cost, charged against its tenant's share."),
-        priority=doc({"type": "integer"}, "Higher priorities run first within a tenant."),
-        token=TOKEN.schema,
-        delivery_count=_RETRIES,
-        timeouts=doc(_COUNT, "How many of the job's leases have expired."),
-        parent_id=doc(nullable(JOB_ID), "The id of the job that created this one."),
-        msg_id=doc(nullable(MSG_ID), "The job's idempotency key."),
-        enqueued_at=doc(_TIME, "When the job was enqueued."),
-        lease_expires_at=doc(_TIME, "When the lease expires unless it is renewed."),
-        ready_at=doc(nullable(_TIME), "When the job became ready, if known."),
-        options=doc(
-            nullable({"type": "object"}),
-            "The job's expires, context and argument types, which workers apply, and its lock.",
-        ),
-    ),
-    "JobStatus": _object(
-        id=JOB_ID,
-        queue=QUEUE_NAME,
-        task=doc(_TEXT, TASK["description"]),
-        status=doc({"enum": list(get_args(Status))}, "Ready and scheduled jobs are waiting."),
-        partition_key=PARTITION_KEY,
-        delivery_count=_RETRIES,
-        timeouts=doc(_COUNT, "How many of the job's leases have expired."),
-        worker_id=doc(nullable(_TEXT), "The worker of the current or last run, unless waiting."),
-        enqueued_at=doc(nullable(_TIME), "When the job was enqueued, if known."),
-        started_at=doc(nullable(_TIME), "When that run started."),
-        finished_at=doc(nullable(_TIME), "When the job completed or failed."),
-        has_result=doc(_BOOLEAN, "Whether a return value is stored and has not expired."),
-        result=doc({}, "The redacted return value, or null. Staff need see_payloads to see it."),
-        error_class=doc(_TEXT, "The class of the exception that failed the job, or empty."),
-        reason=doc(_TEXT, "Why the job failed, or empty. Staff need see_payloads to see it."),
-        progress=doc(nullable(ref("Progress")), "What the job last reported, if anything."),
-        stop_requested=doc(_BOOLEAN, "Whether the job was asked to stop while it was running."),
-        stopped=doc(_BOOLEAN, "Whether it has then failed with JobStopped."),
-        batch_id=doc(nullable(_TEXT), "The job's batch, if any."),
-    ),
-    "Progress": _object(
-        done=doc(_NUMBER, "The amount of work that is done."),
-        total=doc(nullable(_NUMBER), "The whole amount, if known."),
-        text=doc(_TEXT, "Untrusted text. Staff need see_payloads to see it."),
-        updated_at=doc(_TIME, "When it was saved."),
-    ),
-    "Stopping": _object(
-        stop=doc({"type": "array", "items": _BOOLEAN}, "Whether each job should stop, in order.")
-    ),
-    "Stopped": _object(
-        result=doc(
-            {"enum": ["cancelled", "requested", None]},
-            "Whether the job was waiting, is running, or is neither.",
-        )
-    ),
-    "Batch": _object(
-        id=doc(_TEXT, "The batch's id, which is also the id of its first callback's job."),
-        queue=QUEUE_NAME,
-        partition_key=PARTITION_KEY,
-        name=doc(nullable(_TEXT), "Its name, if it has one."),
-        callback=doc(nullable(_TEXT), "The task of its callback, if any."),
-        total=doc(_COUNT, "The number of members."),
-        completed=doc(_COUNT, "Members that completed."),
-        failed=doc(_COUNT, "Members that failed or were stopped."),
-        cancelled=doc(_COUNT, "Members that were removed while they were waiting."),
-        pending=doc(_COUNT, "Members that are waiting or running."),
-        created_at=doc(_TIME, "When the batch was stored."),
-        cancel_requested_at=doc(nullable(_TIME), "When it was cancelled, if it was."),
-        finished_at=doc(nullable(_TIME), "When it finished, unless it has reopened since."),
-        run=doc(_COUNT, "1 at first. It increases whenever a requeued member reopens the batch."),
-    ),
-    "Batches": _object(batches=_list_of("Batch", "Batches, newest first.")),
-    "Claimed": _claim_result(),
-    "Finished": _claim_result(done=_DONE_EACH),
-    "Queue": _object(
-        queue=QUEUE_NAME,
-        engine=_ENGINE,
-        celery_queue=doc(nullable(_TEXT), "The queue's CELERY_QUEUE setting."),
-        paused=nullable(_PAUSED),
-        ready=nullable(_READY),
-        claimed=nullable(_RUNNING),
-        scheduled=nullable(_SCHEDULED),
-        partitions_waiting=nullable(_TENANTS),
-        oldest_wait_seconds=nullable(_OLDEST_WAIT),
-        failed=doc(nullable(_COUNT), f"Failed jobs, except stopped ones, up to {_COUNT_LIMIT}."),
-        completed=doc(nullable(_COUNT), f"Completed jobs in the history, up to {_COUNT_LIMIT}."),
-        workers=nullable(_COUNT | {"description": "Workers seen in the last minute."}),
-        state={"type": "string", "enum": [*QUEUE_STATES], "description": "The queue's state."},
-        note={"type": "string", "description": "An explanation of the state. It can be empty."},
-        trouble=doc(
-            nullable(_TEXT),
-            "The error if the queue or its history is unavailable. The affected fields are then "
-            "null.",
-        ),
-    ),
-    "Queues": _object(queues=_list_of("Queue", "All configured queues.")),
-    "Stats": _with_names(
-        queue=QUEUE_NAME,
-        engine=_ENGINE,
-        paused=_PAUSED,
-        ready=_READY,
-        claimed=_RUNNING,
-        scheduled=_SCHEDULED,
-        failed=doc(_COUNT, "The number of failed jobs in the history, except stopped ones."),
-        completed=doc(_COUNT, "The number of completed jobs in the history."),
-        partitions_waiting=_TENANTS,
-        oldest_ready_at=_OLDEST_AT,
-        oldest_wait_seconds=_OLDEST_WAIT,
-        recent_failures=_list_of("Failure", "The 20 most recently failed jobs."),
-        recent_runs=_list_of("Run", "The 20 most recently completed jobs."),
-    ),
-    "Failure": _finished_job(
-        failed_at=doc(_TIME, "When the job failed."),
-        reason=doc(_TEXT, "Why the job failed. Staff need the see_payloads permission to see it."),
-    ),
-    "Run": _finished_job(
-        completed_at=doc(_TIME, "When the job completed."),
-        runtime=doc(nullable(_NUMBER), "The run time in seconds, if known."),
-    ),
-    "PartitionStats": _object(
-        partition_key=PARTITION_KEY,
-        ready=_READY,
-        scheduled=_SCHEDULED,
-        leased=_RUNNING,
-        share=doc(_NUMBER, "The tenant's share, relative to other tenants."),
-        limit=doc(nullable(_COUNT), "The tenant's concurrency limit, or null if it has none."),
-        paused=doc(_BOOLEAN, "Whether the tenant is paused."),
-        oldest_ready_at=_OLDEST_AT,
-        virtual_time=doc(_NUMBER, "The tenant's position in the fair order. The lowest is next."),
-        lag=doc(_NUMBER, "How far the tenant's virtual time is ahead of the queue's."),
-        state={"type": "string", "enum": [*TENANT_STATES], "description": "The tenant's state."},
-        candidate=doc(_BOOLEAN, "Whether the scheduler considers the tenant for the next lease."),
-        rate=doc(nullable(_TEXT), "The tenant's rate, such as 60/m, or null if it has none."),
-        available_at=doc(
-            nullable(_TIME), "When its rate and throttle allow the next job. It can be in the past."
-        ),
-        rate_limited=doc(_BOOLEAN, "Whether its rate or a throttle is holding its jobs back."),
-        throttled_until=doc(nullable(_TIME), "When its throttle ends, or null if it has none."),
-    ),
-    "Partitions": _with_names(
-        partitions=_list_of("PartitionStats", "Tenants, most ready jobs first.")
-    ),
-    "Tasks": _object(tasks=doc({"type": "array", "items": _TEXT}, "The names of the tasks.")),
-    "Minute": _object(
-        at=doc(_TIME, "The start of the minute."),
-        leases=doc(_COUNT, "Leases granted in this minute."),
-        completed=doc(_COUNT, "Jobs that completed in this minute."),
-        failed=doc(_COUNT, "Jobs that failed in this minute."),
-        ready=doc(nullable(_COUNT), "Ready jobs, or null if no sample was recorded."),
-        leased=doc(nullable(_COUNT), "Running jobs, or null if no sample was recorded."),
-        scheduled=doc(nullable(_COUNT), "Scheduled jobs, or null if no sample was recorded."),
-        oldest_wait=doc(nullable(_NUMBER), "Age of the oldest ready job in seconds, if recorded."),
-        waiting=doc(
-            {"type": "object", "additionalProperties": _COUNT},
-            "Ready jobs by tenant key, for the 10 tenants with the largest backlogs.",
-        ),
-    ),
-    "Minutes": _with_names(
-        minutes=_list_of("Minute", "Each minute of the last hour, oldest first.")
-    ),
-    "Finding": _object(
-        id=doc(
-            _TEXT,
-            "The check, such as store, database, workers, backlog, age, limits or reclaim.",
-        ),
-        status=doc(_STATUS, "The result of the check."),
-        sentence=doc(_TEXT, "A description of the result. The wording may change."),
-        facts={
-            "type": "object",
-            "description": "The values behind the finding. Durations are in seconds.",
-            "additionalProperties": {"type": ["string", "number", "boolean", "null"]},
-        },
-    ),
-    "QueueHealth": _object(
-        queue=QUEUE_NAME, status=_STATUS, findings=doc(_FINDINGS, "One finding per check.")
-    ),
-    "Health": {
-        "type": "object",
-        "description": "Unauthenticated requests get only the status.",
-        "required": ["status"],
-        "properties": {
-            "status": _STATUS,
-            "findings": doc(_FINDINGS, "Findings that affect all queues."),
-            "queues": _list_of("QueueHealth", "The health of each queue."),
-        },
-    },
-}
+
+class Requeued(TypedDict):
+    ids: Annotated[list[JobId], doc("The ids of the requeued jobs.")]
+    skipped: Annotated[Count, doc("Stopped or cancelled jobs that were left out.")]
+    without_callback: Annotated[list[str], doc("These jobs' batches that can no longer call back.")]
+
+
+class Done(TypedDict):
+    done: Annotated[Literal[True], doc("The request succeeded.")]
+
+
+class DoneEach(TypedDict):
+    done: Annotated[list[bool], doc("For each item in order, whether you still held its lease.")]
+
+
+class _Job(TypedDict):
+    id: JobId
+    partition_key: TenantKey
+    delivery_count: Annotated[Count, doc("How many times the job has been retried.")]
+
+
+class _QueuedJob(_Job):
+    queue: QueueName
+    task: TaskName
+    timeouts: Annotated[Count, doc("How many of the job's leases have expired.")]
+
+
+class LeasedJob(_QueuedJob):
+    args: Annotated[list[Any], doc("Positional arguments.")]
+    kwargs: Annotated[dict[str, Any], doc("Keyword arguments, or the message's fields.")]
+    weight: Annotated[Count, doc("The job's cost, charged against its tenant's share.")]
+    priority: Annotated[int, doc("Higher priorities run first within a tenant.")]
+    token: Token
+    parent_id: Annotated[JobId | None, doc("The id of the job that created this one.")]
+    msg_id: Annotated[str | None, doc("The job's idempotency key.")]
+    enqueued_at: Annotated[datetime, doc("When the job was enqueued.")]
+    lease_expires_at: Annotated[datetime, doc("When the lease expires unless it is renewed.")]
+    ready_at: Annotated[datetime | None, doc("When the job became ready, if known.")]
+    options: Annotated[
+        dict[str, Any] | None,
+        doc("The job's expires, context and argument types, which workers apply, and its lock."),
+    ]
+
+
+class RateLimit(TypedDict):
+    seconds: Annotated[float, doc("Claim again after this time, even if retry_after is longer.")]
+    whole_queue: Annotated[bool, doc("Whether the limit also applies to other tenants' new jobs.")]
+
+
+class Claimed(TypedDict):
+    jobs: Annotated[list[LeasedJob], doc("The leased jobs, if any.")]
+    retry_after: NotRequired[Annotated[Count, doc(RETRY_AFTER)]]
+    rate_limit: NotRequired[Annotated[RateLimit, doc("The rate or throttle that holds jobs back.")]]
+
+
+class Finished(DoneEach, Claimed):
+    pass
+
+
+class Progress(TypedDict):
+    done: Annotated[float, doc("The amount of work that is done.")]
+    total: Annotated[float | None, doc("The whole amount, if known.")]
+    text: Annotated[str, doc("Untrusted text. Staff need see_payloads to see it.")]
+    updated_at: Annotated[datetime, doc("When it was saved.")]
+
+
+class JobStatus(_QueuedJob):
+    status: Annotated[Status, doc("Ready and scheduled jobs are waiting.")]
+    worker_id: Annotated[str | None, doc("The worker of the current or last run, unless waiting.")]
+    enqueued_at: Annotated[datetime | None, doc("When the job was enqueued, if known.")]
+    started_at: Annotated[datetime | None, doc("When that run started.")]
+    finished_at: Annotated[datetime | None, doc("When the job completed or failed.")]
+    has_result: Annotated[bool, doc("Whether a return value is stored and has not expired.")]
+    result: Annotated[Any, doc("The redacted return value, or null. Staff need see_payloads.")]
+    error_class: Annotated[str, doc("The class of the exception that failed the job, or empty.")]
+    reason: Annotated[str, doc("Why the job failed, or empty. Staff need see_payloads to see it.")]
+    progress: Annotated[Progress | None, doc("What the job last reported, if anything.")]
+    stop_requested: Annotated[bool, doc("Whether the job was asked to stop while it was running.")]
+    stopped: Annotated[bool, doc("Whether it has then failed with JobStopped.")]
+    batch_id: Annotated[str | None, doc("The job's batch, if any.")]
+
+
+class Stopping(TypedDict):
+    stop: Annotated[list[bool], doc("Whether each job should stop, in order.")]
+
+
+class Stopped(TypedDict):
+    result: Annotated[
+        Literal["cancelled", "requested"] | None,
+        doc("Whether the job was waiting, is running, or is neither."),
+    ]
+
+
+class Batch(TypedDict):
+    id: Annotated[str, doc("The batch's id, which is also the id of its first callback's job.")]
+    queue: QueueName
+    partition_key: TenantKey
+    name: Annotated[str | None, doc("Its name, if it has one.")]
+    callback: Annotated[str | None, doc("The task of its callback, if any.")]
+    total: Annotated[Count, doc("The number of members.")]
+    completed: Annotated[Count, doc("Members that completed.")]
+    failed: Annotated[Count, doc("Members that failed or were stopped.")]
+    cancelled: Annotated[Count, doc("Members that were removed while they were waiting.")]
+    pending: Annotated[Count, doc("Members that are waiting or running.")]
+    created_at: Annotated[datetime, doc("When the batch was stored.")]
+    cancel_requested_at: Annotated[datetime | None, doc("When it was cancelled, if it was.")]
+    finished_at: Annotated[datetime | None, doc("When it finished, unless it has reopened since.")]
+    run: Annotated[Count, doc("1 at first. It increases when a requeued member reopens the batch.")]
+
+
+class Batches(TypedDict):
+    batches: Annotated[list[Batch], doc("Batches, newest first.")]
+
+
+class Queue(TypedDict):
+    queue: QueueName
+    engine: Engine
+    celery_queue: Annotated[str | None, doc("The queue's CELERY_QUEUE setting.")]
+    paused: Annotated[bool | None, doc("Whether the queue is paused.")]
+    ready: Annotated[Count | None, doc("Ready jobs.")]
+    claimed: Annotated[Count | None, doc("Running jobs.")]
+    scheduled: Annotated[Count | None, doc("Jobs that are scheduled to run later.")]
+    partitions_waiting: Annotated[Count | None, doc("Tenants with ready jobs.")]
+    oldest_wait_seconds: Annotated[float | None, doc("Age of the oldest ready job, or 0.")]
+    failed: Annotated[Count | None, doc(f"Failed jobs, except stopped ones, {_UP_TO}.")]
+    completed: Annotated[Count | None, doc(f"Completed jobs in the history, {_UP_TO}.")]
+    workers: Annotated[Count | None, doc("Workers seen in the last minute.")]
+    state: Annotated[QueueState, doc("The queue's state.")]
+    note: Annotated[str, doc("An explanation of the state. It can be empty.")]
+    trouble: Annotated[str | None, doc("The error that made other fields null, if there was one.")]
+
+
+class Queues(TypedDict):
+    queues: Annotated[list[Queue], doc("All configured queues.")]
+
+
+class _WithNames(TypedDict, total=False):
+    tenant_names: Annotated[dict[str, str], doc("Display names by key, if TENANT_NAMES is set.")]
+
+
+class _FinishedJob(_Job):
+    task_name: TaskName
+    worker_id: Annotated[str, doc("The worker that last ran the job.")]
+
+
+class Failure(_FinishedJob):
+    failed_at: Annotated[datetime, doc("When the job failed.")]
+    reason: Annotated[str, doc("Why the job failed. Staff need see_payloads to see it.")]
+
+
+class Run(_FinishedJob):
+    completed_at: Annotated[datetime, doc("When the job completed.")]
+    runtime: Annotated[float | None, doc("The run time in seconds, if known.")]
+
+
+class Stats(_WithNames):
+    queue: QueueName
+    engine: Engine
+    paused: Annotated[bool, doc("Whether the queue is paused.")]
+    ready: Annotated[Count, doc("Ready jobs.")]
+    claimed: Annotated[Count, doc("Running jobs.")]
+    scheduled: Annotated[Count, doc("Jobs that are scheduled to run later.")]
+    failed: Annotated[Count, doc("Failed jobs in the history, except stopped ones.")]
+    completed: Annotated[Count, doc("Completed jobs in the history.")]
+    partitions_waiting: Annotated[Count, doc("Tenants with ready jobs.")]
+    oldest_ready_at: OldestReadyAt
+    oldest_wait_seconds: Annotated[float, doc("Age of the oldest ready job, or 0.")]
+    recent_failures: Annotated[list[Failure], doc("The 20 most recently failed jobs.")]
+    recent_runs: Annotated[list[Run], doc("The 20 most recently completed jobs.")]
+
+
+class PartitionStats(TypedDict):
+    partition_key: TenantKey
+    ready: Annotated[Count, doc("Ready jobs.")]
+    scheduled: Annotated[Count, doc("Jobs that are scheduled to run later.")]
+    leased: Annotated[Count, doc("Running jobs.")]
+    share: Annotated[float, doc("The tenant's share, relative to other tenants.")]
+    limit: Annotated[Count | None, doc("The tenant's concurrency limit, or null if it has none.")]
+    paused: Annotated[bool, doc("Whether the tenant is paused.")]
+    oldest_ready_at: OldestReadyAt
+    virtual_time: Annotated[float, doc("Its position in the fair order. The lowest is next.")]
+    lag: Annotated[float, doc("How far the tenant's virtual time is ahead of the queue's.")]
+    state: Annotated[TenantState, doc("The tenant's state.")]
+    candidate: Annotated[bool, doc("Whether the scheduler considers it for the next lease.")]
+    rate: Annotated[str | None, doc("The tenant's rate, such as 60/m, or null if it has none.")]
+    available_at: Annotated[
+        datetime | None, doc("When its rate and throttle allow the next job. It can be in the past.")
+    ]
+    rate_limited: Annotated[bool, doc("Whether its rate or a throttle is holding its jobs back.")]
+    throttled_until: Annotated[datetime | None, doc("When its throttle ends, if it has one.")]
+
+
+class Partitions(_WithNames):
+    partitions: Annotated[list[PartitionStats], doc("Tenants, most ready jobs first.")]
+
+
+class Tasks(TypedDict):
+    tasks: Annotated[list[str], doc("The names of the tasks.")]
+
+
+class Minute(TypedDict):
+    at: Annotated[datetime, doc("The start of the minute.")]
+    leases: Annotated[Count, doc("Leases granted in this minute.")]
+    completed: Annotated[Count, doc("Jobs that completed in this minute.")]
+    failed: Annotated[Count, doc("Jobs that failed in this minute.")]
+    ready: Annotated[Count | None, doc("Ready jobs, or null if no sample was recorded.")]
+    leased: Annotated[Count | None, doc("Running jobs, or null if no sample was recorded.")]
+    scheduled: Annotated[Count | None, doc("Scheduled jobs, or null if no sample was recorded.")]
+    oldest_wait: Annotated[float | None, doc("Age of the oldest ready job, if recorded.")]
+    waiting: Annotated[dict[str, Count], doc("Ready jobs of the 10 busiest tenants, by key.")]
+
+
+class Minutes(_WithNames):
+    minutes: Annotated[list[Minute], doc("Each minute of the last hour, oldest first.")]
+
+
+class Finding(TypedDict):
+    id: Annotated[str, doc("The check, such as store, database, workers, backlog or age.")]
+    status: Annotated[report.Status, doc("The result of the check.")]
+    sentence: Annotated[str, doc("A description of the result. The wording may change.")]
+    facts: Annotated[dict[str, str | float | bool | None], doc("The values behind the finding.")]
+
+
+class QueueHealth(TypedDict):
+    queue: QueueName
+    status: WorstStatus
+    findings: Annotated[list[Finding], doc("One finding per check.")]
+
+
+class Health(TypedDict):
+    status: WorstStatus
+    findings: NotRequired[Annotated[list[Finding], doc("Findings that affect all queues.")]]
+    queues: NotRequired[Annotated[list[QueueHealth], doc("The health of each queue.")]]

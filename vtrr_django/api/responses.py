@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import datetime
 from typing import Any, Final
 
@@ -12,6 +12,19 @@ from django.http import HttpResponse
 from vtrr_django.domain.http.protocol import time_to_text
 
 JSON: Final = "application/json"
+
+
+class ApiResponse(HttpResponse):
+    """A response that calls ``after_sending``, if it is set, once the server has sent it."""
+
+    after_sending: Callable[[], None] | None = None
+
+    def close(self) -> None:
+        try:
+            if self.after_sending is not None:
+                self.after_sending()
+        finally:
+            super().close()
 
 
 class ApiError(Exception):
@@ -31,17 +44,15 @@ class ApiError(Exception):
             response[name] = value
         if self.status == 503:
             response["Retry-After"] = "1"
-            # Django would otherwise email ADMINS about every request during an outage.
-            response._has_been_logged = True  # type: ignore[attr-defined]
         return response
 
 
-def json_response(body: Mapping[str, Any] | list[Any], status: int = 200) -> HttpResponse:
+def json_response(body: Mapping[str, Any] | list[Any], status: int = 200) -> ApiResponse:
     """Return a JSON response. Datetimes are formatted as RFC 3339 in UTC."""
     # The output is ASCII, because stored data may contain lone surrogates that UTF-8 can't encode.
     text = json.dumps(body, allow_nan=False, separators=(",", ":"), default=_encode_datetime)
     headers = {"Content-Length": str(len(text)), "X-Content-Type-Options": "nosniff"}
-    return HttpResponse(text, content_type=JSON, status=status, headers=headers)
+    return ApiResponse(text, content_type=JSON, status=status, headers=headers)
 
 
 def _encode_datetime(value: object) -> Any:

@@ -8,7 +8,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Final
 
-from vtrr_django.api.endpoint import ApiCall
+from vtrr_django.api.endpoint import VIEW, ApiCall, route
+from vtrr_django.api.request_schemas import TasksQuery
+from vtrr_django.api.response_schemas import Tasks
 from vtrr_django.conf import get_settings
 from vtrr_django.domain import integrations
 from vtrr_django.domain.job.postponement import postponement_of
@@ -22,8 +24,12 @@ from vtrr_django.tasks.discovery import load_tasks
 MAX_NAMED: Final = 3
 
 
+@route("GET", "/{queue}/tasks", permission=VIEW, query=TasksQuery, response=Tasks)
 def tasks(call: ApiCall) -> dict[str, Any]:
-    """Return the known tasks, or only those that the given name may stand for."""
+    """List the tasks that are registered on this server or have run in a queue.
+
+    A remote worker may have others, so you can also enqueue those.
+    """
     names = _registered_names(call.queue) | _names_that_have_run(call.queue)
     given = call.data.get("task")
     return {"tasks": sorted(names) if given is None else closest_names(given, names)}

@@ -1,8 +1,8 @@
 """The lease tokens that clients get. They add the claim time and tenant to the engine's token.
 
 One server process may grant a lease and another may end it. The extra values let the second process
-record the tenant's statistics. If the job has a lock, its claim time has a leading zero, which
-older servers ignore. That only decides whether to look the lock up.
+record the tenant's statistics. If the job has a lock, its claim time has a leading zero.
+That only decides whether to look the lock up.
 """
 
 from __future__ import annotations

@@ -73,7 +73,7 @@ class Server:
         queues = use_directory(data_dir, self.completed_retention, self.secret)
         from vtrr_django.management.commands import vtrr_serve  # noqa: PLC0415 - needs models
 
-        vtrr_serve.require_gunicorn()
+        vtrr_serve.require_server_extra()
         _raise_open_file_limit()
         with files.locked(data_dir):
             files.migrate(DEFAULT_DB_ALIAS)

@@ -8,9 +8,10 @@ from importlib.util import find_spec
 from typing import Any
 
 from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError, CommandParser
 
-from vtrr_django.api import auth
+from vtrr_django.api import auth, require_pydantic
 from vtrr_django.conf import get_settings
 from vtrr_django.management.commands._base import QueueCommand, require_tables
 from vtrr_django.management.commands._logging import crashes_to_stderr, log_to_stderr
@@ -67,7 +68,7 @@ class Command(QueueCommand):
                 raise CommandError(
                     f"--{name} must be an integer from {low} to {high}, not {options[name]}."
                 )
-        require_gunicorn()
+        require_server_extra()
         if get_settings().secret is None:
             _check_access_without_secret(options["host"])
         from vtrr_django.api.server import ApiServer  # noqa: PLC0415 - optional
@@ -112,8 +113,8 @@ def _check_access_without_secret(host: str) -> None:
         )
 
 
-def require_gunicorn() -> None:
-    """Raise CommandError if gunicorn is not installed, or cannot run."""
+def require_server_extra() -> None:
+    """Raise CommandError if gunicorn or pydantic is not installed, or cannot run."""
     if sys.platform == "win32":
         raise CommandError(
             "The server is not supported on Windows, because gunicorn isn't. For development, "
@@ -124,6 +125,10 @@ def require_gunicorn() -> None:
             'The server requires gunicorn. Install it with "pip install gunicorn" (the '
             "vtrr-django[server] extra)."
         )
+    try:
+        require_pydantic()
+    except ImproperlyConfigured as error:
+        raise CommandError(str(error)) from error
 
 
 def is_loopback(host: str) -> bool:
