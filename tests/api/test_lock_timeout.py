@@ -4,7 +4,6 @@ import logging
 import sqlite3
 import threading
 from contextlib import closing, contextmanager
-from typing import Any
 
 import pytest
 from django.db import connections
@@ -20,7 +19,6 @@ from tests.api.signing import SECRET, basic
 from tests.races.threads import together
 from tests.races.waiting import until
 from vtrr_django import get_queue
-from vtrr_django.api import maintenance
 from vtrr_django.db import store as sql_store
 from vtrr_django.db.store import SHORT_TIMEOUT, Store, lock_timeout
 from vtrr_django.exceptions import StoreUnavailable

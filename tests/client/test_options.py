@@ -1,7 +1,6 @@
 """The ``http_options`` argument."""
 
 import asyncio
-import json
 import threading
 import traceback
 
@@ -9,7 +8,6 @@ import httpx
 import pytest
 
 from tests.client.fakes import SECRET, Note
-from tests.client.proxies import proxy_before
 from vtrr_django import ConfigurationError
 from vtrr_django.client import RemoteQueue
 
@@ -26,6 +24,7 @@ from vtrr_django.client import RemoteQueue
         ([("verify", False)], "mapping|dict"),
         ("verify", "mapping|dict"),
         ({"event_hooks": [print]}, "event_hooks"),
+        ({"event_hooks": {"request": print}}, "event_hooks"),
         ({"mounts": ["all://"]}, "mounts"),
         ({"headers": 7}, "headers"),
         ({"headers": {"x-key": 7}}, "headers"),
@@ -111,22 +110,21 @@ def test_sync_calls_reject_an_async_transport(api, closed_url, options):
         assert [asyncio.run(queue.apublish(Note()))] == list(api.jobs)
 
 
-@pytest.mark.parametrize("how", ["sync", "async"])
-def test_sync_and_async_event_hooks_run_in_every_call(api, how):
-    bodies = []
+def test_sync_event_hooks_run_in_sync_and_async_calls(api):
+    hooks = {"request": [lambda request: request.headers.update({"x-key": "k"})]}
+    options = {"event_hooks": hooks, "transport": httpx.MockTransport(api.handle)}
+    with RemoteQueue(base_url="http://jobs.test", secret=SECRET, http_options=options) as queue:
+        assert queue.lease() == asyncio.run(queue.alease()) == []
+    assert [request.headers["x-key"] for request in api.seen] == ["k", "k"]
 
-    async def record(response):
-        bodies.append(await response.aread())
 
-    hooks = {
-        "request": [lambda request: request.headers.update({"x-key": "k"})],
-        "response": [lambda response: bodies.append(response.read()), record],
-    }
-    options = {"event_hooks": hooks, "trust_env": False}
-    with (
-        proxy_before(api) as url,
-        RemoteQueue(base_url=url, secret=SECRET, http_options=options) as queue,
-    ):
-        assert (queue.lease() if how == "sync" else asyncio.run(queue.alease())) == []
-    assert api.seen[0].headers["x-key"] == "k"
-    assert [json.loads(body) for body in bodies] == [{"jobs": []}] * 2
+def test_async_event_hooks_run_in_async_calls_and_are_refused_in_sync_calls(api):
+    async def add_key(request):
+        request.headers["x-key"] = "k"
+
+    options = {"event_hooks": {"request": [add_key]}, "transport": httpx.MockTransport(api.handle)}
+    with RemoteQueue(base_url="http://jobs.test", secret=SECRET, http_options=options) as queue:
+        assert asyncio.run(queue.alease()) == []
+        with pytest.raises(ConfigurationError, match="add_key"):
+            queue.lease()
+    assert [request.headers["x-key"] for request in api.seen] == ["k"]

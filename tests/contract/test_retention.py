@@ -12,7 +12,7 @@ from tests.contract.rows_read import rows_read
 from tests.contract.stores import every_store
 from tests.engine_calls import prune_engine
 from vtrr_django import ConfigurationError, conf
-from vtrr_django.client.local import local_queue
+from vtrr_django.client.liteworks import local_queue
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.engines.shared import history, retention
 from vtrr_django.models import CompletedJob

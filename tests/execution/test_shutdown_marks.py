@@ -1,8 +1,6 @@
-import httpx
 import pytest
 
 from tests.contract.jobs import put
-from vtrr_django.client import RemoteQueue
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.shutdown_marks import ShutdownMarks
@@ -23,11 +21,3 @@ def test_a_late_lease_is_marked_and_a_hard_time_limit_still_counts(store, make_q
     store.advance(queue.name, 3600)
     assert queue.reclaim() == 2
     assert [queue.find(job_id).timeouts for job_id in ids] == [1, 0]
-
-
-def test_an_older_server_may_reject_the_mark(caplog):
-    body = {"error": "stopping: Unknown key.", "path": "stopping"}
-    options = {"transport": httpx.MockTransport(lambda request: httpx.Response(400, json=body))}
-    with RemoteQueue("q", base_url="http://127.0.0.1", secret="s", http_options=options) as queue:
-        queue.source.mark_stopping({"token": "id"})
-    assert "upgrade" in caplog.text

@@ -30,7 +30,14 @@ def batch(call: ApiCall) -> dict[str, Any]:
     return _found(call, call.queue.find_batch(call.data["id"]))
 
 
-@route("POST", "/{queue}/cancel_batch", permission=_PURGE, body=CancelBatch, response=Batch, errors=_NO_BATCH)
+@route(
+    "POST",
+    "/{queue}/cancel_batch",
+    permission=_PURGE,
+    body=CancelBatch,
+    response=Batch,
+    errors=_NO_BATCH,
+)
 def cancel_batch(call: ApiCall) -> dict[str, Any]:
     """Cancel a batch's waiting jobs, and ask its running jobs to stop. Its callback still runs."""
     return _found(call, call.queue.cancel_batch(call.data["id"]))

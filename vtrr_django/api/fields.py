@@ -6,7 +6,7 @@ from functools import cache, reduce
 from typing import Annotated, Any, TypeVar, get_args
 
 import pydantic
-from pydantic import AfterValidator, BeforeValidator, ConfigDict, Field, TypeAdapter, WithJsonSchema
+from pydantic import AfterValidator, BeforeValidator, ConfigDict, Field, TypeAdapter
 from pydantic_core import PydanticOmit
 from typing_extensions import TypedDict, get_type_hints, is_typeddict
 

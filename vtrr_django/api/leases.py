@@ -14,14 +14,19 @@ from typing import Any
 from django.db import Error
 from django.http import HttpResponse
 
-from vtrr_django.api.request_schemas import Ack, Change, Claim, Fail, Finish, Renew
-from vtrr_django.api.response_schemas import Claimed, Done, DoneEach, Finished
 from vtrr_django.api.endpoint import ApiCall, route
 from vtrr_django.api.maintenance import maintain
 from vtrr_django.api.polling import polls
+from vtrr_django.api.request_schemas import Ack, Change, Claim, Fail, Finish, Renew
+from vtrr_django.api.response_schemas import Claimed, Done, DoneEach, Finished
 from vtrr_django.api.responses import ApiError, json_response
 from vtrr_django.api.tokens import ClientToken, decode_token, encode_token
-from vtrr_django.domain.http.protocol import CONCURRENCY_HEADER, MAX_CLAIMED_BYTES, inferred_fields, job_to_json
+from vtrr_django.domain.http.protocol import (
+    CONCURRENCY_HEADER,
+    MAX_CLAIMED_BYTES,
+    inferred_fields,
+    job_to_json,
+)
 from vtrr_django.domain.job import Outcome, OutcomeKind, Renewal
 from vtrr_django.domain.leasing.request import REPORT_SECONDS, LeaseReply, LeaseRequest
 from vtrr_django.domain.payloads.payload import dump_result

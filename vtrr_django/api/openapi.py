@@ -12,11 +12,11 @@ from pydantic.json_schema import GenerateJsonSchema
 
 from vtrr_django import __version__
 from vtrr_django.api.endpoint import Endpoint
+from vtrr_django.api.fields import JOB_ID, QUEUE_NAME, Schema
 from vtrr_django.api.parsing import DEFAULT_BODY_BYTES, MAX_BODY_BYTES
 from vtrr_django.api.response_schemas import RETRY_AFTER, Claimed, Error, Finished
 from vtrr_django.api.responses import JSON
 from vtrr_django.api.routes import ENDPOINTS
-from vtrr_django.api.fields import JOB_ID, QUEUE_NAME, Schema
 from vtrr_django.conf import get_settings
 from vtrr_django.domain.http import signature
 

@@ -12,7 +12,6 @@ from vtrr_django.api import response_schemas as schemas
 from vtrr_django.api.auth import may_read
 from vtrr_django.api.endpoint import VIEW, ApiCall, logger, route
 from vtrr_django.api.request_schemas import PartitionsQuery, QueuesQuery
-from vtrr_django.health.views import health_response
 from vtrr_django.api.responses import ApiError
 from vtrr_django.api.task_names import unknown_task_note
 from vtrr_django.conf import get_settings
@@ -23,6 +22,7 @@ from vtrr_django.domain.payloads.payload import load_result
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.health.probe import MAX_TENANTS, Probe, overviews
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
+from vtrr_django.health.views import health_response
 from vtrr_django.queues.registry import all_queues
 from vtrr_django.redact import redact_result
 from vtrr_django.reports.tenant_lookup import tenant_names
@@ -113,7 +113,13 @@ def _progress(call: ApiCall, job: JobStatus) -> dict[str, Any] | None:
     )
 
 
-@route("GET", "/{queue}/partitions", permission=VIEW, query=PartitionsQuery, response=schemas.Partitions)
+@route(
+    "GET",
+    "/{queue}/partitions",
+    permission=VIEW,
+    query=PartitionsQuery,
+    response=schemas.Partitions,
+)
 def partitions(call: ApiCall) -> Any:
     """List the tenants that have jobs or settings, most ready jobs first."""
     key, limit = call.data.get("partition_key"), call.data["limit"]

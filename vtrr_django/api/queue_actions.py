@@ -6,8 +6,8 @@ import re
 from datetime import datetime
 from typing import Any, Final
 
-from vtrr_django.api.endpoint import ApiCall, route
 from vtrr_django.api import request_schemas, response_schemas
+from vtrr_django.api.endpoint import ApiCall, route
 from vtrr_django.api.request_schemas import MAX_REQUEUED, Partition, Publish, Throttle
 from vtrr_django.api.response_schemas import Done, Ids
 from vtrr_django.db.fields import to_microseconds
@@ -45,7 +45,19 @@ _SENDS_NULL: Final = re.compile(r"vtrr-django/0\.6\.")
 """0.6.0's clients send null for an omitted tenant. Their jobs must not fail during a deployment."""
 
 
-@route("POST", "/{queue}/jobs", permission="vtrr_django.enqueue_jobs", headers=_HEADERS, body=Publish, response=Ids, status=201, errors={409: "A different job already has this id.", QUOTA_STATUS: "A tenant would exceed its PARTITION_BACKLOG. No jobs were stored.",},)
+@route(
+    "POST",
+    "/{queue}/jobs",
+    permission="vtrr_django.enqueue_jobs",
+    headers=_HEADERS,
+    body=Publish,
+    response=Ids,
+    status=201,
+    errors={
+        409: "A different job already has this id.",
+        QUOTA_STATUS: "A tenant would exceed its PARTITION_BACKLOG. No jobs were stored.",
+    },
+)
 def publish(call: ApiCall) -> dict[str, Any]:
     """Enqueue jobs.
 
@@ -96,7 +108,13 @@ def _check_celery_task(queue: Queue, task: object, path: str) -> None:
         )
 
 
-@route("POST", "/{queue}/requeue", permission="vtrr_django.requeue_jobs", body=request_schemas.Requeue, response=response_schemas.Requeued)
+@route(
+    "POST",
+    "/{queue}/requeue",
+    permission="vtrr_django.requeue_jobs",
+    body=request_schemas.Requeue,
+    response=response_schemas.Requeued,
+)
 def requeue(call: ApiCall) -> dict[str, Any]:
     """Requeue failed jobs.
 

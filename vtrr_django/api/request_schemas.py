@@ -84,7 +84,7 @@ Timestamp = Annotated[
     checked(_check_timestamp),
 ]
 
-# Enqueuing. Queue.put_all() validates every job, so keys and argument values are only described here.
+# Enqueuing. Queue.put_all() validates keys and argument values, so they are only described here.
 
 String = Annotated[str, WithJsonSchema({"type": "string", "pattern": _NO_NUL})]
 Value = TypeAliasType(
@@ -125,9 +125,7 @@ LockLimit = Annotated[int, Field(ge=1, le=MAX_LOCK_LIMIT), WHOLE]
 
 
 class Context(Request, total=False):
-    value: Annotated[
-        Maybe[Arguments], doc("One value for each propagator.")
-    ]
+    value: Annotated[Maybe[Arguments], doc("One value for each propagator.")]
     types: Types
 
 
@@ -160,11 +158,7 @@ Waited = Annotated[
     _having("unique_on", "args", unique_on=_FILLED, args=_FILLED),
     _having("ordered", ordered=_TRUE, lock=_NULL),
     _having("lock_limit", lock_limit=_SEVERAL, lock=_NULL),
-    _having(
-        "ordered",
-        "lock_limit",
-        ordered=_TRUE,
-        lock_limit=_SEVERAL),
+    _having("ordered", "lock_limit", ordered=_TRUE, lock_limit=_SEVERAL),
 )
 class Job(Request, total=False):
     task: Required[Annotated[TaskName, doc("The task's dotted name, or the message's class name.")]]
@@ -200,7 +194,7 @@ class Job(Request, total=False):
     ]
     unique_on: Annotated[
         Maybe[Annotated[list[Text], _items(0, 100)]],
- doc("The kwargs that unique and debounce compare. Default: all.")
+        doc("The kwargs that unique and debounce compare. Default: all."),
     ]
     debounce: Annotated[Maybe[Seconds], doc("A delay that makes the job unique until it starts.")]
     lock: Annotated[Maybe[Lock], doc("The tenant's lock that the job needs. Default: its task's.")]

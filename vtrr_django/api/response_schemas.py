@@ -236,7 +236,8 @@ class PartitionStats(TypedDict):
     candidate: Annotated[bool, doc("Whether the scheduler considers it for the next lease.")]
     rate: Annotated[str | None, doc("The tenant's rate, such as 60/m, or null if it has none.")]
     available_at: Annotated[
-        datetime | None, doc("When its rate and throttle allow the next job. It can be in the past.")
+        datetime | None,
+        doc("When its rate and throttle allow the next job. It can be in the past."),
     ]
     rate_limited: Annotated[bool, doc("Whether its rate or a throttle is holding its jobs back.")]
     throttled_until: Annotated[datetime | None, doc("When its throttle ends, if it has one.")]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import threading
 import weakref
 from collections.abc import AsyncGenerator
@@ -10,8 +11,6 @@ from typing import Any, TypeVar
 
 import httpx
 
-from vtrr_django.client.environment import Environment, resolve
-from vtrr_django.client.hooks import adapt_hooks
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.exceptions import ConfigurationError
 
@@ -33,15 +32,13 @@ class Connections:
     """Creates clients on first use. It is thread-safe and fork-safe.
 
     Attributes:
-        environment: The settings in use. It is empty until the first client is created.
-        supports_async: Whether all transports in the options can be used by an async client.
+        supports_async: Whether an async client can use all transports and hooks in the options.
     """
 
     def __init__(self, base_url: str, options: dict[str, Any]) -> None:
         self._base_url = base_url
         self._options = options
-        self.environment = Environment({})
-        self.supports_async = _transport_without("handle_async_request", options) is None
+        self.supports_async = not _unusable(options, is_async=True)
         self._sync: _Client | None = None
         self._async: dict[asyncio.AbstractEventLoop, _LoopClient] = {}
         self._inherited: list[object] = []
@@ -107,18 +104,25 @@ class Connections:
             del self._async[loop]
 
     def _create(self, client_class: type[T]) -> T:
+        options = self._options
         try:
-            if not self.environment.options:
-                self.environment = resolve(self._base_url, self._options)
-            options = self.environment.options
-            is_async = issubclass(client_class, httpx.AsyncClient)
-            hooks = adapt_hooks(options.get("event_hooks"), is_async=is_async)
-            return client_class(**options | {"event_hooks": hooks})
-        except (httpx.InvalidURL, ImportError, OSError, TypeError, ValueError) as error:
-            target = f" for {self.environment.proxy}" if self.environment.proxy else ""
-            raise ConfigurationError(
-                f"http_options: Could not create an httpx client{target}: {error}"
-            ) from error
+            if options.get("verify", True) is True and options.get("transport") is None:
+                # All clients share this context, because it takes 0.1 seconds to load.
+                trust_env = options.get("trust_env", True) and self._base_url.startswith("https:")
+                options["verify"] = httpx.create_ssl_context(trust_env=trust_env)
+            return client_class(**options)
+        except ImportError as error:
+            problem = str(error)
+        except OSError as error:
+            problem = f"Check verify, cert and SSL_CERT_FILE. {error}"
+        except (httpx.InvalidURL, TypeError, ValueError) as error:
+            # The error is neither shown nor chained, because it can quote a password.
+            problem = (
+                f"It raised {type(error).__name__}. Check the options, HTTP_PROXY, HTTPS_PROXY, "
+                "ALL_PROXY and NO_PROXY. Percent-encode special characters in a proxy's password. "
+                "To ignore those variables, pass http_options={'trust_env': False}."
+            )
+        raise ConfigurationError(f"http_options: Could not create an httpx client. {problem}")
 
     def _reset_after_fork(self) -> None:
         """Set the parent's clients aside. Closing them would end its connections too."""
@@ -129,16 +133,27 @@ class Connections:
         self._async = {}
 
 
-def _transport_without(method: str, options: dict[str, Any]) -> object:
+def _unusable(options: dict[str, Any], *, is_async: bool) -> list[Any]:
+    """Return the transports and event hooks that an async or a sync client cannot use."""
+    method = "handle_async_request" if is_async else "handle_request"
     transports = [options.get("transport"), *(options.get("mounts") or {}).values()]
-    return next((one for one in transports if one is not None and not hasattr(one, method)), None)
+    hooks = [hook for each in (options.get("event_hooks") or {}).values() for hook in each]
+    return [
+        *(one for one in transports if one is not None and not hasattr(one, method)),
+        *(hook for hook in hooks if _is_async(hook) != is_async),
+    ]
+
+
+def _is_async(hook: Any) -> bool:
+    return inspect.iscoroutinefunction(hook) or inspect.iscoroutinefunction(type(hook).__call__)
 
 
 def _check_sync_support(options: dict[str, Any]) -> None:
-    if (transport := _transport_without("handle_request", options)) is not None:
+    if unusable := _unusable(options, is_async=False):
+        name = getattr(unusable[0], "__name__", type(unusable[0]).__name__)
         raise ConfigurationError(
-            f"http_options: {type(transport).__name__} is not a synchronous transport. Use an "
-            "httpx.BaseTransport, or call only the queue's async methods, such as apublish()."
+            f"http_options: {name} is asynchronous. Use only synchronous transports and event "
+            "hooks, or only asynchronous ones with the queue's async methods, such as apublish()."
         )
 
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
+import os
 import ssl
 from typing import Any, Final
 
 import httpx
 
-from vtrr_django.client.environment import Environment
 from vtrr_django.domain.http.protocol import QUOTA_FIELDS, QUOTA_STATUS
 from vtrr_django.domain.http.signature import WINDOW
 from vtrr_django.exceptions import (
@@ -38,15 +38,13 @@ _PROXY_HINTS: Final = {
 
 
 def parse_response(
-    response: httpx.Response | httpx.RequestError,
-    server: str,
-    environment: Environment,
-    *,
-    signed: bool,
+    response: httpx.Response | httpx.RequestError, server: str, *, signed: bool
 ) -> dict[str, Any]:
     """Return a response's JSON object, or raise. Temporary failures raise StoreUnavailable."""
     if isinstance(response, httpx.RequestError):
-        raise StoreUnavailable(_describe_failure(response, server, environment)) from response
+        reason = str(response) or type(response).__name__
+        hint = _tls_hint(response) or _environment_hint(server)
+        raise StoreUnavailable(f"{server} is unavailable ({reason}).{hint}") from response
     status = response.status_code
     try:
         body = json.loads(response.content)
@@ -56,13 +54,14 @@ def parse_response(
         return body
     error = body.get("error") if isinstance(body, dict) else None
     message = error[:_MAX_MESSAGE_LENGTH] if isinstance(error, str) else ""
-    route = f" The request was sent through {environment.proxy}." if environment.proxy else ""
     if status >= 500 or status in {408, 425, 429}:
-        hint = _PROXY_HINTS.get(status, "")
-        message = message or f"A proxy or another program returned HTTP {status}.{hint}{route}"
+        hint = _PROXY_HINTS.get(status, "") + _environment_hint(server)
+        message = message or f"A proxy or another program returned HTTP {status}.{hint}"
         raise StoreUnavailable(f"{server} is unavailable. {message}")
     if not message:
-        raise ConfigurationError(_describe_proxy_response(response, server) + route)
+        raise ConfigurationError(
+            _describe_proxy_response(response, server) + _environment_hint(server)
+        )
     if status == 401:
         raise ConfigurationError(_describe_401(server, signed=signed))
     if status == QUOTA_STATUS and (quota := _quota_error(body)):
@@ -70,24 +69,19 @@ def parse_response(
     raise _api_error(status, message, body.get("path"), server)
 
 
-def _describe_failure(error: httpx.RequestError, server: str, environment: Environment) -> str:
-    reason = str(error) or type(error).__name__
-    hint = _tls_hint(error, environment.certificates)
-    if not environment.proxy:
-        return f"{server} is unavailable ({reason}).{hint}"
-    hint = hint or (
-        " Check that the proxy is running and allows this server. To bypass a proxy from the "
-        "environment, add the server's host to NO_PROXY."
-    )
-    return f"Could not reach {server} through {environment.proxy}: {reason}.{hint}"
+def _environment_hint(server: str) -> str:
+    """Name a proxy's variable. Its value may contain a password."""
+    names = (f"{server.partition(':')[0]}_proxy", "all_proxy")
+    if name := next((name for name in os.environ if name.lower() in names), None):
+        return f" If httpx should not use the proxy in {name}, add the server's host to NO_PROXY."
+    return ""
 
 
-def _tls_hint(error: BaseException | None, certificates: str) -> str:
+def _tls_hint(error: BaseException | None) -> str:
     while error is not None:
         if isinstance(error, ssl.SSLCertVerificationError):
-            source = f" The trusted certificates come from {certificates}." if certificates else ""
             return (
-                f"{source} To trust the server's certificate, pass "
+                " To trust the server's certificate, set SSL_CERT_FILE or pass "
                 "http_options={'verify': ssl.create_default_context(cafile=...)}."
             )
         if isinstance(error, ssl.SSLError):

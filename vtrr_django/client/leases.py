@@ -26,7 +26,6 @@ from vtrr_django.domain.values import (
     storable,
 )
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
-from vtrr_django.execution.logs import logger
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.tasks.finish import AsyncFinishMixin, FinishMixin, Leased, renewal
@@ -142,11 +141,7 @@ class RemoteLeases(FinishMixin, AsyncFinishMixin, TaskRegistry, JobSource):
     def mark_stopping(self, leases: Mapping[str, str], stopping: bool = True) -> None:
         """Renew leases, given as job ids by token, and report whether their worker is stopping."""
         renewals = [Renewal(job_id=job_id, token=token) for token, job_id in leases.items()]
-        try:
-            self._transport.run(self._renew(renewals, None, retry=False, stopping=stopping))
-        except ValidationError as error:
-            message = "The server did not record the shutdown. It may need an upgrade. Error: %s"
-            logger.warning(message, error, extra={"queue": self.name})
+        self._transport.run(self._renew(renewals, None, retry=False, stopping=stopping))
 
     def resolve_job(self, job: LeasedJob) -> BaseTask | None:
         return self.resolve(job.task_name)

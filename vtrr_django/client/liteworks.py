@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from vtrr_django.domain.values import Duration
-from vtrr_django.exceptions import ConfigurationError
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+
+from vtrr_django import conf
+from vtrr_django.domain.values import Duration, check_queue_name
+from vtrr_django.exceptions import ConfigurationError, ValidationError
 from vtrr_django.worker.worker import Worker
 
 if TYPE_CHECKING:
@@ -14,6 +18,12 @@ if TYPE_CHECKING:
     from vtrr_django.queues.queue import Queue
 
 REMOTE_OPTIONS = ("timeout", "patience", "retry", "http_options")
+
+_INHERITED = (
+    *("COST", "ENQUEUE_ON_COMMIT", "MAX_PAYLOAD_BYTES", "MAX_RESULT_BYTES"),
+    *("RESULT_TTL", "BATCH_TTL", "HISTORY_TTL"),
+)
+"""The defaults that also apply to a queue outside the settings, which only its own worker runs."""
 
 
 class Liteworks:
@@ -58,8 +68,6 @@ class Liteworks:
                 )
         self.queue: Queue | RemoteQueue
         if base_url is None:
-            from vtrr_django.client.local import local_queue  # noqa: PLC0415 - it needs settings
-
             self.queue = local_queue(queue, visibility_timeout, completed_retention)
         else:
             try:
@@ -118,6 +126,30 @@ class Liteworks:
     def worker(self, **options: Any) -> Worker:
         """Return a worker. See :meth:`Queue.worker` and :meth:`RemoteQueue.worker`."""
         return self.queue.worker(**options)
+
+
+def local_queue(name: str, lease_seconds: Duration, completed_retention: int | None) -> Queue:
+    """Return the configured queue of this name, or create one with these arguments.
+
+    This is safe at import time, because it doesn't import any dotted paths from the settings.
+    """
+    from vtrr_django.queues.queue import Queue, get_queue  # noqa: PLC0415 - unused by remote clients
+
+    try:
+        check_queue_name(name, "queue")
+        setting = getattr(settings, "VTRR", {})
+    except ValidationError as error:
+        raise ConfigurationError(str(error)) from error
+    except ImproperlyConfigured as error:
+        raise ConfigurationError(
+            "Django settings are not configured. Set DJANGO_SETTINGS_MODULE to use a local queue, "
+            "or pass base_url to connect to vtrr_serve."
+        ) from error
+    if name in conf.queue_names(setting):
+        return get_queue(name)
+    options = {"LEASE_SECONDS": lease_seconds, "COMPLETED_RETENTION": completed_retention}
+    common = {key: setting[key] for key in _INHERITED if key in setting}
+    return Queue(name, conf.parse({**common, "QUEUES": {name: options}}).queues[name])
 
 
 def remote_queue_class() -> type[RemoteQueue]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import inspect
 from collections.abc import Mapping
 from contextlib import suppress
@@ -12,6 +11,7 @@ from urllib.parse import unquote
 import httpx
 
 import vtrr_django
+from vtrr_django.domain.hints import name_hint
 from vtrr_django.domain.passwords import has_credentials
 from vtrr_django.domain.values import describe, describe_kind
 from vtrr_django.exceptions import ConfigurationError
@@ -73,14 +73,17 @@ def check_http_options(value: object) -> dict[str, Any]:
                 "signatures."
             )
         if name not in valid:
-            near = difflib.get_close_matches(str(name), valid, n=1)
             raise ConfigurationError(
-                f"http_options: {str(name)[:100]!r} is not an argument of httpx.Client. "
-                + (f"Did you mean {near[0]!r}?" if near else f"Valid options: {', '.join(valid)}.")
+                f"http_options: {str(name)[:100]!r} is not an argument of httpx.Client."
+                f"{name_hint(name, valid)}"
             )
     for name in ("mounts", "event_hooks"):
         if not isinstance(options.get(name) or {}, Mapping):
             raise ConfigurationError(f"http_options: {name} must be a mapping.")
+    if not all(
+        isinstance(one, list | tuple) for one in (options.get("event_hooks") or {}).values()
+    ):
+        raise ConfigurationError("http_options: The values of event_hooks must be lists.")
     headers = _check_headers(options.get("headers"))
     headers.setdefault("accept", "application/json")
     headers.setdefault("user-agent", f"vtrr-django/{vtrr_django.__version__}")

@@ -7,12 +7,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
 from typing import Any, Literal, Self
 
+from django.conf import settings
+
 from vtrr_django.client.connections import Connections
 from vtrr_django.client.leases import RemoteLeases
 from vtrr_django.client.options import check_base_url, check_http_options, check_secret
 from vtrr_django.client.serialization import chunks, dump, dump_job, dump_list
 from vtrr_django.client.transport import Flow, Transport
-from vtrr_django.client.worker import DEFAULT_WAIT, RemoteWorker
 from vtrr_django.conf import parsers
 from vtrr_django.domain.context.current_batch import warn_if_in_batch
 from vtrr_django.domain.context.current_job import current_job
@@ -31,6 +32,7 @@ from vtrr_django.domain.values import (
 )
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, ValidationError
 from vtrr_django.execution.enqueued import ENQUEUED, refused
+from vtrr_django.execution.logs import logger
 from vtrr_django.limits.successors import is_successor
 from vtrr_django.limits.throttles import check_throttle
 from vtrr_django.limits.waiters import waiter_lock
@@ -38,9 +40,16 @@ from vtrr_django.queues.all_tenants import ALL_TENANTS, changed_tenant
 from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.task import Task
+from vtrr_django.worker import Worker, WorkerSummary
 
 MAX_JOBS_PER_REQUEST = 500
 MAX_PAYLOAD_BYTES = ClientLimit(15 * 1024 * 1024)  # The server enforces the queue's own limit.
+
+DEFAULT_WAIT = 2.0
+"""Seconds that an idle worker long-polls. It is well below Docker's stop timeout of 10.
+
+A stopping worker finishes its poll, because cancelling it could strand jobs that were just leased.
+"""
 
 _JOB_PATH = re.compile(r"jobs\[([0-9]{1,9})\]")
 
@@ -231,7 +240,7 @@ class RemoteQueue(RemoteLeases):
         try:
             return (yield from self._transport.request("jobs", content, **options))
         except ValidationError:
-            raise refusal from None  # The server is older.
+            raise refusal from None  # A 0.6.0 server doesn't know the field "waited".
 
     def throttle(self, seconds: Duration | str, partition_key: Key = ALL_TENANTS) -> None:
         """Start no jobs for a while. See :meth:`Queue.throttle`."""
@@ -285,3 +294,28 @@ class RemoteQueue(RemoteLeases):
             max_empty=max_empty,
             **options,
         )
+
+
+class RemoteWorker(Worker):
+    """A ``Worker`` that long-polls for ``wait`` seconds, except in burst mode.
+
+    It waits out server outages. If the server rejects the secret or the queue's name at the start
+    of a run, it raises ``ConfigurationError``.
+    """
+
+    def __init__(self, source: RemoteLeases, *, wait: float, **options: Any) -> None:
+        super().__init__([source], **options)
+        self._source = source
+        self._wait = wait
+        if settings.configured and getattr(settings, "VTRR", {}).get("TENANT_SCOPE"):
+            logger.warning(
+                "TENANT_SCOPE doesn't apply to the jobs of remote queue %s. Enter the scope in "
+                "each task, or run the queue with vtrr_worker.",
+                source.name,
+                extra={"queue": source.name},
+            )
+
+    def _run(self, burst: bool) -> WorkerSummary:
+        self._source.check_access()
+        self._source.wait = 0.0 if burst else self._wait
+        return super()._run(burst)

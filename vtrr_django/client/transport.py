@@ -78,12 +78,7 @@ class Transport:
             sent_at = time.monotonic()
             result = yield HttpCall(route, content, wait, slots, generated_ids)
             try:
-                data = parse_response(
-                    result,
-                    self.base_url,
-                    self.connections.environment,
-                    signed=self.secret is not None,
-                )
+                data = parse_response(result, self.base_url, signed=self.secret is not None)
                 return ResponseBody(data, self.base_url, time.monotonic() - sent_at)
             except StoreUnavailable:
                 remaining = deadline - time.monotonic()
@@ -150,7 +145,7 @@ class Transport:
             headers={"content-type": "application/json"} if step.content else None,
             timeout=httpx.Timeout(self.timeout, connect=connect, read=self.timeout + step.wait),
         )
-        if step.slots:  # Older servers would reject a new field in the body.
+        if step.slots:
             request.headers[CONCURRENCY_HEADER] = str(step.slots)
         if step.generated_ids:
             request.headers[GENERATED_IDS_HEADER] = "1"
