@@ -89,8 +89,8 @@ class Endpoint:
     """One method of one path.
 
     Attributes:
-        handler: Returns a response, or the data for a JSON response with ``status``. Its name is
-            the URL's name, and its docstring is the description in the OpenAPI document.
+        handler: Returns a response, or the data for a JSON response with ``status``. Its
+            docstring is the description in the OpenAPI document.
         public: Whether to skip authentication.
         permission: The permission that staff need. If None, staff sessions aren't accepted.
         headers: The schemas of optional request headers, which the handler validates.
@@ -112,9 +112,11 @@ class Endpoint:
 
     @property
     def name(self) -> str:
+        """The URL's name and the OpenAPI operation id."""
         return self.handler.__name__
 
     def dispatch(self, request: HttpRequest, **kwargs: str) -> HttpResponseBase:
+        """Authenticate and validate a request, and call the handler."""
         raw = parsing.read_body(request, required=self.body is not None)
         call = ApiCall(request, caller=None, data={})
         if not self.public:

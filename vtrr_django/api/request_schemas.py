@@ -226,7 +226,11 @@ WorkerId = Annotated[
 Runtime = Annotated[Maybe[Seconds], doc("Seconds that the job has run. Default: the lease's age.")]
 Delay = Annotated[Maybe[Seconds], doc("Seconds until a retried or snoozed job is ready.")]
 Reason = Annotated[Maybe[Text], doc(f"Why the job ended. Truncated to {MAX_REASON:,} characters.")]
-Amount = Annotated[float, Field(ge=0, le=MAX_AMOUNT)]
+Amount = Annotated[
+    Any,  # A float would round the next larger integer down to the maximum.
+    WithJsonSchema({"type": "number", "minimum": 0, "maximum": MAX_AMOUNT}),
+    checked(partial(values.check_number, minimum=0, maximum=MAX_AMOUNT)),
+]
 LeaseSeconds = Annotated[
     Maybe[Annotated[float, Field(ge=protocol.MIN_LEASE_SECONDS, le=protocol.MAX_LEASE_SECONDS)]],
     doc("Seconds until the lease expires. Default: the queue's LEASE_SECONDS."),
