@@ -150,7 +150,8 @@ def test_trust_env_applies_to_certificates(tls_server, tmp_path, monkeypatch, na
         lease(tls_server, trust_env=False)
 
 
-def test_missing_certificates_are_a_configuration_error(tls_server, tmp_path, monkeypatch):
-    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "missing"))
+def test_unreadable_certificates_are_a_configuration_error(tls_server, tmp_path, monkeypatch):
+    (tmp_path / "invalid.pem").write_text("invalid")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "invalid.pem"))
     with pytest.raises(ConfigurationError, match="SSL_CERT_FILE"):
         lease(tls_server)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Any
 
-from vtrr_django.api.endpoint import VIEW, ApiCall, route
+from vtrr_django.api.endpoint import ApiCall, route
 from vtrr_django.api.request_schemas import BatchesQuery, CancelBatch, Reports, Stop
 from vtrr_django.api.response_schemas import Batch, Batches, Stopped, Stopping
 from vtrr_django.api.responses import ApiError
@@ -13,18 +13,19 @@ from vtrr_django.api.tokens import decode_token
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.domain.job.progress import UNKNOWN_TIME, Report, check_progress, has_stop_option
 from vtrr_django.domain.payloads.payload import load_options
+from vtrr_django.health.views import VIEW_QUEUES
 
 _PURGE = "vtrr_django.purge_queues"
 _NO_BATCH = {404: "The queue or the batch does not exist."}
 
 
-@route("GET", "/{queue}/batches", permission=VIEW, query=BatchesQuery, response=Batches)
+@route("GET", "/{queue}/batches", permission=VIEW_QUEUES, query=BatchesQuery, response=Batches)
 def batches(call: ApiCall) -> dict[str, Any]:
     """List batches with their counts, newest first."""
     return {"batches": [asdict(batch) for batch in call.queue.batches(**call.data)]}
 
 
-@route("GET", "/{queue}/batches/{id}", permission=VIEW, response=Batch, errors=_NO_BATCH)
+@route("GET", "/{queue}/batches/{id}", permission=VIEW_QUEUES, response=Batch, errors=_NO_BATCH)
 def batch(call: ApiCall) -> dict[str, Any]:
     """Get a batch's counts."""
     return _found(call, call.queue.find_batch(call.data["id"]))

@@ -53,8 +53,6 @@ LOCK_TIMEOUT: Final = 3.0
 
 _UNAVAILABLE: Final = (StoreUnavailable, ConfigurationError, OperationalError, InterfaceError)
 
-VIEW: Final = "vtrr_django.view_queuestate"
-
 _LOGGED: Final = "vtrr_django.outage_logged"
 
 logger = logging.getLogger("vtrr_django.api")

@@ -10,7 +10,7 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.api import response_schemas as schemas
 from vtrr_django.api.auth import may_read
-from vtrr_django.api.endpoint import VIEW, ApiCall, logger, route
+from vtrr_django.api.endpoint import ApiCall, logger, route
 from vtrr_django.api.request_schemas import PartitionsQuery, QueuesQuery
 from vtrr_django.api.responses import ApiError
 from vtrr_django.api.task_names import unknown_task_note
@@ -22,7 +22,7 @@ from vtrr_django.domain.payloads.payload import load_result
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.health.probe import MAX_TENANTS, Probe, overviews
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
-from vtrr_django.health.views import health_response
+from vtrr_django.health.views import VIEW_QUEUES, health_response
 from vtrr_django.queues.registry import all_queues
 from vtrr_django.redact import redact_result
 from vtrr_django.reports.tenant_lookup import tenant_names
@@ -40,7 +40,7 @@ def _fields(schema: type, source: object, **values: Any) -> dict[str, Any]:
     return {name: values[name] if name in values else getattr(source, name) for name in names}
 
 
-@route("GET", "/queues", permission=VIEW, query=QueuesQuery, response=schemas.Queues)
+@route("GET", "/queues", permission=VIEW_QUEUES, query=QueuesQuery, response=schemas.Queues)
 def queues(call: ApiCall) -> Any:
     """List all queues with their job counts."""
     if get_settings().standalone and "include" not in call.data:  # As liteworks does.
@@ -69,7 +69,7 @@ def _serialize(probe: Probe) -> dict[str, Any]:
     }
 
 
-@route("GET", "/{queue}/stats", permission=VIEW, response=schemas.Stats)
+@route("GET", "/{queue}/stats", permission=VIEW_QUEUES, response=schemas.Stats)
 def stats(call: ApiCall) -> Any:
     """Get a queue's job counts and its recently completed and failed jobs."""
     data = call.queue.stats()
@@ -83,7 +83,9 @@ def _names(keys: Iterable[str]) -> dict[str, Any]:
     return {} if get_settings().tenant_names is None else {"tenant_names": tenant_names(keys)}
 
 
-@route("GET", "/{queue}/jobs/{id}", permission=VIEW, response=schemas.JobStatus, errors=_NO_JOB)
+@route(
+    "GET", "/{queue}/jobs/{id}", permission=VIEW_QUEUES, response=schemas.JobStatus, errors=_NO_JOB
+)
 def job(call: ApiCall) -> Any:
     """Get a job's status, progress and result."""
     found = call.queue.find(call.data["id"])
@@ -116,7 +118,7 @@ def _progress(call: ApiCall, job: JobStatus) -> dict[str, Any] | None:
 @route(
     "GET",
     "/{queue}/partitions",
-    permission=VIEW,
+    permission=VIEW_QUEUES,
     query=PartitionsQuery,
     response=schemas.Partitions,
 )
@@ -137,7 +139,7 @@ def _with_name(tenants: list[PartitionStats], text: str) -> list[PartitionStats]
     return [tenant for tenant in tenants if tenant.partition_key in keys]
 
 
-@route("GET", "/{queue}/minutes", permission=VIEW, response=schemas.Minutes)
+@route("GET", "/{queue}/minutes", permission=VIEW_QUEUES, response=schemas.Minutes)
 def minutes(call: ApiCall) -> Any:
     """Get a queue's statistics for each minute of the last hour."""
     rows = call.queue.figures.minutes()
@@ -151,10 +153,12 @@ def health(call: ApiCall) -> Any:
 
     Everyone gets the status. The findings require the secret or the view_queuestate permission.
     """
-    return health_response(detailed=may_read(call.request, VIEW))
+    return health_response(detailed=may_read(call.request, VIEW_QUEUES))
 
 
-@route("GET", "/metrics", permission=VIEW, errors={404: "prometheus-client is not installed."})
+@route(
+    "GET", "/metrics", permission=VIEW_QUEUES, errors={404: "prometheus-client is not installed."}
+)
 def metrics(call: ApiCall) -> Any:
     """Get Prometheus metrics for all queues."""
     try:

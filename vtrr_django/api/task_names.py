@@ -8,13 +8,14 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, Final
 
-from vtrr_django.api.endpoint import VIEW, ApiCall, route
+from vtrr_django.api.endpoint import ApiCall, route
 from vtrr_django.api.request_schemas import TasksQuery
 from vtrr_django.api.response_schemas import Tasks
 from vtrr_django.conf import get_settings
 from vtrr_django.domain import integrations
 from vtrr_django.domain.job.postponement import postponement_of
 from vtrr_django.health.probe import Probe
+from vtrr_django.health.views import VIEW_QUEUES
 from vtrr_django.health.workers import is_recent
 from vtrr_django.queues.by_task.names import closest_names
 from vtrr_django.queues.queue import Queue
@@ -24,7 +25,7 @@ from vtrr_django.tasks.discovery import load_tasks
 MAX_NAMED: Final = 3
 
 
-@route("GET", "/{queue}/tasks", permission=VIEW, query=TasksQuery, response=Tasks)
+@route("GET", "/{queue}/tasks", permission=VIEW_QUEUES, query=TasksQuery, response=Tasks)
 def tasks(call: ApiCall) -> dict[str, Any]:
     """List the tasks that are registered on this server or have run in a queue.
 
