@@ -12,6 +12,9 @@ from tests import services
 from vtrr_django.api import urls
 from vtrr_django.api.openapi import document
 from vtrr_django.api.routes import ENDPOINTS
+from vtrr_django.domain.job import OutcomeKind
+from vtrr_django.domain.job.unique_keys import PREFIXES
+from vtrr_django.tasks.job_options import ITEM_KEYS
 
 
 @pytest.fixture
@@ -61,6 +64,14 @@ def undescribed(node):
 
 def test_every_field_has_a_description():
     assert list(undescribed(DOCUMENT)) == []
+
+
+def test_requests_accept_every_job_option_and_outcome():
+    schemas = DOCUMENT["components"]["schemas"]
+    job, outcome = schemas["Job"]["properties"], schemas["Outcome"]["properties"]
+    assert set(ITEM_KEYS) <= set(job)
+    assert set(job["unique"]["anyOf"][0]["enum"]) == set(PREFIXES)
+    assert set(outcome["kind"]["enum"]) == {kind.value for kind in OutcomeKind}
 
 
 def test_operation_names_are_unique():
