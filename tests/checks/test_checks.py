@@ -390,7 +390,7 @@ def test_w009_accepts_default_values_and_a_reserve():
     assert found(MAX_CONCURRENCY=20, RESERVE=2) == []
 
 
-# -- E010, E014, W005, W012, W013: Celery -----------------------------------------------------
+# -- E010, E014, W005, W012: Celery -----------------------------------------------------------
 
 
 def test_e010_two_queues_on_one_celery_queue():
@@ -409,7 +409,7 @@ def celery_app(monkeypatch):
     services.need_package("celery")
 
     def load(**facts: Any) -> None:
-        good = {"fallback": False, "default_queue": "celery", "visibility_timeout": 3600.0}
+        good = {"fallback": False, "default_queue": "celery"}
         found = app_info.AppInfo(**{**good, **facts})
         monkeypatch.setattr(app_info, "app_info", lambda: found)
 
@@ -447,12 +447,6 @@ def test_w005_no_celery_app(celery_app):
 
 def test_w012_the_default_queue_of_celery(celery_app):
     assert only(CELERY_QUEUE="celery").id == "vtrr.W012"
-
-
-@pytest.mark.parametrize(("seconds", "expected"), [(600.0, True), (3600.0, False), (None, False)])
-def test_w013_short_visibility_timeout(celery_app, seconds, expected):
-    celery_app(visibility_timeout=seconds)
-    assert ids(CELERY_QUEUE="c") == (["vtrr.W013"] if expected else [])
 
 
 # -- E011, W006: routers -----------------------------------------------------------------------

@@ -70,14 +70,13 @@ from vtrr_django import get_queue
 def scan(self, filename):
     print(f"Run {self.request.retries} in {self.request.vtrr_job.queue}")
     if not self.request.retries:
-        raise self.retry(countdown=3)
+        raise self.retry(countdown=3, headers={"cursor": 1})
 """
 
 
 def test_a_retry_message_survives_the_move_of_its_task(project, own_redis):
     settings, tasks = project / "mysite/settings.py", project / "uploads/tasks.py"
     use_redis_and_celery(project, own_redis())
-    append(settings, "VTRR['COST'] = 'weight'")  # Otherwise, a retry waits in the queue.
     append(settings, "VTRR['QUEUES']['ocr'] = {'CELERY_QUEUE': 'ocr'}")
     (project / "mysite/urls.py").write_text("urlpatterns = []")
     tasks.write_text(RETRIES_ONCE)

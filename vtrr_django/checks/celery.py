@@ -12,9 +12,6 @@ from django.utils.module_loading import import_string
 
 from vtrr_django.checks.utils import configured_queues, queue_path, without_repeats
 
-SHORT_VISIBILITY = 660.0
-"""The longest backoff of Celery's ``autoretry_for`` (600 seconds), plus a minute."""
-
 
 @without_repeats
 def check_celery_queues(**kwargs: Any) -> Iterator[CheckMessage]:
@@ -47,7 +44,7 @@ def check_celery_queues(**kwargs: Any) -> Iterator[CheckMessage]:
 
 
 def check_celery_app(**kwargs: Any) -> Iterator[CheckMessage]:
-    """E015, W005, W012, W013: The Celery app is missing or misconfigured."""
+    """E015, W005, W012: The Celery app is missing or misconfigured."""
     queues = {
         name: config for name, config in configured_queues() if config.celery_queue is not None
     }
@@ -87,16 +84,4 @@ def check_celery_app(**kwargs: Any) -> Iterator[CheckMessage]:
                 ),
                 obj=queue_path(name, "CELERY_QUEUE"),
                 id="vtrr.W012",
-            )
-        if facts.visibility_timeout is not None and facts.visibility_timeout < SHORT_VISIBILITY:
-            yield checks.Warning(
-                f"The broker's visibility timeout is only {facts.visibility_timeout:g} s. A "
-                "job that is retried after a longer delay moves to the end of its tenant's "
-                "backlog.",
-                hint=(
-                    "Raise visibility_timeout in CELERY_BROKER_TRANSPORT_OPTIONS above your "
-                    "longest retry delay. The default is 3600 for Redis and 1800 for SQS."
-                ),
-                obj="settings.CELERY_BROKER_TRANSPORT_OPTIONS",
-                id="vtrr.W013",
             )

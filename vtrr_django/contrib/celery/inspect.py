@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from vtrr_django.contrib.celery.addresses import check_addresses
-from vtrr_django.contrib.celery.broker import visibility_timeout
 from vtrr_django.contrib.celery.connections import new_connection
 from vtrr_django.contrib.celery.internals import current_app, is_fallback_app
 from vtrr_django.tasks.task import BaseTask
@@ -17,7 +16,6 @@ class AppInfo:
 
     fallback: bool
     default_queue: str
-    visibility_timeout: float | None
 
 
 def app_info() -> AppInfo:
@@ -25,11 +23,7 @@ def app_info() -> AppInfo:
     app = current_app()
     check_addresses(app)
     new_connection(app).release()  # This checks the client library.
-    return AppInfo(
-        fallback=is_fallback_app(app),
-        default_queue=app.conf.task_default_queue,
-        visibility_timeout=visibility_timeout(app),
-    )
+    return AppInfo(fallback=is_fallback_app(app), default_queue=app.conf.task_default_queue)
 
 
 def redis_broker() -> tuple[str, int | None] | None:

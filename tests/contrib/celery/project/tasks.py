@@ -36,6 +36,9 @@ from vtrr_django import Discard, Snooze, get_queue
 from vtrr_django import exceptions as ours
 from vtrr_django.models import Partition
 
+BY_MESSAGE = {"headers": {"cursor": 1}}
+"""With this option, a retry is a Celery message."""
+
 tenant = ContextVar("tenant", default="nobody")
 plan = current()
 journal = Journal(Path(plan.journal))
@@ -94,6 +97,11 @@ class Watched(Task):
 
     def after_return(self, *args):
         self.report("after_return")
+
+
+class Marking(Task):
+    def retry(self, *args, **options):
+        return super().retry(*args, **options, **BY_MESSAGE)
 
 
 class Requested(Task):
@@ -185,7 +193,7 @@ def _retry_with_a_header(self, label):
 
 def _retry_with_a_date(self, label, day):
     if day.year == 2026 and not self.request.retries:
-        self.retry(args=self.request.args, countdown=0)
+        self.retry(args=self.request.args, countdown=0, **BY_MESSAGE)
 
 
 def _retry_twice(self: Any, label: str) -> None:
@@ -221,7 +229,7 @@ def _retry_delivered_twice(self: Any, label: str) -> None:
             )
 
     after_task_publish.connect(repeat, weak=False)
-    self.retry(countdown=0)
+    self.retry(countdown=0, **BY_MESSAGE)
 
 
 def _retry_from_a_broken_transaction(self: Any, label: str) -> None:
@@ -238,12 +246,12 @@ def _retry_from_a_broken_transaction(self: Any, label: str) -> None:
 
 def _retry_in_a_transaction(self: Any, label: str, countdown: float) -> None:
     with transaction.atomic(using=self.vtrr_queue.config.database):
-        raise self.retry(countdown=countdown)
+        raise self.retry(countdown=countdown, **BY_MESSAGE)
 
 
 def _retry_and_leave_a_transaction(self: Any, label: str, countdown: float) -> None:
     transaction.atomic(using=self.vtrr_queue.config.database).__enter__()
-    raise self.retry(countdown=countdown)
+    raise self.retry(countdown=countdown, **BY_MESSAGE)
 
 
 def _retry_and_clean_up(self: Any, label: str, flag: str) -> None:
@@ -271,7 +279,7 @@ def _retry_without_a_broker(self: Any, label: str, then: str) -> None:
         raise OSError("the broker is away")
 
     app.send_task = refuse
-    self.retry(countdown=0.1, throw=then == "throw")
+    self.retry(countdown=0.1, throw=then == "throw", **BY_MESSAGE)
     if then == "raise":
         raise Wanted(label)
 
@@ -283,12 +291,12 @@ def _retry_and_spoil(self: Any, label: str, rows: list[Any], options: dict[str, 
     options["nested"].pop()
     self.request.args.append("more")
     if self.request.retries < 2:
-        self.retry(countdown=0)
+        self.retry(countdown=0, **BY_MESSAGE)
 
 
-def _wait_and_retry(self: Any, label: str, flag: str) -> None:
+def _wait_and_retry(self: Any, label: str, flag: str, **options: Any) -> None:
     _wait_for(self, label, flag)
-    self.retry(countdown=0)
+    self.retry(countdown=0, **options)
 
 
 def _catch_and_retry(self: Any, label: str) -> None:
@@ -313,7 +321,7 @@ def _send_retry_slowly(self: Any, label: str, flag: str) -> None:
             _wait_for(self, label, flag)
 
     before_task_publish.connect(hold, weak=False)
-    raise self.retry(exc=Wanted(label), countdown=0, max_retries=1)
+    raise self.retry(exc=Wanted(label), countdown=0, max_retries=1, **BY_MESSAGE)
 
 
 def _retry_without_a_reply(self, label):
@@ -328,7 +336,7 @@ def _retry_without_a_reply(self, label):
 
     if not self.request.retries:
         engine.renew = unanswered
-        raise self.retry(countdown=0)
+        raise self.retry(countdown=0, **BY_MESSAGE)
 
 
 def _limit_at_the_end(self: Any, label: str) -> None:
@@ -459,6 +467,9 @@ _STEPS = {
     "stubborn retry": _stubborn_retry,
     "raise": _raise,
     "retry": _retry,
+    "retry by message": lambda self, label, delay: self.retry(countdown=delay, **BY_MESSAGE),
+    "report the header": lambda self, label: say("header", label, self.request.headers["cursor"]),
+    "wait and retry by message": lambda self, *given: _wait_and_retry(self, *given, **BY_MESSAGE),
     "retry twice": _retry_twice,
     "retry and raise": _retry_and_raise,
     "retry and exit": _retry_and_exit,
@@ -577,6 +588,7 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "asynckilled": {"soft_time_limit": 7, "time_limit": 8},
     "asyncauto": {"autoretry_for": (Wanted,), "retry_kwargs": {"max_retries": 2, "countdown": 0}},
     "woven": {"base": Woven},
+    "marking": {"base": Marking},
     "requested": {"base": Requested},
     "watched": {
         "base": Watched,

@@ -47,7 +47,7 @@ def test_a_cancelled_batch_stops_its_members_and_calls_back(open_site, store_nam
 @pytest.mark.slow
 def test_a_job_that_never_checks_is_stopped_in_its_retry_message(open_site):
     with open_site("redis", "redis", {"plain": {"RECLAIM_INTERVAL": 0.1}}) as site:
-        job_id = site.enqueue("plain", "retrying", ["retry", 3])
+        job_id = site.enqueue("plain", "retrying", ["retry by message", 3])
         site.worker("--concurrency", "1")
         site.heard("attempt log", job_id)
         assert site.queue("plain").stop(job_id) == "requested"

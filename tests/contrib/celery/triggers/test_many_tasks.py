@@ -125,7 +125,6 @@ def test_the_limits_of_the_task_that_a_trigger_names_do_not_apply(site):
 
 
 def test_a_retry_is_a_message_only_if_it_needs_one(site):
-    """A worker that doesn't have the task yet would discard the message."""
     queued = put(site, "woven", "first", RETRY, END)
     sent = put(site, "woven", "second", ["retry with a header"])
     assert site.end_of("woven", queued) == site.end_of("woven", sent) == OK

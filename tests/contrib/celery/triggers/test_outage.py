@@ -16,7 +16,7 @@ def test_all_retry_messages_of_a_burst_can_run_now(open_site, settings):
     settings.ROOT_URLCONF = "tests.admin.urls"
     with open_site("redis", "redis", {"plain": {}}) as site:
         queue = site.queue("plain")
-        site.tasks["plain"].queue("a", [{"args": ["down", ["retry", 2000]]}] * 240)
+        site.tasks["plain"].queue("a", [{"args": ["down", ["retry by message", 2000]]}] * 240)
         worker = site.worker("--concurrency", "1")
         site.heard("start", "down", count=240)
         until(lambda: queue.figures.totals().counts["retried"] == 240, "the statistics to be saved")
@@ -33,7 +33,7 @@ def test_all_retry_messages_of_a_burst_can_run_now(open_site, settings):
 def test_purging_a_task_deletes_its_retry_messages_but_no_running_job(open_site, store):
     with open_site(store, "redis", {"plain": {}}) as site:
         queue, task = site.queue("plain"), site.tasks["plain"]
-        ids = task.queue("a", [{"args": ["down", ["retry", 2000]]}] * 3)
+        ids = task.queue("a", [{"args": ["down", ["retry by message", 2000]]}] * 3)
         site.worker("--concurrency", "1")
         until(lambda: queue.figures.totals().counts["retried"] == 3, "the statistics to be saved")
         [running] = put(queue.engine, "a", task_name=task.name)

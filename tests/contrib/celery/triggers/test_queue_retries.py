@@ -1,4 +1,4 @@
-"""A retry by the queue's RETRY, under a real worker."""
+"""Retries that wait in the queue, under a real worker."""
 
 import pytest
 
@@ -25,3 +25,15 @@ def test_a_long_delay_needs_no_beat(open_site):
         site.expire_leases("plain")
         assert site.end_of("plain", job_id) == "Wanted"
         assert site.starts("late") == [(0, 0), (1, 0)]
+
+
+def test_a_retry_needs_no_reclaim_after_its_worker_has_restarted(open_site):
+    with open_site("redis", "redis", {"plain": {"RECLAIM_INTERVAL": 3600}}) as site:
+        worker = site.worker("-c", "1")
+        job_id = site.enqueue("plain", "restarted", ["retry", 5], ["end"])
+        until(lambda: site.queue("plain").depth().scheduled, "the retry to be scheduled")
+        worker.terminate()
+        worker.end()
+        site.worker("-c", "1")
+        assert site.end_of("plain", job_id) == "completed"
+        assert site.starts("restarted") == [(0, 0), (1, 0)]

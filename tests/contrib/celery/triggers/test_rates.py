@@ -5,7 +5,6 @@ from types import SimpleNamespace
 import pytest
 from celery.app.task import Context
 
-from tests.races.waiting import until
 from vtrr_django.contrib.celery.broker import WAKEUP
 from vtrr_django.contrib.celery.triggers.runner import TASK
 from vtrr_django.contrib.celery.triggers.wakeups import WakeupTriggers
@@ -20,7 +19,6 @@ LIMITS = {
     "unused": {},
     "tenant": {"PARTITION_RATE": "20/s burst 1"},
     "queue": {"RATE": "20/s burst 1"},
-    "hourly": {"RATE": "1/h"},
 }
 
 
@@ -46,21 +44,6 @@ def test_jobs_start_when_they_may_while_earlier_ones_are_still_running(site, que
     finally:
         flag.touch()
     assert {site.end_of(queue, job_id) for job_id in ids} == {"completed"}
-
-
-@pytest.mark.parametrize("limit", ["queue's rate", "throttle", "pause"])
-def test_a_retry_waits_in_the_queue_for_its_limit(site, limit):
-    name, flag = "hourly" if limit == "queue's rate" else "plain", site.flag()
-    queue = site.queue(name)
-    job_id = site.enqueue(name, limit, ["wait and retry", str(flag)], ["end"], partition_key=limit)
-    site.heard("start", limit)
-    if limit == "throttle":
-        queue.throttle(3600, limit)
-    if limit == "pause":
-        queue.pause(limit)
-    flag.touch()
-    until(lambda: queue.find(job_id).status != "running", "the first attempt to end")
-    assert (queue.find(job_id).status, site.starts(limit)) == ("waiting", [(0, 0)])
 
 
 def test_processes_share_one_wakeup_unless_they_need_an_earlier_one(site, monkeypatch):

@@ -14,6 +14,7 @@ from typing import Any, ClassVar
 import pytest
 import redis
 from asgiref.sync import async_to_sync, sync_to_async
+from celery.exceptions import Retry as CeleryRetry
 from celery import Celery, Task, signals
 from django.db import transaction
 from django.test import TestCase
@@ -486,6 +487,23 @@ def test_vtrr_queue_inherits_nothing_and_does_not_retry(app, client, settings):
     settings.VTRR = {"RETRY": {"max_retries": 9}, "LIMIT": 2, "COST": "runtime"}
     config = VTRRQueue(client, app, name="plain").queue.config
     assert (config.retry, config.limit, config.cost) == (None, None, "weight")
+
+
+def test_a_retry_on_a_vtrr_queue_keeps_its_lease(app, client):
+    name = f"v{uuid.uuid4().hex[:8]}"
+    vtrr = VTRRQueue(client, app, name=name, celery_queue=name)
+
+    @vtrr.task
+    def job(self: Any) -> None:
+        raise self.retry(countdown=600)
+
+    [job_id] = job.queue(partition_key="a", tasks=[{}])
+    trigger = app.tasks[job.name]
+    trigger.push_request(id="trigger", called_directly=False, vtrr_kind="trigger")
+    with pytest.raises(CeleryRetry) as retry:
+        trigger()
+    trigger.pop_request()
+    assert (vtrr.queue.find(job_id).status, retry.value.sig.id) == ("running", "trigger")
 
 
 def test_vtrr_queue_has_one_task(app, client):

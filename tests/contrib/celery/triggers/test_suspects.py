@@ -121,15 +121,6 @@ def test_a_waiting_suspect_is_released_at_shutdown(open_site):
         assert (worker.end().status, site.starts("suspect")) == (0, [])
 
 
-@pytest.mark.extended
-def test_a_suspect_retries_through_the_queue(open_site):
-    with open_site("sqlite", "redis", {"plain": {}}) as site:
-        job_id = make_suspect(site, "plain", "suspect", ["end"], ["end"], ["retry", 0], ["end"])
-        site.worker(*THREADS)
-        assert site.end_of("plain", job_id) == "completed"
-        assert len(set(site.message_ids("suspect"))) == 2
-
-
 def arrive(gate, timeouts):
     """Lease a job as a trigger does, and return its slot."""
     source, slot = MemorySource(), Slot()

@@ -25,15 +25,14 @@ DRAIN = {"DRAIN_SECONDS": 600, "MAX_CONCURRENCY": 1}
 # The part of a name before the hyphen selects the task's options in project/tasks.py.
 QUEUES = {
     **{name: {} for name in ("plain", "auto", "autonever", "always", "woven", "soft", "lost")},
-    **{name: {} for name in ("async", "asyncauto", "asyncsoft")},
+    **{name: {} for name in ("async", "asyncauto", "asyncsoft", "marking")},
     **dict.fromkeys(("short", "always-short", "late", "hard"), SHORT_LEASE),
     **dict.fromkeys(("killed", "asynckilled"), SHORT_LEASE),
     **dict.fromkeys(("policy", "never"), RETRY_ONCE),
     **dict.fromkeys(("drain", "soft-drain", "asyncsoft-drain"), DRAIN),
     "fair": {"MAX_CONCURRENCY": CONCURRENCY, "RECLAIM_INTERVAL": 3600},
     "limited": {"PARTITION_LIMIT": 1},
-    "autolater": {"MAX_CONCURRENCY": 2, "RESERVE": 1},
-    "measured": {"COST": "runtime"},
+    "autolater": {},
     "traced": {"RECLAIM_INTERVAL": 3600},
     "swept": {"RECLAIM_INTERVAL": 0.3},
     "polled": {"CELERY_QUEUE": None},
@@ -193,7 +192,6 @@ class AnyPool:
         [label] = check(site, ("woven", [FAIL], ONCE, "Wanted"))
         assert site.heard("called") == [(label, FAIL)]
         assert site.heard("hook") == [("Wanted", [label, FAIL])]
-        site.queue("woven").set_partition("a", limit=5)
         steps = [["retry", 2000], ["retry or raise", 2], END]  # The base class shortens the delay.
         [label] = check(site, ("woven", steps, RETRIED_TWICE, OK))
         causes = sorted(cause for _, cause in site.heard("retry hook", label, count=2))
@@ -227,14 +225,14 @@ class AnyPool:
     def test_a_retry_message_keeps_argument_types_and_the_expiry(self, site):
         typed = site.enqueue("plain", "typed", *[["retry with a date", date(2026, 1, 2)]] * 2)
         task = next(iter(site.queue("plain").runnables.values()))
-        expiring = task.using(partition_key="b", expires=1).enqueue("expiring", ["retry", 1], END)
+        expiring = task.using(partition_key="b", expires=1).enqueue("expiring", ["retry by message", 1], END)
         assert site.end_of("plain", typed) == OK
         assert site.end_of("plain", expiring) == "JobExpired"
         assert len(site.starts("expiring")) <= 1
 
     def test_countdown_beyond_the_visibility_timeout(self, site):
         queue = site.queue("always")
-        job_id = site.enqueue("always", "tomorrow", ["retry", 99999])
+        job_id = site.enqueue("always", "tomorrow", ["retry by message", 99999])
         if site.plan.broker.startswith("amqp"):  # RabbitMQ has no visibility timeout.
             site.wait_for_lease("always", job_id, timedelta(seconds=99999))
         else:
@@ -243,24 +241,23 @@ class AnyPool:
         assert site.starts("tomorrow") == ONCE
 
     @pytest.mark.extended
-    @pytest.mark.parametrize(
-        ("queue", "step"),
-        [("limited", ["retry", 2000]), ("autolater", FAIL), ("plain", ["retry", 2000])],
-        ids=["PARTITION_LIMIT", "RESERVE", "set_partition"],
-    )
-    def test_waiting_retry_does_not_count_toward_the_tenant_limit(self, site, queue, step):
-        if queue == "plain":
-            site.queue(queue).set_partition("capped", limit=1)
-        waiting = site.enqueue(queue, f"{queue} waits", step, partition_key="capped")
-        assert site.end_of(queue, site.enqueue(queue, "next", partition_key="capped")) == OK
+    @pytest.mark.parametrize(("queue", "step"), [("limited", ["retry", 2000]), ("autolater", FAIL)])
+    def test_a_retry_waits_in_the_queue(self, site, queue, step):
+        waiting = site.enqueue(queue, f"{queue} waits", step)
+        until(lambda: site.queue(queue).stats()["scheduled"] == 1, "the retry to be stored")
+        assert site.end_of(queue, site.enqueue(queue, "next")) == OK
         assert site.starts(f"{queue} waits") == ONCE
         assert site.queue(queue).cancel(waiting) == [waiting]
 
     @pytest.mark.extended
-    def test_waiting_retry_holds_no_slot_if_run_time_is_shared(self, site):
-        waiting = site.enqueue("measured", "measured waits", ["retry", 2000])
-        until(lambda: site.queue("measured").stats()["scheduled"] == 1, "the retry to be stored")
-        assert site.queue("measured").cancel(waiting) == [waiting]
+    def test_a_retry_has_the_header_of_a_base_class_or_an_earlier_retry(self, site):
+        retry, report = ["retry", 0], ["report the header"]
+        labels = check(
+            site,
+            ("marking", [retry, report], RETRIED, OK),
+            ("plain", [["retry by message", 0], retry, report], RETRIED_TWICE, OK),
+        )
+        assert sorted(site.journal.said("header")) == [(label, 1) for label in labels]
 
     @pytest.mark.extended
     @pytest.mark.parametrize("queue", ["plain", "limited"])
@@ -342,7 +339,7 @@ class ConcurrentPool:
     @pytest.mark.parametrize(
         ("step", "event", "states"),
         [
-            ("wait and retry", "start", ["IGNORED"]),
+            ("wait and retry by message", "start", ["IGNORED"]),
             ("send retry slowly", "sending", ["IGNORED", "RETRY"]),
         ],
     )
@@ -423,7 +420,7 @@ class PreforkPool:
         check(
             site,
             ("short", [["retry twice"], KILL, END], RETRY_RECLAIMED, OK),
-            ("late", [["retry", 0], KILL, END], RETRY_RECLAIMED, OK),
+            ("late", [["retry by message", 0], KILL, END], RETRY_RECLAIMED, OK),
             ("late", [KILL, END], RECLAIMED, OK),
         )
 

@@ -51,7 +51,12 @@ class TriggerSender(ABC):
     waiting already, they will find the new jobs.
 
     Broker errors are logged, not raised. The next reclaim sends the missing triggers.
+
+    Attributes:
+        retries_keep_leases: Whether ``self.retry()`` always sends a message, as in vtrr-queue.
     """
+
+    retries_keep_leases = False
 
     def __init__(self, queue: Queue, app: Any = None) -> None:
         self._queue = queue

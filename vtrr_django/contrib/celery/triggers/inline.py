@@ -44,7 +44,7 @@ class InlineRunner(CeleryRunner):
     def refusal(self, runnable: Runnable) -> None:
         """Accept every task, because there is no pool."""
 
-    def _send_retry(self, attempt: CeleryAttempt) -> BaseException | None:
+    def _schedule_retry(self, attempt: CeleryAttempt) -> BaseException | None:
         if isinstance(retry := attempt.pending_retry, CeleryRetry):
             attempt.pending_retry = Retry(seconds_until(retry.when), retry.exc)
         return attempt.pending_retry

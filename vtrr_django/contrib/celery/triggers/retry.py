@@ -1,10 +1,7 @@
 """``self.retry()`` and ``autoretry_for`` under Celery.
 
-The job keeps its lease, and a delayed Celery message resumes it. The retry is scheduled in the
-queue instead if the tenant has a concurrency limit, the queue has several tasks, the delay
-approaches the broker's visibility timeout, the broker is unavailable, the job reports progress, is
-in a batch, has a lock or is unique until it starts, it is a suspect that shares its process, or it
-must wait for the database.
+A retry waits in the queue, like any other delayed job. On a ``VTRRQueue``, or with options that
+only a message can carry, the job keeps its lease instead, and a delayed Celery message resumes it.
 """
 
 from __future__ import annotations
@@ -12,35 +9,31 @@ from __future__ import annotations
 import math
 import secrets
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, Final, cast
 
-from celery.exceptions import Ignore, Reject
+from celery.exceptions import Ignore
 from celery.exceptions import Retry as CeleryRetry
 
 from vtrr_django.conf import get_settings
 from vtrr_django.contrib.celery.broker import RETRIED, visibility_timeout
 from vtrr_django.contrib.celery.failures import short_exception
-from vtrr_django.contrib.celery.pool import get_time_limits, is_prefork
+from vtrr_django.contrib.celery.pool import get_time_limits
 from vtrr_django.contrib.celery.triggers.consumer import get_consumer
 from vtrr_django.contrib.celery.triggers.retry_message import dump_job, load_job
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, CeleryAttempt
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
-from vtrr_django.domain.job.locks import lock_of
-from vtrr_django.domain.job.unique_keys import RUNNING as RUNNING_KEY
 from vtrr_django.domain.values import Duration, as_seconds
 from vtrr_django.exceptions import ConfigurationError, Retry, StoreUnavailable
 from vtrr_django.execution import error_text
 from vtrr_django.execution.context import check_same_arguments, retry_after, seconds_until
-from vtrr_django.execution.database_wait import may_be_outage
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import job_extra, label, logger
 from vtrr_django.execution.run import log_retry
-from vtrr_django.execution.suspects import is_suspect
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.queues.run_now import RETRY_MARK, end_retry_messages
 
@@ -88,8 +81,8 @@ class RetryMixin:
     ) -> Any:
         """Run this job again later, as in Celery, but always with the same arguments.
 
-        The retry is sent after the task's function has returned. Until then, the ``Retry``
-        exception has no ``sig``.
+        The retry takes effect after the task's function has returned. The ``Retry`` exception only
+        has a ``sig`` once a message has been sent for it.
 
         Raises:
             Retry: The job will run again. This is Celery's class or ours.
@@ -105,15 +98,13 @@ class RetryMixin:
         check_same_arguments(attempt.job, args, kwargs)
         if attempt.pending_retry is None:
             _check_retries_left(attempt, exc, max_retries)
-            _check_options(attempt, options)
+            _check_options(attempt, list(filter(options.get, _MESSAGE_OPTIONS)))
             if countdown is None:
                 countdown = float(attempt.task.default_retry_delay or 0)
             options |= {
                 "eta": eta,
                 "countdown": countdown if eta is None else None,
                 "max_retries": max_retries,
-                "queue": attempt.task.vtrr_queue.config.celery_queue,
-                **_hide_arguments(attempt.job),
             }
             attempt.pending_retry = _prepare(attempt, exc, celery_retry, options)
         if throw:
@@ -137,8 +128,7 @@ def _check_retries_left(
         raise attempt.given_up
 
 
-def _check_options(attempt: CeleryAttempt, options: dict[str, Any]) -> None:
-    names = list(filter(options.get, _MESSAGE_OPTIONS))
+def _check_options(attempt: CeleryAttempt, names: list[str]) -> None:
     if names and attempt.lease.tracker.config.limit is not None:
         raise ConfigurationError(
             f"Queue {attempt.job.queue!r} has a LIMIT, so retry() cannot take {', '.join(names)}. "
@@ -152,84 +142,74 @@ def _prepare(
     celery_retry: Callable[..., Any],
     options: dict[str, Any],
 ) -> BaseException:
-    """Return our ``Retry`` to schedule the job in the queue, or Celery's to send a message."""
-    when = options["eta"] or options["countdown"]
-    delay = seconds_until(when)
+    """Return the exception for ``self.retry()``, and leave the rest to ``schedule_retry``."""
     if attempt.task.request.is_eager:  # Celery also retries eager tasks immediately.
         return retry_after(0.0, exc)
-    timeout = visibility_timeout(attempt.task.app) or math.inf
-    if delay > max(timeout - VISIBILITY_MARGIN, timeout / 2):
-        return retry_after(delay, exc)
+    when = options["eta"] or options["countdown"]
     retry = CeleryRetry(exc=None if exc is None else short_exception(exc), when=when)
     attempt.retry_cause = exc or sys.exception()
-    attempt.send_retry = partial(_send, attempt, retry, delay, celery_retry, options)
+    attempt.schedule_retry = partial(_schedule, attempt, retry, celery_retry, options)
     return cast("BaseException", retry)
 
 
-def _send(
-    attempt: CeleryAttempt,
-    retry: Any,
-    delay: float,
-    celery_retry: Callable[..., Any],
-    options: dict[str, Any],
+def _schedule(
+    attempt: CeleryAttempt, retry: Any, celery_retry: Callable[..., Any], options: dict[str, Any]
 ) -> BaseException:
-    """Extend the lease and send the retry message, or fall back to our ``Retry``."""
-    attempt.retry_in_queue = not any(map(options.get, _MESSAGE_OPTIONS)) and (
-        # The worker holds a delayed message in memory, so another job's crash would lose it.
-        (is_suspect(attempt.job, attempt.lease.tracker.config) and not is_prefork())
-        # During a deployment, a worker without this task would discard the message.
-        or attempt.task.shares_queue
-        # A job that waits in the queue can be cancelled.
-        or attempt.job.token in attempt.lease.tracker.monitor.watches
-        # There, the next identical job can also replace it.
-        or str(attempt.job.msg_id).startswith(RUNNING_KEY)
-        # It must free its lock, unless it is ordered.
-        or lock_of(attempt.job.options) is not None
-        or _waits_for_database(attempt)
-        or _has_limit(attempt)
-    )
-    token = attempt.job.token if attempt.retry_in_queue else _extend_lease(attempt, delay)
+    """Return our ``Retry`` if the job will wait in the queue, or Celery's if a message was sent."""
+    # A base class's retry() may change the delay and the options, or return nothing.
+    message_options = attempt.retry_options = {}
     try:
-        with _taking_lease_back(attempt, token):
-            message = {RETRIED: dump_job(replace(attempt.original_job(), token=token))}
-            sent = celery_retry((), message, exc=retry.exc, throw=False, **options)
-    except Reject as reject:
+        changed = celery_retry((), {}, exc=retry.exc, throw=False, **options) or retry
+    finally:
+        attempt.retry_options = None
+    delay = seconds_until(changed.when)
+    if _broker_can_hold(attempt.task.app, delay):
+        needs_message = _needs_message(attempt, message_options)
+        if needs_message and _send(attempt, retry, delay, message_options):
+            return cast("BaseException", retry)
+        attempt.needs_timed_trigger = True
+    return Retry(delay, changed.exc)
+
+
+def _broker_can_hold(app: Any, delay: float) -> bool:
+    """Return whether a message with this delay is due before the broker delivers it again."""
+    timeout = visibility_timeout(app) or math.inf
+    return delay <= max(timeout - VISIBILITY_MARGIN, timeout / 2)
+
+
+def _needs_message(attempt: CeleryAttempt, options: Mapping[str, Any]) -> bool:
+    task = attempt.task
+    inherited = task.request.as_execution_options()
+    names = [name for name in _MESSAGE_OPTIONS if options.get(name)]
+    names = [name for name in names if options[name] != inherited.get(name)]
+    _check_options(attempt, names)
+    # As in Celery, the options of a retry message also apply to the retries that follow it.
+    is_resumed = task.request.get("vtrr_resumed")
+    return bool(names or is_resumed or task.vtrr_queue.dispatcher.retries_keep_leases)
+
+
+def _send(attempt: CeleryAttempt, retry: Any, delay: float, options: Mapping[str, Any]) -> bool:
+    """Extend the lease and send the retry message. Return False if the broker is unavailable."""
+    job, token = attempt.job, _extend_lease(attempt, delay)
+    try:
+        message = {RETRIED: dump_job(replace(attempt.original_job(), token=token))}
+        signature = attempt.task.signature((), message, **{**options, **_hide_arguments(job)})
+        signature.apply_async()
+    except Exception as error:  # noqa: BLE001 - broker clients raise many kinds of error
         logger.warning(
             "Could not send the retry of job %s to the Celery broker (%s). Scheduling it in "
             "the queue instead.",
-            label(attempt.job),
-            reject.reason,
+            label(job),
+            error,
             extra=attempt.lease.log_extra,
         )
-        return Retry(delay, retry.exc)
-    sent = sent or retry  # A base class may change the delay, or return nothing.
-    if attempt.retry_in_queue:
-        return Retry(seconds_until(sent.when), sent.exc)
-    attempt.retry_sent = True
-    retry.sig = sent.sig
+        with suppress(StoreUnavailable):  # The job is then reclaimed.
+            renewal = Renewal(job_id=job.id, token=token, new_token=job.token)
+            attempt.task.vtrr_queue.source.renew_many([renewal])  # The outcome has the old token.
+        return False
+    attempt.retry_sent, retry.sig = True, signature
     log_retry(attempt.lease, retry.exc, delay, error_text.reason(retry.exc))
-    return cast("BaseException", retry)
-
-
-def _waits_for_database(attempt: CeleryAttempt) -> bool:
-    """Return whether the database is down, so that the retry must wait in the queue."""
-    tracker = attempt.lease.tracker
-    if may_be_outage(attempt.retry_cause):
-        tracker.check_database()
-    return tracker.waits_for_database
-
-
-def _has_limit(attempt: CeleryAttempt) -> bool:
-    """Return whether the retry must wait in the queue, so that limits and pauses apply to it."""
-    queue = attempt.task.vtrr_queue
-    config = queue.config
-    if config.counts_slots or config.limit or config.effective_limit(None) or config.rate:
-        return True
-    try:
-        attempt.lease.tracker.hooks.before_store()
-        return bool(queue.engine.is_limited(attempt.job.partition_key))
-    except StoreUnavailable:
-        return False  # A retry message doesn't need the store. _extend_lease() logs the outage.
+    return True
 
 
 def _grace(task: Any) -> float:
@@ -280,20 +260,6 @@ def _extend_lease(attempt: CeleryAttempt, delay: float) -> str:
     return token
 
 
-@contextmanager
-def _taking_lease_back(attempt: CeleryAttempt, token: str) -> Iterator[None]:
-    """If the message with ``token`` is not sent, restore the token that the outcome will have."""
-    job = attempt.job
-    try:
-        yield
-    except BaseException:
-        if token != job.token:
-            renewal = Renewal(job_id=job.id, token=token, new_token=job.token)
-            with suppress(StoreUnavailable):  # The job is then reclaimed.
-                attempt.task.vtrr_queue.source.renew_many([renewal])
-        raise
-
-
 def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -> Lease | None:
     """Take the lease of a retry message and count the retry. Return None if it cannot run now.
 
@@ -331,6 +297,7 @@ def resume_lease(task: Any, tracker: LeaseTracker, message: Mapping[str, Any]) -
     expires_at = datetime.now(UTC) + timedelta(seconds=tracker.config.lease_seconds)
     job = replace(job, token=token, delivery_count=retries, lease_expires_at=expires_at)
     queue.recorder.adopt_lease(job, tracker.worker_id, tracker.config.lease_seconds)
+    task.request.vtrr_resumed = True
     return tracker.adopt(job)
 
 

@@ -1,4 +1,4 @@
-"""Serialize a job for a retry message. Messages from earlier releases must keep loading."""
+"""Serialize a job for a retry message. The previous release must read the same format."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def dump_job(job: LeasedJob) -> dict[str, Any]:
     meaning, and MessagePack limits the size of integers.
     """
     values = {field.name: getattr(job, field.name) for field in fields(job)}
-    del values["metadata"], values["earlier_attempts"]  # Earlier releases would reject these.
+    del values["metadata"], values["earlier_attempts"]  # Only Django's tasks use these.
     args, kwargs, options = values.pop("args"), values.pop("kwargs"), values.pop("options")
     body = {"args": args, "kwargs": kwargs, **({"options": options} if options else {})}
     try:

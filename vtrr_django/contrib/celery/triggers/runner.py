@@ -52,9 +52,10 @@ class CeleryAttempt(TaskContext):
         raised: The exception that the job raised.
         retry_limit: The ``max_retries`` argument of the first ``self.retry()`` call.
         retry_cause: The exception that was passed to that call, or was being handled then.
-        send_retry: Sends the retry after the task's function has returned.
+        schedule_retry: Schedules the retry after the task's function has returned.
+        retry_options: Meanwhile, this receives the options of the message that Celery would send.
         retry_sent: The lease now belongs to the retry message.
-        retry_in_queue: The retry gives up the lease, so that its tenant's limits apply to it.
+        needs_timed_trigger: The retry waits in the queue, and gets a trigger for its due time.
         reclaimed: The lease was lost before it could be extended for the retry.
         start_error: The exception that ``before_start`` raised on a queue with several tasks.
         value: The task's return value on such a queue.
@@ -63,9 +64,10 @@ class CeleryAttempt(TaskContext):
     raised: BaseException | None = None
     retry_limit: int | None = None
     retry_cause: BaseException | None = None
-    send_retry: Callable[[], BaseException] | None = None
+    schedule_retry: Callable[[], BaseException] | None = None
+    retry_options: dict[str, Any] | None = None
     retry_sent = False
-    retry_in_queue = False
+    needs_timed_trigger = False
     reclaimed = False
     start_error: BaseException | None = None
     value: object = None
@@ -175,29 +177,29 @@ class CeleryRunner(Runner):
         """Leave that to the trigger, because Celery's hooks haven't seen the exception yet."""
 
     def run_in_scope(self, lease: Lease, context: TaskContext) -> Outcome | None:
-        """Call the task, then send the retry it requested, even if it caught the ``Retry``.
+        """Call the task, then schedule the retry it requested, even if it caught the ``Retry``.
 
-        ``self.retry()`` cannot send it, because it may be called in a broken transaction, in a
+        ``self.retry()`` cannot do that, because it may be called in a broken transaction, in a
         coroutine, under the soft time limit, or before the task's ``finally`` blocks have run.
         """
         attempt = cast("CeleryAttempt", context)
         try:
             return super().run_in_scope(lease, attempt)
         except BaseException as raised:
-            retry = None if is_fatal(raised) else self._send_retry(attempt)
+            retry = None if is_fatal(raised) else self._schedule_retry(attempt)
             if retry is None or attempt.retry_sent:
                 raise
             raise retry from (None if isinstance(raised, (CeleryRetry, Retry)) else raised)
 
-    def _send_retry(self, attempt: CeleryAttempt) -> BaseException | None:
+    def _schedule_retry(self, attempt: CeleryAttempt) -> BaseException | None:
         ends = attempt.lease.overdue or attempt.lease.tracker.monitor.should_stop(attempt.job)
-        if attempt.send_retry is not None and attempt.pending_retry is not None and not ends:
-            send, attempt.send_retry = attempt.send_retry, None
-            attempt.pending_retry = None  # If sending raises an exception, that is the job's.
+        if attempt.schedule_retry is not None and attempt.pending_retry is not None and not ends:
+            schedule, attempt.schedule_retry = attempt.schedule_retry, None
+            attempt.pending_retry = None  # If this raises an exception, that is the job's.
             # The lease must not be extended in a transaction that the task left open.
             tracker = attempt.lease.tracker
             call_hook(tracker.hooks.after_job, tracker.worker_id, attempt.job)
-            attempt.pending_retry = send()
+            attempt.pending_retry = schedule()
         return attempt.pending_retry
 
     def run_with_limits(self, lease: Lease, context: TaskContext) -> object:

@@ -128,10 +128,11 @@ class TriggerTask(RetryMixin):
         attempt = RUNNING.get()
         if (
             attempt is not None
-            and attempt.retry_in_queue
+            and attempt.retry_options is not None
             and options.get("task_id") == self.request.id
         ):
-            return None  # Celery's retry() is resending the trigger, but the queue retries the job.
+            attempt.retry_options.update(options)  # Most retries need no message.
+            return None
         add_time_zones(options)
         options["headers"] = {KIND: CALL, **(options.get("headers") or {})}
         if celery_queue := self.vtrr_queue.config.celery_queue:

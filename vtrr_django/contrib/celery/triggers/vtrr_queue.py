@@ -28,7 +28,8 @@ class _ConfiguredQueue(Queue):
     ) -> None:
         super().__init__(name, config)
         self._declaration = declaration  # A module may keep only the task.
-        self._dispatcher = CeleryDispatcher(self, app, periodic=periodic)
+        self._dispatcher = dispatcher = CeleryDispatcher(self, app, periodic=periodic)
+        dispatcher.retries_keep_leases = True
 
     def _register(self, runnable: BaseTask) -> None:
         first = next(iter(self.runnables), runnable.name)
