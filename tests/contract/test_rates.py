@@ -141,13 +141,10 @@ def test_a_throttle_is_only_shortened_by_resuming(store, key):
     assert (jobs, wait.seconds, wait.whole_queue) == ([], pytest.approx(35, abs=5), key is None)
     [stats] = [engine.depth()] if key is None else engine.partitions()
     assert stats.throttled_until == stats.available_at is not None
-    assert engine.is_limited("a")
-    assert engine.is_limited("b") == (key is None)
     store.advance(engine.name, 40)
     assert len(take(engine)) == 1
     engine.throttle(key, 3600)
     engine.resume(key)
-    assert not engine.is_limited("a")
     assert len(take(engine)) == 1
 
 

@@ -185,7 +185,6 @@ def use(store, engine):
     limited.throttle("a", 0.0)
     Partition.objects.using(store.alias).filter(blocked_until__gt=0).update(blocked_until=1)
     assert not take(limited)
-    assert limited.is_limited("a")
     assert limited.waiting_share() == 0
 
 

@@ -96,7 +96,7 @@ def test_a_shared_rate_is_divided_by_the_shares_of_tenants_in_all_its_queues(sha
 def test_a_throttle_applies_to_the_queues_that_share_the_rate(sharing):
     first, second, alone = sharing
     first.throttle(60, "a")
-    assert not second.engine.is_limited("a")
+    assert not second.depth().rate_limited
     first.throttle(60)
     assert [queue.depth().rate_limited for queue in (first, second, alone)] == [True, True, False]
 

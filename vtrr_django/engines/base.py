@@ -522,15 +522,6 @@ class Engine(ABC):
     def is_at_limit(self) -> bool:
         """Return whether the queue has as many leased jobs as its ``LIMIT`` allows."""
 
-    def partition_limit(self, partition_key: str) -> int | None:
-        """Return the most jobs that a tenant may run at once, or None if it has no limit."""
-        found = self.partitions(partition_key=partition_key)
-        return found[0].limit if found else self.config.effective_limit(None)
-
-    @abstractmethod
-    def is_limited(self, partition_key: str) -> bool:
-        """Return whether a tenant is paused or has a concurrency limit, a rate or a throttle."""
-
     @abstractmethod
     def count_waiting(self, partition_keys: Sequence[str], most: int) -> dict[str, int]:
         """Count each partition's waiting jobs without locking. A count may stop at ``most``."""

@@ -51,10 +51,6 @@ class TenantLimits:
         """Return whether a rate or throttle may apply, so that the time matters for leasing."""
         return bool(self.rate or self.throttled_until or config.partition_rate or config.has_plans)
 
-    def is_limited(self, config: QueueConfig, now: int) -> bool:
-        has_limit = self.effective_limit(config) or self.effective_rate(config)
-        return bool(has_limit) or self.blocked_until(config, now) is not None
-
     def available_at(self, config: QueueConfig) -> int:
         """Return when the rate and throttle let a job start, in Unix microseconds, maybe past."""
         rate = self.effective_rate(config)

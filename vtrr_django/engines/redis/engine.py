@@ -553,9 +553,6 @@ class RedisEngine(Engine):
     def memory_advice(self) -> str:
         return shared_broker_advice(self, self.commands.client)
 
-    def is_limited(self, partition_key: str) -> bool:
-        return inspect.is_limited(self.commands, self.config, partition_key)
-
     def is_at_limit(self) -> bool:
         limit, inflight = self.config.limit, self.commands.keys["inflight"]
         return limit is not None and self.commands.call("ZCARD", inflight) >= limit

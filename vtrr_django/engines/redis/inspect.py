@@ -61,14 +61,6 @@ def due(commands: Commands, depth: QueueStats) -> Due:
     return Due(held=held, overdue=overdue > 0, rate_limited=held and blocked > 0)
 
 
-def is_limited(commands: Commands, config: QueueConfig, partition_key: str) -> bool:
-    """Return whether a tenant is paused or has a concurrency limit, a rate or a throttle."""
-    [row] = read_partitions(commands, [partition_key])
-    throttled_until = read_hash(commands, "state", "throttled_until").get("throttled_until", 0)
-    is_throttled = int(throttled_until) > row.now
-    return row.settings.paused or is_throttled or row.settings.limits.is_limited(config, row.now)
-
-
 def count_waiting(commands: Commands, keys: Sequence[str]) -> dict[str, int]:
     """Count each partition's waiting jobs. A record starts with "leased ready scheduled"."""
     counts = {}

@@ -463,11 +463,6 @@ class SQLEngine(Engine):
         dues = inspect.dues(store, {engine.name: engine.config for engine in engines}, known)
         return [dues[engine.name] for engine in engines]
 
-    def is_limited(self, partition_key: str) -> bool:
-        until, now = inspect.throttle(self.store, self.name)
-        row = self._partitions.get(partition_key)
-        return until > now or bool(row.paused) or row.is_limited(self.config, now)
-
     def is_at_limit(self) -> bool:
         return self._exchanger.is_at_limit()
 
