@@ -109,20 +109,15 @@ def count_triggers(producer: Any, app: Any, celery_queue: str) -> int:
     channel = producer.channel
     if not is_redis_channel(channel):
         return _count_by_declaring(producer, celery_queue)
-    return count_messages(channel, trigger_lists(channel, app, celery_queue))
+    return count_messages(channel, _trigger_lists(channel, app, celery_queue))
 
 
 def count_messages(channel: Any, lists: Sequence[str]) -> int:
     """Return the total length of some of a Redis broker's lists."""
-    with redis_connection(channel) as connection:
-        return sum(
-            execute_commands(
-                connection, pack_commands(channel, connection, "LLEN", lists), len(lists)
-            )
-        )
+    return sum(_execute(channel, "LLEN", lists))
 
 
-def trigger_lists(channel: Any, app: Any, celery_queue: str) -> list[str]:
+def _trigger_lists(channel: Any, app: Any, celery_queue: str) -> list[str]:
     """Return the Redis lists that can hold triggers.
 
     The list of reclaim messages is excluded, because they wait there until no trigger is left.
@@ -142,13 +137,11 @@ def delete_expired(channel: Any, task_name: str, options: Mapping[str, Any]) -> 
         return
     celery_queue = getattr(options["queue"], "name", options["queue"])
     keys = [priority_list(channel, celery_queue, options.get("priority") or 0)]
-    with redis_connection(channel) as connection:
-        newest = pack_commands(channel, connection, "LRANGE", keys, "0", str(MAX_EXAMINED - 1))
-        for message in execute_commands(connection, newest, 1)[0]:
-            headers = json.loads(message).get("headers") or {}
-            if headers.get("task") == task_name and _has_expired(headers):
-                remove = pack_commands(channel, connection, "LREM", keys, "1", message)
-                execute_commands(connection, remove, 1)
+    [newest] = _execute(channel, "LRANGE", keys, "0", str(MAX_EXAMINED - 1))
+    for message in newest:
+        headers = json.loads(message).get("headers") or {}
+        if headers.get("task") == task_name and _has_expired(headers):
+            _execute(channel, "LREM", keys, "1", message)
 
 
 def _has_expired(headers: Mapping[str, Any]) -> bool:
@@ -156,35 +149,25 @@ def _has_expired(headers: Mapping[str, Any]) -> bool:
     return bool(expires) and maybe_make_aware(maybe_iso8601(expires)) < datetime.now(UTC)
 
 
-@contextmanager
-def redis_connection(channel: Any) -> Iterator[Any]:
-    """Borrow a raw Redis connection. Creating a client, as kombu does, is slower than a command."""
-    pool = channel.pool
+def _execute(channel: Any, command: str, keys: Sequence[str], *args: str) -> list[Any]:
+    """Run a Redis command for each key, in one round trip, and return the replies.
+
+    This borrows a raw connection. Creating a client, as kombu does, is slower than a command.
+    """
+    pool, prefix = channel.pool, getattr(channel, "global_keyprefix", "")
     try:
         connection = pool.get_connection()
     except TypeError:  # redis-py requires a command name before 5.3, and deprecates it later.
-        connection = pool.get_connection("LLEN")
+        connection = pool.get_connection(command)
     try:
-        yield connection
+        commands = [(command, f"{prefix}{key}", *args) for key in keys]
+        connection.send_packed_command(connection.pack_commands(commands))
+        return [connection.read_response() for _ in keys]
     except BaseException:
         connection.disconnect()  # A reply may still arrive.
         raise
     finally:
         pool.release(connection)
-
-
-def pack_commands(
-    channel: Any, connection: Any, command: str, keys: Sequence[str], *args: str
-) -> Any:
-    """Encode one Redis command for each key."""
-    prefix = getattr(channel, "global_keyprefix", "")
-    return connection.pack_commands([(command, f"{prefix}{key}", *args) for key in keys])
-
-
-def execute_commands(connection: Any, commands: Any, count: int) -> list[Any]:
-    """Run ``count`` packed commands in one round trip. An error makes the connection unusable."""
-    connection.send_packed_command(commands)
-    return [connection.read_response() for _ in range(count)]
 
 
 def _count_by_declaring(producer: Any, celery_queue: str) -> int:

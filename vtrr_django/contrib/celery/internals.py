@@ -152,14 +152,6 @@ def broadcast(
     mailbox.abcast(command, arguments)
 
 
-def capture_pushes(channel: Any) -> list[tuple[str, str]]:
-    """Make a Redis channel add ``(key, message)`` pairs to the returned list instead of sending."""
-    pushes: list[tuple[str, str]] = []
-    recorder = SimpleNamespace(lpush=lambda key, message: pushes.append((key, message)))
-    channel.conn_or_acquire = lambda client=None: nullcontext(recorder)
-    return pushes
-
-
 def before_cold_shutdown(worker: Any, callback: Callable[[], object]) -> None:
     """Call ``callback`` when a soft or cold shutdown begins.
 

@@ -27,7 +27,6 @@ from vtrr_django.contrib.celery.broker import (
 )
 from vtrr_django.contrib.celery.hangs import BrokerHung, one_timeout, raise_if_hung
 from vtrr_django.contrib.celery.internals import broadcast, current_app
-from vtrr_django.contrib.celery.triggers import redis_triggers
 from vtrr_django.domain.forks import fork_safe_lock
 from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.enqueuing.dispatch import MAX_WAKE_DELAY
@@ -95,15 +94,12 @@ class TriggerSender(ABC):
             return 0
 
     def _send(self, task: Any, count: int | None) -> int:
-        if (sent := self._send_directly(task, count)) is not None:
-            return sent
         with acquire_producer(task.app) as producer:
             capacity = self._capacity(producer, task.app)
             if count is None:
                 count = self._queue.engine.waiting() if capacity > 0 else 0
             for _ in range(sent := max(0, min(count, capacity))):
                 self._apply(task, producer)
-        redis_triggers.prepare(task.app)
         return sent
 
     def _unless_hung(self, send: Callable[[Any], int]) -> int | None:
@@ -200,9 +196,8 @@ class TriggerSender(ABC):
                         self._apply(task, producer)
                     else:
                         self._next_count = now
-            elif not redis_triggers.send(task, str(self._queue.config.celery_queue)):
+            else:
                 self._apply(task, None)
-                redis_triggers.prepare(task.app)
         except Exception as error:  # noqa: BLE001 - the caller sends it again
             self._log_error(error)
             return False
@@ -255,22 +250,6 @@ class TriggerSender(ABC):
         expires_at = job.lease_expires_at if (job := engine.job(job_id)) else None
         if expires_at and expires_at.timestamp() < time.time() + seconds:
             engine.renew([Renewal(job_id=job_id, token=token)], lease_seconds=seconds)
-
-    def _send_directly(self, task: Any, count: int | None) -> int | None:
-        """Use the Redis fast path. Return None if it is unavailable."""
-        config = self._queue.config
-        celery_queue = str(config.celery_queue)
-        found = redis_triggers.count_triggers(task.app, celery_queue)
-        if found is None:
-            return None
-        capacity = config.max_concurrency - found
-        if capacity > 0 and count is None:
-            count = self._queue.engine.waiting()
-        wanted = min(count or 0, capacity)
-        if wanted <= 0:
-            return 0
-        sent = redis_triggers.send(task, celery_queue, wanted)
-        return wanted if sent else None
 
     def _apply(
         self,
