@@ -233,15 +233,6 @@ def _queue_state(store: Store, queue: str, most: int) -> tuple[int, float, int, 
     return number or 1, max(FIRST_TAG, tag or 0.0), int(now), stored  # now is in microseconds.
 
 
-def throttle(store: Store, queue: str) -> tuple[int, int]:
-    """Return when the queue's throttle ends (or 0) and the current time, in microseconds."""
-    [(until, now)] = store.read(
-        f"SELECT (SELECT throttled_until FROM {QUEUE} WHERE queue = %s), {store.dialect.clock}",
-        [queue, *store.dialect.clock_params()],
-    )
-    return until or 0, int(now)
-
-
 def count_waiting(store: Store, queue: str, keys: Sequence[str], most: int) -> dict[str, int]:
     """Count each partition's ready and scheduled jobs, up to ``most`` of each."""
     column = " + ".join(
