@@ -79,10 +79,11 @@ def test_the_time_limit_of_a_queue_interrupts_a_task(limited_queue):
     assert issubclass(result.errors[0].exception_class, SoftTimeLimitExceeded)
 
 
-def test_a_task_may_have_a_longer_time_limit_than_its_queue(limited_queue, monkeypatch):
-    with monkeypatch.context() as patch:  # Its trigger may come from an unaware process.
-        patch.setattr("vtrr_django.backend.backend.own_limits", lambda task: None)
-        result = on(limited_queue, tasks.limited, soft_time_limit=60).enqueue(1)
+def test_a_task_may_have_a_longer_time_limit_than_its_queue(site, limited_queue, monkeypatch):
+    previous = f"vtrr_queue.tasks.{limited_queue.name}"  # The triggers of 0.6.0 have this name.
+    limited_queue.dispatcher.task()
+    monkeypatch.setattr(limited_queue.dispatcher, "task", lambda: site.app.tasks[previous])
+    result = on(limited_queue, tasks.limited, soft_time_limit=60).enqueue(1)
     assert finished(result).status == "SUCCESSFUL"
 
 

@@ -20,7 +20,7 @@ from vtrr_django.backend.lookup import find_job, new_result_id
 from vtrr_django.backend.metadata import import_task, is_reloaded, load_task
 from vtrr_django.backend.results import new_result, normalized_contents, stored_result, update
 from vtrr_django.backend.target import DjangoTarget
-from vtrr_django.backend.task import FairTask, fair_class, own_limits, with_options
+from vtrr_django.backend.task import FairTask, fair_class, with_options
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
 from vtrr_django.domain.context.current_tenant import new_job_tenant
 from vtrr_django.domain.job import MatchedId, NewJob
@@ -99,8 +99,6 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
         task = with_options(task, backend=self.alias, partition_key=key or None)
         result = new_result(task, fresh_id, args, kwargs, now)
         target, queue.has_django_tasks = DjangoTarget(queue, result), True
-        if own_limits(task):
-            queue.has_django_limits = True
         prepared: list[NewJob] = []
 
         def prepare(job: NewJob) -> NewJob:

@@ -15,21 +15,13 @@ from vtrr_django.backend.metadata import load_task
 from vtrr_django.backend.results import new_result, stored_result
 from vtrr_django.backend.running import TaskRun, sender_of
 from vtrr_django.backend.target import DjangoTarget
-from vtrr_django.backend.task import own_limits
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.context.tracing import traced
-from vtrr_django.domain.job import LeasedJob, NewJob
+from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import read_metadata
 
-__all__ = [
-    "DjangoTarget",
-    "TaskRun",
-    "declared_names",
-    "has_own_limits",
-    "send_enqueued",
-    "send_failed",
-]
+__all__ = ["DjangoTarget", "TaskRun", "declared_names", "send_enqueued", "send_failed"]
 
 
 def declared_names(queue: str) -> set[str]:
@@ -37,15 +29,6 @@ def declared_names(queue: str) -> set[str]:
     modules = (sys.modules.get(f"{app.name}.tasks") for app in apps.get_app_configs())
     values = (value for module in modules if module for value in list(vars(module).values()))
     return {task.module_path for task in filter(task_package, values) if task.queue_name == queue}
-
-
-def has_own_limits(job: LeasedJob) -> bool:
-    """Return whether the job of a Django task has its own time limits."""
-    metadata = job.metadata or {}
-    try:
-        return own_limits(load_task(job.queue, job, metadata, metadata["backend"])) is not None
-    except BaseException:  # noqa: BLE001 - the runner imports the task again, and reports this
-        return False
 
 
 def send_enqueued(queue: str, job: NewJob, metadata: dict[str, Any]) -> None:

@@ -55,7 +55,6 @@ class BaseQueue(TaskRegistry):
         self._dispatcher: Dispatcher | None = None
         self._lock = fork_safe_lock()
         self.has_django_tasks = False  # Set once a Django task is enqueued or found here.
-        self.has_django_limits = False  # Set once such a task has its own time limits.
         self.recorder = Recorder()
         self.limits = QueueLimits(self)
         self._holds_for: Callable[[], str] | None = None

@@ -15,11 +15,6 @@ def reclaim_task(queue: str) -> str:
     return RECLAIM_TASK_PREFIX + queue
 
 
-def django_tasks_trigger(queue: str) -> str:
-    """Return the name of the Celery task that runs a queue which has only Django's tasks."""
-    return f"vtrr_queue.tasks.{queue}"
-
-
 def shared_trigger(queue: str) -> str:
-    """Return the name of the Celery task that receives triggers if a queue has several tasks."""
+    """Return the name of the task that receives triggers for several tasks, or for Django's."""
     return f"vtrr_queue.trigger.{queue}"

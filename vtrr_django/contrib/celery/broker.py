@@ -39,13 +39,13 @@ KILL: Final = "vtrr_kill"
 UNRECORDED: Final = 1
 """The ``WAKEUP`` header of a trigger that is not recorded in the database."""
 
-OLD_START: Final = "is_start"
+VTRR_QUEUE_START: Final = "is_start"
 """The keyword argument of some of vtrr-queue's triggers."""
 
 RETRIED: Final = "vtrr_job"
 """The keyword argument with a job that keeps its lease while it waits for a retry."""
 
-OLD_RETRIED: Final = "task_payload"
+VTRR_QUEUE_RETRIED: Final = "task_payload"
 """The keyword argument of a retry from vtrr-queue 0.1. It holds the only copy of the job."""
 
 RETRY_POLICY: Final[Mapping[str, Any]] = {

@@ -92,7 +92,7 @@ def test_message_without_arguments(site, send, options):
 @pytest.mark.parametrize(
     "options", [{"ignore_result": True}, {"kwargs": {"is_start": True}}, {"parent_id": "trigger"}]
 )
-def test_old_triggers_do_not_become_jobs(site, send, options):
+def test_the_triggers_of_vtrr_queue_do_not_become_jobs(site, send, options):
     before = site.journal.said("converted")
     send("optional", to="optional", **options)
     assert site.journal.said("converted") == before

@@ -6,7 +6,6 @@ import pytest
 
 from tests import launcher
 from tests.management.shop import Project
-from vtrr_django.schedules.beat_tasks import django_tasks_trigger
 
 pytestmark = pytest.mark.extended
 
@@ -89,5 +88,5 @@ def test_a_worker_has_all_tasks(tmp_path, importer, order):
     tasks, periodic, schedules = json.loads(ended.out)
     reclaims = {f"vtrr_queue.reclaim.{name}" for name in (*queues, "old")}
     own = {"shop.tasks.resize", "Mail", "shop.tasks.parse", "vtrr_queue.enqueue"}
-    assert own | reclaims | {django_tasks_trigger("django")} <= set(tasks)
+    assert own | reclaims | {"vtrr_queue.trigger.django"} <= set(tasks)
     assert (set(periodic), schedules) == (reclaims, ["nightly"])

@@ -17,7 +17,6 @@ from tests.contrib.celery.triggers.test_workers import (
 from tests.races.waiting import until
 from vtrr_django.contrib.celery.triggers.retry_message import dump_job
 from vtrr_django.models import CompletedJob, FailedJob
-from vtrr_django.schedules.beat_tasks import django_tasks_trigger
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]
 
@@ -191,7 +190,7 @@ def test_django_tasks_get_nothing_from_a_queues_only_task(site, settings, old_pr
 def test_a_trigger_for_django_tasks_does_not_postpone_the_queues_own_task(site):
     queue = site.queue("plain-single")
     store_without_trigger(site, "plain-single", "not postponed")
-    trigger = django_tasks_trigger(queue.name)
+    trigger = f"vtrr_queue.tasks.{queue.name}"
     site.app.send_task(trigger, queue=queue.name, headers={"vtrr_kind": "trigger"})
     row = until(CompletedJob.objects.filter(queue=queue.name).first, "the job")
     assert row.ready_at == row.created_at

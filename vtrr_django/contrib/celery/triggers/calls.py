@@ -11,7 +11,7 @@ from celery.exceptions import Ignore
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
 from vtrr_django.connections import DjangoHooks, schemas
-from vtrr_django.contrib.celery.broker import CALL, KIND, OLD_RETRIED, OLD_START, RETRIED, logger
+from vtrr_django.contrib.celery.broker import CALL, KIND, VTRR_QUEUE_RETRIED, VTRR_QUEUE_START, RETRIED, logger
 from vtrr_django.contrib.celery.reprs import REPRS, has_own_reprs
 from vtrr_django.contrib.celery.triggers.runner import RUNNING
 from vtrr_django.domain.job import LeasedJob, NewJob
@@ -34,11 +34,11 @@ def is_call(task: Any, request: Mapping[str, Any]) -> bool:
     kwargs = request.get("kwargs") or {}
     if request.get("args") or not isinstance(kwargs, Mapping):
         return True
-    if kwargs.keys() - {OLD_START}:
+    if kwargs.keys() - {VTRR_QUEUE_START}:
         return RETRIED not in kwargs
     kind = request.get(KIND) or (request.get("headers") or {}).get(KIND)
     if kind is None:
-        return _accepts(task, kwargs) and not _may_be_old_trigger(task, request)
+        return _accepts(task, kwargs) and not _may_be_vtrr_queue_trigger(task, request)
     return kind == CALL and _accepts(task, kwargs)
 
 
@@ -53,11 +53,11 @@ def _accepts(task: Any, kwargs: Mapping[str, Any]) -> bool:
     return True
 
 
-def _may_be_old_trigger(task: Any, request: Mapping[str, Any]) -> bool:
-    """Recognize the unlabeled triggers of earlier releases and of vtrr-queue.
+def _may_be_vtrr_queue_trigger(task: Any, request: Mapping[str, Any]) -> bool:
+    """Recognize the triggers of the vtrr-queue library, which have no ``KIND`` header.
 
-    All were sent to the ``CELERY_QUEUE``. Ours set ``ignore_result``, unless the message protocol
-    lacks it. Those of vtrr-queue either pass ``is_start`` or were sent by another trigger.
+    All were sent to the ``CELERY_QUEUE``. They pass ``is_start``, were sent by another trigger, or
+    expect no result.
     """
     name = task.vtrr_queue.config.celery_queue
     if name is None:
@@ -77,7 +77,7 @@ def convert(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> object
         Ignore: The job will run later, so Celery must not report a success.
     """
     request, name = task.request, task.name
-    payload = kwargs.get(OLD_RETRIED)
+    payload = kwargs.get(VTRR_QUEUE_RETRIED)
     if isinstance(payload, Mapping) and payload.keys() >= {"task_name", "args", "kwargs"}:
         name, args, kwargs = payload["task_name"], payload["args"], payload["kwargs"]
     if request.chain or request.chord or request.callbacks or request.errbacks:

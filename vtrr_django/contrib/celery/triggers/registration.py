@@ -40,7 +40,7 @@ from vtrr_django.execution.logs import Outage
 from vtrr_django.execution.run import FATAL_EXCEPTIONS, MOVED_TASK_ADVICE
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, known_queues
-from vtrr_django.schedules.beat_tasks import django_tasks_trigger, shared_trigger
+from vtrr_django.schedules.beat_tasks import shared_trigger
 from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import BaseTask, Task
@@ -101,10 +101,8 @@ class CeleryDispatcher(TriggerSender):
             load_tasks()
             self._discovered = get_settings().django_tasks
         if self._trigger is None and get_settings().django_tasks:
-            task = register_django_tasks(self.app, self._queue)
-            if self._queue.has_django_limits:
-                return self.app.tasks[shared_trigger(self._queue.name)]
-            return task
+            register_django_tasks(self.app, self._queue)
+            return self.app.tasks[shared_trigger(self._queue.name)]
         if self._trigger is None:
             raise CeleryError(
                 f"No task is registered on queue {self._queue.name!r}. Define one with "
@@ -167,8 +165,8 @@ def register_shared_trigger(app: Any, queue: Queue) -> None:
 
 
 def register_django_tasks(app: Any, queue: Queue) -> Any:
-    """Register and return the one Celery task that runs all of a queue's Django tasks."""
-    name = django_tasks_trigger(queue.name)
+    """Register and return the Celery task that gives a queue's Django tasks the app's hooks."""
+    name = f"vtrr_queue.tasks.{queue.name}"  # Some triggers of 0.6.0 have this name.
     if name not in app.tasks:
         register(app, queue, BaseTask(queue, name, TaskOptions()))
         register_shared_trigger(app, queue)

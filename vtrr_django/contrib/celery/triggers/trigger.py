@@ -32,7 +32,6 @@ from vtrr_django.contrib.celery.triggers.retry import postpone_message, resume_l
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, TASK, CeleryAttempt
 from vtrr_django.contrib.celery.triggers.shared import call_hooks, switch_task
 from vtrr_django.contrib.celery.triggers.wakeups import wakeup_of
-from vtrr_django.domain import integrations
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.job.refusals import ASYNC_IN_GREENLET
 from vtrr_django.exceptions import Retry
@@ -158,10 +157,7 @@ class _Trigger:
 
     def _can_run(self, task: Any, lease: Lease) -> bool:
         """Return whether the hooks and time limits of this trigger's task are right for a job."""
-        if lease.job.metadata is not None and integrations.django_tasks().has_own_limits(lease.job):
-            self._task.vtrr_queue.has_django_limits = True
-            return False
-        return bool(task.name == self._task.name)
+        return lease.job.metadata is None and task.name == self._task.name
 
     def _abandon(self, lease: Lease) -> None:
         if lease.outcome is None:
