@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+import zlib
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
@@ -14,24 +16,36 @@ from django.utils import timezone
 from django.utils.inspect import func_accepts_kwargs, func_supports_parameter
 
 from vtrr_django import conf
-from vtrr_django.backend.checks import INSTALL_HINT, check_backend
 from vtrr_django.backend.compat import DEFAULT, calling_package, framework_of, get_framework
-from vtrr_django.backend.lookup import find_job, new_result_id
 from vtrr_django.backend.metadata import import_task, is_reloaded, load_task
 from vtrr_django.backend.results import new_result, normalized_contents, stored_result, update
 from vtrr_django.backend.target import DjangoTarget
 from vtrr_django.backend.task import FairTask, fair_class, with_options
+from vtrr_django.conf import get_settings
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
+from vtrr_django.db.store import Store
 from vtrr_django.domain.context.current_tenant import new_job_tenant
 from vtrr_django.domain.job import MatchedId, NewJob
+from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.domain.job.msg_ids import with_stored_keys
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import check_arguments, read_metadata
+from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.enqueuing.enqueue import enqueue
 from vtrr_django.enqueuing.insertion import Exempt
-from vtrr_django.exceptions import ConfigurationError, DuplicateJobError, ValidationError
+from vtrr_django.exceptions import (
+    ConfigurationError,
+    DuplicateJobError,
+    UnknownQueueError,
+    ValidationError,
+)
 from vtrr_django.limits.unsent import known_ids
 from vtrr_django.queues.queue import Queue, get_queue
+
+_INSTALL_HINT = 'Add "vtrr_django" to INSTALLED_APPS and run "manage.py migrate".'
+
+_HINT = slice(15, 18)
+"""The first 12 random bits of a UUIDv7. The remaining 62 keep ids unique."""
 
 
 class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
@@ -93,7 +107,7 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
         _check_call(task, kwargs)
         queue, key = get_queue(task.queue_name), getattr(task, "partition_key", None)
         key = (new_job_tenant() if key is None else key) or ""
-        fresh_id, max_bytes = new_result_id(queue.name), queue.config.max_payload_bytes
+        fresh_id, max_bytes = _new_result_id(queue.name), queue.config.max_payload_bytes
         check_arguments(args, kwargs, normalized_contents, max_bytes=max_bytes)
         now = timezone.now()
         task = with_options(task, backend=self.alias, partition_key=key or None)
@@ -129,7 +143,7 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
             SuspiciousOperation: The job's task name leads to something other than a task.
         """
         try:
-            job = find_job(str(result_id))
+            job = _find_job(str(result_id))
         except ValidationError:
             job = None
         if (result := self._result(job)) is None:
@@ -147,7 +161,7 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Run the system checks of this backend, once even if both packages call this."""
-        return check_backend(self.alias, self._params) if self._package == DEFAULT.package else []
+        return _check_backend(self.alias, self._params) if self._package == DEFAULT.package else []
 
 
 def _declare_outdated_task(**fields: Any) -> FairTask:
@@ -173,7 +187,7 @@ def _check_same_task(queue: Queue, job: NewJob, first: JobStatus | None) -> None
 
 def _check_call(task: Any, kwargs: Mapping[str, Any]) -> None:
     if not apps.is_installed("vtrr_django"):
-        raise ImproperlyConfigured(f"FairBackend needs its app. {INSTALL_HINT}")
+        raise ImproperlyConfigured(f"FairBackend needs its app. {_INSTALL_HINT}")
     if "partition_key" in kwargs and not (
         func_accepts_kwargs(task.func) or func_supports_parameter(task.func, "partition_key")
     ):
@@ -193,3 +207,63 @@ def _check_call(task: Any, kwargs: Mapping[str, Any]) -> None:
             f"Two different functions have the path {task.module_path}, so a worker would run the "
             "other one. Define each task with its own def and name, at the top level of a module."
         )
+
+
+def _new_result_id(queue: str) -> str:
+    """Return a job id that hints at its queue, so that finding it usually takes one query."""
+    job_id = new_job_id()
+    return job_id[: _HINT.start] + _hint(queue) + job_id[_HINT.stop :]
+
+
+def _find_job(job_id: str) -> JobStatus | None:
+    """Search all queues, because ``get_result()`` only has an id.
+
+    Raise ValidationError if the id is malformed.
+    """
+    return next(filter(None, (queue.find(job_id) for queue in _queues(job_id))), None)
+
+
+def _queues(job_id: str) -> Iterator[Queue]:
+    """Yield the hinted queue, then the other configured ones, then those that were removed."""
+    from vtrr_django.engines.shared.find import used_queues  # noqa: PLC0415 - it imports models
+
+    configs = get_settings().queues
+    yield from map(get_queue, sorted(configs, key=lambda name: _hint(name) != job_id[_HINT]))
+    for alias in dict.fromkeys(config.database for config in configs.values()):
+        for name in used_queues(Store(alias)):
+            if name not in configs and _hint(name) == job_id[_HINT]:
+                yield Queue(name, QueueConfig(database=alias, result_ttl=None))
+
+
+def _hint(queue: str) -> str:
+    return f"{zlib.crc32(queue.encode()) & 0xFFF:03x}"
+
+
+def _check_backend(alias: str, params: Mapping[str, Any]) -> list[checks.CheckMessage]:
+    """E018: The app is not installed. E019: ``QUEUES`` is invalid. W009: ``OPTIONS`` is ignored."""
+    path = f"settings.TASKS[{alias!r}]"
+    if not apps.is_installed("vtrr_django"):
+        hint = _INSTALL_HINT
+        return [checks.Error("FairBackend needs its app.", hint=hint, obj=path, id="vtrr.E018")]
+    hint = "List only queues from VTRR['QUEUES'], or remove QUEUES to allow all of them."
+    messages: list[checks.CheckMessage] = [
+        checks.Error(problem, hint=hint, obj=f"{path}['QUEUES']", id="vtrr.E019")
+        for problem in _queue_problems(params)
+    ]
+    if params.get("OPTIONS"):
+        message, hint = "FairBackend has no OPTIONS.", "Configure its queues in settings.VTRR."
+        messages.append(checks.Warning(message, hint=hint, obj=path, id="vtrr.W009"))
+    return messages
+
+
+def _queue_problems(params: Mapping[str, Any]) -> list[str]:
+    names, problems = declared_queues(params), []
+    if names is None and "QUEUES" in params:
+        return [f"QUEUES must be a list of queue names, not {params['QUEUES']!r}."]
+    with suppress(ConfigurationError):  # vtrr.E001 reports this.
+        for name in names or ():
+            try:
+                conf.get_config(name)
+            except UnknownQueueError as error:
+                problems.append(str(error))
+    return problems

@@ -15,7 +15,7 @@ from tests.contrib.celery.triggers.test_workers import (
     store_without_trigger,
 )
 from tests.races.waiting import until
-from vtrr_django.contrib.celery.triggers.retry_message import dump_job
+from vtrr_django.contrib.celery.triggers.retry import dump_job
 from vtrr_django.models import CompletedJob, FailedJob
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]

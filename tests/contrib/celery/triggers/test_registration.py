@@ -14,8 +14,8 @@ from typing import Any, ClassVar
 import pytest
 import redis
 from asgiref.sync import async_to_sync, sync_to_async
-from celery.exceptions import Retry as CeleryRetry
 from celery import Celery, Task, signals
+from celery.exceptions import Retry as CeleryRetry
 from django.db import transaction
 from django.test import TestCase
 from kombu.transport import virtual

@@ -225,7 +225,9 @@ class AnyPool:
     def test_a_retry_message_keeps_argument_types_and_the_expiry(self, site):
         typed = site.enqueue("plain", "typed", *[["retry with a date", date(2026, 1, 2)]] * 2)
         task = next(iter(site.queue("plain").runnables.values()))
-        expiring = task.using(partition_key="b", expires=1).enqueue("expiring", ["retry by message", 1], END)
+        expiring = task.using(partition_key="b", expires=1).enqueue(
+            "expiring", ["retry by message", 1], END
+        )
         assert site.end_of("plain", typed) == OK
         assert site.end_of("plain", expiring) == "JobExpired"
         assert len(site.starts("expiring")) <= 1

@@ -1,23 +1,25 @@
-"""The bootstep that connects the feeder to a Celery worker."""
+"""Connect the feeder to a Celery worker, and the worker's requests to their jobs and tenants."""
 
 from __future__ import annotations
 
 import socket
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from celery import bootsteps
+from celery import bootsteps, signals
 
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.fair.coverage import log_coverage
+from vtrr_django.contrib.celery.fair.delivery import delivery_of
 from vtrr_django.contrib.celery.fair.feeder import Feeder
 from vtrr_django.contrib.celery.fair.isolation import isolate_tasks
-from vtrr_django.contrib.celery.fair.options import ATTRIBUTE
+from vtrr_django.contrib.celery.fair.options import ATTRIBUTE, NEVER_HELD, TENANT
 from vtrr_django.contrib.celery.fair.order import QueueOrder, has_strict_order
-from vtrr_django.contrib.celery.fair.requests import on_request
+from vtrr_django.contrib.celery.fair.running import Run, run_task, submit
 from vtrr_django.contrib.celery.fair.scheduled import register_scheduled
 from vtrr_django.contrib.celery.fair.threads import start_guarded
 
@@ -37,7 +39,7 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
         conf.update({ATTRIBUTE: True, "include": (fair.module, *conf.include)})
         self._fair = fair
         self._feeder = Feeder(fair, self._wake_loop)
-        internals.intercept_requests(consumer, partial(on_request, self._feeder))
+        internals.intercept_requests(consumer, partial(_on_request, self._feeder))
         isolate_tasks(consumer.pool)
         register_scheduled()
         self._deliver: partial[None] | None = None
@@ -104,3 +106,37 @@ class FairStep(bootsteps.StartStopStep):  # type: ignore[misc]
                     return
             except Exception:  # noqa: BLE001 - the job was released, and the consumer reconnects
                 logger.exception("Could not pass a job to Celery.")
+
+
+def _on_received(request: Any, **kwargs: Any) -> None:
+    if getattr(request.app, ATTRIBUTE, None) is None:
+        return
+    if delivery := delivery_of(request.message.properties):
+        delivery.follow(request)
+    elif key := request.request_dict.get(TENANT):
+        # The runner of a @queue.task enters TENANT_SCOPE itself.
+        scoped = not (
+            request.task.name.startswith(NEVER_HELD) or hasattr(request.task, "vtrr_queue")
+        )
+        internals.intercept_execution(request, partial(submit, run_task, Run(key, scoped)))
+
+
+def _on_request(feeder: Feeder, to_pool: Callable[[Any], object], request: Any) -> None:
+    """Receive a request that is ready to run, from a job or from the broker."""
+    if delivery := delivery_of(request.message.properties):
+        delivery.wait_for_room(to_pool)
+    elif (order := feeder.order) is None:
+        to_pool(request)
+    else:
+        if not order.hold(to_pool, request):
+            to_pool(request)
+        feeder.wake()  # It may now be another queue's turn.
+
+
+def _on_revoked(request: Any, expired: bool, **kwargs: Any) -> None:
+    if delivery := delivery_of(request.properties):
+        delivery.revoked(expired=expired)
+
+
+signals.task_received.connect(_on_received, weak=False)
+signals.task_revoked.connect(_on_revoked, weak=False)

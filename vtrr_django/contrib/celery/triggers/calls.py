@@ -11,7 +11,14 @@ from celery.exceptions import Ignore
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
 from vtrr_django.connections import DjangoHooks, schemas
-from vtrr_django.contrib.celery.broker import CALL, KIND, VTRR_QUEUE_RETRIED, VTRR_QUEUE_START, RETRIED, logger
+from vtrr_django.contrib.celery.broker import (
+    CALL,
+    KIND,
+    RETRIED,
+    VTRR_QUEUE_RETRIED,
+    VTRR_QUEUE_START,
+    logger,
+)
 from vtrr_django.contrib.celery.reprs import REPRS, has_own_reprs
 from vtrr_django.contrib.celery.triggers.runner import RUNNING
 from vtrr_django.domain.job import LeasedJob, NewJob

@@ -6,12 +6,13 @@ only a message can carry, the job keeps its lease instead, and a delayed Celery 
 
 from __future__ import annotations
 
+import json
 import math
 import secrets
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import fields, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Any, Final, cast
@@ -24,11 +25,11 @@ from vtrr_django.contrib.celery.broker import RETRIED, visibility_timeout
 from vtrr_django.contrib.celery.failures import short_exception
 from vtrr_django.contrib.celery.pool import get_time_limits
 from vtrr_django.contrib.celery.triggers.consumer import get_consumer
-from vtrr_django.contrib.celery.triggers.retry_message import dump_job, load_job
 from vtrr_django.contrib.celery.triggers.runner import RUNNING, CeleryAttempt
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.payloads.payload import dump_payload, load_options, load_payload
 from vtrr_django.domain.values import Duration, as_seconds
-from vtrr_django.exceptions import ConfigurationError, Retry, StoreUnavailable
+from vtrr_django.exceptions import ConfigurationError, Retry, StoreUnavailable, ValidationError
 from vtrr_django.execution import error_text
 from vtrr_django.execution.context import check_same_arguments, retry_after, seconds_until
 from vtrr_django.execution.leases import Lease, LeaseTracker
@@ -335,3 +336,49 @@ def postpone_message(
 def _hide_arguments(job: LeasedJob) -> dict[str, str]:
     """Return the message options that keep a tenant's data out of Celery's logs and events."""
     return {"argsrepr": "()", "kwargsrepr": repr({RETRIED: job.id})}
+
+
+def dump_job(job: LeasedJob) -> dict[str, Any]:
+    """Convert a job to values that every Celery serializer preserves.
+
+    The arguments are a JSON string, because Celery's JSON gives ``__type__`` keys a special
+    meaning, and MessagePack limits the size of integers. The previous release's workers must be
+    able to read this format.
+    """
+    values = {field.name: getattr(job, field.name) for field in fields(job)}
+    del values["metadata"], values["earlier_attempts"]  # Only Django's tasks use these.
+    args, kwargs, options = values.pop("args"), values.pop("kwargs"), values.pop("options")
+    body = {"args": args, "kwargs": kwargs, **({"options": options} if options else {})}
+    try:
+        payload = json.dumps(body, separators=(",", ":"))
+    except TypeError:  # The arguments have types such as UUID.
+        payload = dump_payload(args, kwargs, max_bytes=sys.maxsize, options=options)
+    return {
+        "payload": payload,
+        **{
+            name: value.isoformat() if isinstance(value, datetime) else value
+            for name, value in values.items()
+        },
+    }
+
+
+def load_job(values: Mapping[str, Any]) -> LeasedJob:
+    """Reverse :func:`dump_job`, or raise ValidationError."""
+    try:
+        ready_at = values.get("ready_at")
+        args, kwargs = load_payload(values["payload"])
+        return LeasedJob(
+            **{
+                **{name: value for name, value in values.items() if name != "payload"},
+                "args": args,
+                "kwargs": kwargs,
+                "options": load_options(values["payload"]) or None,
+                "enqueued_at": datetime.fromisoformat(values["enqueued_at"]),
+                "lease_expires_at": datetime.fromisoformat(values["lease_expires_at"]),
+                "ready_at": None if ready_at is None else datetime.fromisoformat(ready_at),
+            }
+        )
+    except (KeyError, TypeError, ValueError) as error:
+        raise ValidationError(
+            RETRIED, f"The retry message does not contain a valid job: {error}"
+        ) from error

@@ -141,7 +141,7 @@ class TriggerTask(RetryMixin):
 
 
 class SharedTrigger(TriggerTask, CeleryTask):  # type: ignore[misc]
-    """Receives the triggers for several tasks, or Django's. It has none of the project's options."""
+    """Receives triggers for several tasks, or Django's. It has none of the project's options."""
 
     is_shared_trigger = True
     acks_late = False

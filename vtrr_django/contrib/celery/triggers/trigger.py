@@ -272,7 +272,11 @@ class _Trigger:
         except Exception as error:  # noqa: BLE001 - the renewer saves the outcome later
             self._tracker.outage.failed(error)
             self._consumer.renewer.wake()
-        if outcome.kind is OutcomeKind.RETRY and attempt is not None and attempt.needs_timed_trigger:
+        if (
+            outcome.kind is OutcomeKind.RETRY
+            and attempt is not None
+            and attempt.needs_timed_trigger
+        ):
             # Unlike wake(), this also covers long delays, so the retry doesn't wait for a reclaim.
             self._sender.send_later(outcome.delay + 0.01)  # The store may round the due time up.
         elif outcome.reason == ASYNC_IN_GREENLET:
