@@ -19,7 +19,7 @@ def test_warm_shutdown_finishes_the_running_job_and_leaves_a_trigger(open_site):
         assert site.end_of("plain", running) == "completed"
         counts = queue.figures.totals().counts
         assert (counts["completed"], counts["retried"]) == (1, 1)
-        assert [(one.jobs, one.holding) for one in queue.figures.workers()] == [(1, 0)]
+        assert [(one.jobs, one.holding) for one in queue.figures.workers()] == [(2, 0)]
         assert queue.stats()["ready"] == 1
         assert site.triggers("plain") >= 1
 
