@@ -28,7 +28,7 @@ def retry_errors(queue: Queue, jobs: Sequence[JobInfo]) -> dict[str, RetryError]
     for job in jobs:
         code, error_class, text = postponement_of(job)
         if job.state is State.LEASED:
-            if queue.config.celery_queue:  # Celery's self.retry() usually keeps the lease.
+            if queue.config.celery_queue:  # Celery's self.retry() can keep the lease.
                 incomplete.append(job)
         elif code == "retry" or (job.is_set_aside and job.delivery_count):
             if text:

@@ -38,7 +38,7 @@ class RetrySearch(JobSearch):
 
     def find(self, cursors: Mapping[str, str]) -> list[JobInfo]:
         """Return the retries after ``cursors``, or the first ones if that is empty."""
-        # Celery's self.retry() usually keeps the job's lease.
+        # Celery's self.retry() can keep the job's lease.
         states = ("scheduled", "leased") if self.queue.config.celery_queue else ("scheduled",)
         self.scan({one: cursors[one] for one in states if one in cursors} or dict.fromkeys(states))
         found = [job for job in self._found.values() if isinstance(job, JobInfo)]
