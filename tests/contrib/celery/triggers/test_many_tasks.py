@@ -181,7 +181,7 @@ def test_django_tasks_get_nothing_from_a_queues_only_task(site, settings, old_pr
     said = site.journal.said("watched")
     assert {label for _, label in said} <= {None, *QUEUES}  # An empty trigger has no arguments.
     first = ["before_start", "task_prerun", "on_retry", "task_retry", "task_postrun"]
-    retry = ["before_start", "task_prerun", "on_success", "task_success", "after_return", "task_postrun"]
+    retry = [*first[:2], "on_success", "task_success", "after_return", "task_postrun"]
     assert sorted(what for what, label in said if label == name) == sorted(first + retry)
     assert site.end_of(name, site.enqueue(name, name, ["sleep", 60])) == SOFT
     site.heard("watched", "task_failure", name)

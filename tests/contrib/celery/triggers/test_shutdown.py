@@ -8,7 +8,7 @@ pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, data
 def test_warm_shutdown_finishes_the_running_job_and_leaves_a_trigger(open_site):
     with open_site("sqlite", "redis", {"plain": {"DRAIN_SECONDS": 600}}) as site:
         flag, queue = site.flag(), site.queue("plain")
-        running = site.enqueue("plain", "running", ["retry", 0], ["wait", str(flag)])
+        running = site.enqueue("plain", "running", ["retry by message", 0], ["wait", str(flag)])
         worker = site.worker("-c", "1")
         site.heard("start", "running", count=2)
         site.enqueue("plain", "waiting")
@@ -19,7 +19,7 @@ def test_warm_shutdown_finishes_the_running_job_and_leaves_a_trigger(open_site):
         assert site.end_of("plain", running) == "completed"
         counts = queue.figures.totals().counts
         assert (counts["completed"], counts["retried"]) == (1, 1)
-        assert [(one.jobs, one.holding) for one in queue.figures.workers()] == [(2, 0)]
+        assert [(one.jobs, one.holding) for one in queue.figures.workers()] == [(1, 0)]
         assert queue.stats()["ready"] == 1
         assert site.triggers("plain") >= 1
 
