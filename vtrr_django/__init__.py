@@ -17,6 +17,14 @@ if TYPE_CHECKING:
     from vtrr_django.domain.context.current_job import JobLogFilter, current_job
     from vtrr_django.domain.context.current_tenant import current_tenant, tenant
     from vtrr_django.domain.context.propagation import Propagator
+    from vtrr_django.domain.estimates import Estimate
+    from vtrr_django.domain.job import JobInfo, JobPage, LeasedJob, PartitionStats
+    from vtrr_django.domain.job.batch_status import BatchStage, BatchStatus
+    from vtrr_django.domain.job.erasure import Erasure
+    from vtrr_django.domain.job.explanation import Explanation, Reason
+    from vtrr_django.domain.job.progress import Progress
+    from vtrr_django.domain.job.requeued import Requeued
+    from vtrr_django.domain.job.status import BatchResult, JobStatus, StatusPage
     from vtrr_django.domain.settings.retry import RetryPolicy
     from vtrr_django.exceptions import (
         ConfigurationError,
@@ -35,24 +43,43 @@ if TYPE_CHECKING:
     )
     from vtrr_django.queues.queue import Queue, get_queue
     from vtrr_django.queues.tenant import TenantQueue
+    from vtrr_django.schedules.schedule import Schedule
+    from vtrr_django.tasks.using import TaskWithOptions
 
 __version__ = "0.6.0"
 
 __all__ = [
+    "BatchResult",
+    "BatchStage",
+    "BatchStatus",
     "ConfigurationError",
     "Discard",
     "DuplicateJobError",
+    "Erasure",
+    "Estimate",
+    "Explanation",
     "JobExpired",
+    "JobInfo",
     "JobLogFilter",
+    "JobPage",
+    "JobStatus",
     "JobStopped",
     "JobYielded",
+    "LeasedJob",
+    "PartitionStats",
+    "Progress",
     "Propagator",
     "Queue",
     "QuotaExceeded",
+    "Reason",
+    "Requeued",
     "RetryPolicy",
+    "Schedule",
     "Snooze",
     "SoftTimeLimitExceeded",
+    "StatusPage",
     "StoreUnavailable",
+    "TaskWithOptions",
     "TenantQueue",
     "UnknownQueueError",
     "VTRRError",
@@ -66,10 +93,27 @@ __all__ = [
 
 if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every name
     _MODULES = {
+        "BatchResult": "domain.job.status",
+        "BatchStage": "domain.job.batch_status",
+        "BatchStatus": "domain.job.batch_status",
+        "Erasure": "domain.job.erasure",
+        "Estimate": "domain.estimates",
+        "Explanation": "domain.job.explanation",
+        "JobInfo": "domain.job",
         "JobLogFilter": "domain.context.current_job",
+        "JobPage": "domain.job",
+        "JobStatus": "domain.job.status",
+        "LeasedJob": "domain.job",
+        "PartitionStats": "domain.job",
+        "Progress": "domain.job.progress",
         "Propagator": "domain.context.propagation",
         "Queue": "queues.queue",
+        "Reason": "domain.job.explanation",
+        "Requeued": "domain.job.requeued",
         "RetryPolicy": "domain.settings.retry",
+        "Schedule": "schedules.schedule",
+        "StatusPage": "domain.job.status",
+        "TaskWithOptions": "tasks.using",
         "TenantQueue": "queues.tenant",
         "current_job": "domain.context.current_job",
         "current_tenant": "domain.context.current_tenant",

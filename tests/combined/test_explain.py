@@ -263,7 +263,7 @@ def test_the_last_of_a_delay_a_retry_and_a_snooze(clock, queue):
 
 @pytest.mark.parametrize("end", ["release", "crash"])
 def test_an_unknown_task(clock, queue, monkeypatch, end):
-    monkeypatch.setattr("vtrr_django.execution.run.UNKNOWN_TASK_DELAY", 50)
+    monkeypatch.setattr("vtrr_django.execution.outcomes.UNKNOWN_TASK_DELAY", 50)
     [job_id] = put(queue.engine, "a")
     assert queue.explain(job_id).codes == ["next"]  # Workers may have other code than we do.
     run_one(queue)

@@ -10,7 +10,8 @@ from django.db import OperationalError, connections, transaction
 from tests.contract.stores import SQL_STORES
 from tests.engine_calls import finish_and_lease
 from tests.races.roles import Note
-from vtrr_django.connections import DjangoHooks, pool_size
+from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections.pools import pool_size
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.signals import job_finished
 

@@ -29,7 +29,7 @@ from prometheus_client.utils import floatToGoString
 
 from vtrr_django.conf import get_settings
 from vtrr_django.conf.keys import MAX_METRICS_TENANTS
-from vtrr_django.connections import outside_transactions
+from vtrr_django.connections.web import outside_transactions
 from vtrr_django.domain.http import basic
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.health.probe import Probe, ProbeSession

@@ -59,11 +59,22 @@ _COUNTED_AS = {
 class Lease:
     """A job that is prefetched, running, or finished but not yet saved.
 
-    Timestamps come from ``time.monotonic()``. "A lease's states" in docs/design/architecture.md
-    describes the flags, and which thread sets each.
+    It is *prefetched* until it has a ``started_at``, *running* until it has an ``outcome``, and
+    then *finished* until the store has accepted that. It is renewed in all three states. Timestamps
+    come from ``time.monotonic()``. The flags are independent, because different threads set them,
+    and none is ever cleared.
 
     Attributes:
+        overdue: A hard time limit or a forced stop is ending the job, so its result is discarded.
+        forced: The worker has accepted a forced stop, which implies ``overdue``.
+        thread: The identifier of the job's thread while it runs the job, or else 0.
+        lost: The store refused to renew or finish the lease. The job may still be running.
+        committing: An atomic job is about to end its own lease, so a refused renewal is no loss.
+        saved: The store has the outcome. This is only set where it could be sent again.
+        unanswered: A call with the outcome got no reply, so the store may have it.
+        dropped_as: Why renewing stopped without a saved outcome, such as "died".
         prefetch: A marker object shared by the jobs that one slot runs one after another.
+        in_transaction: ``TENANT_SCOPE`` has opened a transaction around the job.
         steps: Set once the job has called ``step()``, ``iterate()`` or ``state()``.
     """
 

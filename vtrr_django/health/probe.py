@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 
 from django.db import InterfaceError, OperationalError
 
-from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.db.store import Store
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Due, JobInfo, PartitionStats, QueueStats

@@ -10,7 +10,7 @@ from typing import Any
 from asgiref.sync import sync_to_async
 
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
-from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome

@@ -6,7 +6,7 @@ import time
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
-from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.domain.values import check_task_name
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.enqueuing.targets import target_of

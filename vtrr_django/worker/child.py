@@ -25,7 +25,8 @@ from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.interrupt_thread import has_interrupted_call
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.run import Runner, make_outcome
+from vtrr_django.execution.outcomes import make_outcome
+from vtrr_django.execution.run import Runner
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import summarize
 from vtrr_django.execution.suspects import ALONE, group_of, is_last_attempt, is_suspect

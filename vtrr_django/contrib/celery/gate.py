@@ -15,7 +15,7 @@ from typing import Final
 from vtrr_django.contrib.celery.pool import is_green, is_prefork, is_shutting_down
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.run import postpone
+from vtrr_django.execution.outcomes import postpone
 from vtrr_django.execution.shutdown_marks import uncounted_wait
 from vtrr_django.execution.suspects import ALONE, LONG_JOB_SECONDS, is_suspect
 

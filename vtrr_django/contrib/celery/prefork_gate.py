@@ -16,7 +16,7 @@ from vtrr_django.contrib.celery.gate import POLL_SECONDS, Slot
 from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.execution import suspects
 from vtrr_django.execution.leases import Lease
-from vtrr_django.execution.run import postpone
+from vtrr_django.execution.outcomes import postpone
 from vtrr_django.execution.shutdown_marks import uncounted_wait
 
 if os.name == "posix":  # Windows has no shared file, but must be able to import this.

@@ -20,7 +20,7 @@ from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ConfigurationError, Discard
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.run import make_outcome
+from vtrr_django.execution.outcomes import make_outcome
 from vtrr_django.queues.leasing.atomic import AtomicJob, Call
 from vtrr_django.queues.leasing.lost_replies import confirm
 

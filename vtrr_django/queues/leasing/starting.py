@@ -11,7 +11,7 @@ from vtrr_django.domain.job.locks import HELD_REASON, HOLD_SECONDS, lock_of
 from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import describe_exception, reason
-from vtrr_django.execution.run import UNKNOWN_TASK_DELAY
+from vtrr_django.execution.outcomes import UNKNOWN_TASK_DELAY
 from vtrr_django.queues.leasing.room import check_room
 from vtrr_django.tasks.locks import lock_options
 from vtrr_django.tasks.task import BaseTask

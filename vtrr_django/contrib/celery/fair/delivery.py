@@ -27,7 +27,7 @@ from vtrr_django.domain.leasing.request import PREFETCH_BYTES
 from vtrr_django.domain.values import storable
 from vtrr_django.execution import error_text
 from vtrr_django.execution.leases import Lease
-from vtrr_django.execution.run import fail, make_outcome
+from vtrr_django.execution.outcomes import fail, make_outcome
 
 _ETA_PRECISION = timedelta(seconds=1)
 

@@ -10,7 +10,7 @@ from fractions import Fraction
 from functools import partial
 from typing import Any, Final
 
-from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.delivery import Delivery
 from vtrr_django.contrib.celery.fair.feeds import (
@@ -31,7 +31,7 @@ from vtrr_django.contrib.celery.pool import has_processes
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome, OutcomeKind
 from vtrr_django.execution.leases import Lease, drain
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.run import fail, postpone
+from vtrr_django.execution.outcomes import fail, postpone
 from vtrr_django.execution.store_threads import StoreThreads
 from vtrr_django.execution.suspects import DRAIN_SECONDS
 from vtrr_django.execution.threads import BackgroundThread

@@ -22,7 +22,7 @@ from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.run import make_outcome, postpone
+from vtrr_django.execution.outcomes import make_outcome, postpone
 from vtrr_django.queues.queue import Queue
 
 Result = Literal["sent", "failed", "held"]

@@ -10,7 +10,8 @@ from typing import Any
 from celery.exceptions import Ignore
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
-from vtrr_django.connections import DjangoHooks, schemas
+from vtrr_django.connections import schemas
+from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.contrib.celery.broker import (
     CALL,
     KIND,

@@ -16,7 +16,7 @@ from typing import Any, Final, cast
 from celery import signals
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from vtrr_django.connections import DjangoHooks
+from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.connections.shared import ConnectionTurns
 from vtrr_django.contrib.celery.internals import (
     current_app,

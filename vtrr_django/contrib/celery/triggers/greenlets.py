@@ -17,7 +17,7 @@ from vtrr_django.contrib.celery.pool import is_green, is_prefork
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.domain.job.refusals import ASYNC_IN_GREENLET
 from vtrr_django.execution.context import Runnable
-from vtrr_django.execution.run import UNKNOWN_TASK_DELAY
+from vtrr_django.execution.outcomes import UNKNOWN_TASK_DELAY
 
 
 def is_refused(runnable: Runnable, request: Any) -> bool:

@@ -37,7 +37,8 @@ from vtrr_django.exceptions import (
     ValidationError,
 )
 from vtrr_django.execution.logs import Outage
-from vtrr_django.execution.run import FATAL_EXCEPTIONS, MOVED_TASK_ADVICE
+from vtrr_django.execution.outcomes import FATAL_EXCEPTIONS
+from vtrr_django.execution.run import MOVED_TASK_ADVICE
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, known_queues
 from vtrr_django.schedules.beat_tasks import shared_trigger

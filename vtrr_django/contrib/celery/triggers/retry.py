@@ -34,7 +34,7 @@ from vtrr_django.execution import error_text
 from vtrr_django.execution.context import check_same_arguments, retry_after, seconds_until
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.logs import job_extra, label, logger
-from vtrr_django.execution.run import log_retry
+from vtrr_django.execution.outcomes import log_retry
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.queues.run_now import RETRY_MARK, end_retry_messages
 

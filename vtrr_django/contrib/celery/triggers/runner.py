@@ -31,7 +31,8 @@ from vtrr_django.execution.error_text import describe_exception
 from vtrr_django.execution.hooks import call_hook
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
-from vtrr_django.execution.run import Runner, is_fatal
+from vtrr_django.execution.outcomes import is_fatal
+from vtrr_django.execution.run import Runner
 from vtrr_django.execution.time_limits import Watchdog
 
 TASK: ContextVar[Any] = ContextVar("vtrr_task")

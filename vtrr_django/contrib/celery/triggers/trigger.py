@@ -12,8 +12,7 @@ from celery import signals
 from celery.exceptions import Ignore
 from celery.exceptions import Retry as CeleryRetry
 
-from vtrr_django.connections import borrowed_connections
-from vtrr_django.connections.hooks import callers_sessions, sessions_of
+from vtrr_django.connections.hooks import borrowed_connections, callers_sessions, sessions_of
 from vtrr_django.contrib.celery import pool
 from vtrr_django.contrib.celery.failures import safe_exception, short_exception, substitute
 from vtrr_django.contrib.celery.gate import Gate, Slot, gate, longest_wait
