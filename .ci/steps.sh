@@ -146,7 +146,7 @@ step_unsent() {
     local database
     use_environment newest
     for database in $(database_servers); do
-        VTRR_TEST_RELIABLE_ENQUEUE=$database run_tests --numprocesses 2 tests/unsent
+        VTRR_TEST_RELIABLE_ENQUEUE=$database run_tests --numprocesses 2 tests/queues/unsent
     done
 }
 
@@ -299,7 +299,7 @@ step_pymysql() {
 
 # -- Other servers -----------------------------------------------------------------------
 
-STORE_TESTS=(tests/{batches,checks,contract,db,engines,health,locks,queues,stats})
+STORE_TESTS=(tests/{checks,contract,db,engines,health,queues})
 
 # server_tests PACKAGE STORE [PATH...]: run a store's tests on the server of the step's name.
 server_tests() {

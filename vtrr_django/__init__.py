@@ -42,8 +42,8 @@ if TYPE_CHECKING:
         VTRRError,
     )
     from vtrr_django.queues.queue import Queue, get_queue
+    from vtrr_django.queues.schedules.schedule import Schedule
     from vtrr_django.queues.tenant import TenantQueue
-    from vtrr_django.schedules.schedule import Schedule
     from vtrr_django.tasks.using import TaskWithOptions
 
 __version__ = "0.6.0"
@@ -111,7 +111,7 @@ if not TYPE_CHECKING:  # a type checker that saw __getattr__ would accept every 
         "Reason": "domain.job.explanation",
         "Requeued": "domain.job.requeued",
         "RetryPolicy": "domain.settings.retry",
-        "Schedule": "schedules.schedule",
+        "Schedule": "queues.schedules.schedule",
         "StatusPage": "domain.job.status",
         "TaskWithOptions": "tasks.using",
         "TenantQueue": "queues.tenant",

@@ -88,13 +88,13 @@ class VTRRConfig(AppConfig):
         """Register the system checks, the signal receivers and the Celery tasks."""
         from vtrr_django import checks
         from vtrr_django.conf.task_backends import fair_backends
-        from vtrr_django.connections import schemas
         from vtrr_django.db import sqlite_greenlets
         from vtrr_django.db.transactions import keep_tenants_for_callbacks
         from vtrr_django.domain.context.current_tenant import follow
-        from vtrr_django.enqueuing.base import attach_all
-        from vtrr_django.enqueuing.detect_tests import remember_database
-        from vtrr_django.reports import job_log
+        from vtrr_django.execution.connections import schemas
+        from vtrr_django.queues.enqueuing.base import attach_all
+        from vtrr_django.queues.enqueuing.detect_tests import remember_database
+        from vtrr_django.queues.reports import job_log
 
         remember_database()
         checks.register()

@@ -12,9 +12,9 @@ from django.http import HttpRequest
 from django.utils.decorators import sync_and_async_middleware
 
 from vtrr_django.conf import get_settings
-from vtrr_django.connections import schemas
 from vtrr_django.domain.context.current_tenant import restart_block, tenant
-from vtrr_django.enqueuing.enqueue import suggest_async_methods
+from vtrr_django.execution.connections import schemas
+from vtrr_django.queues.enqueuing.enqueue import suggest_async_methods
 
 _Handler = Callable[[HttpRequest], Any]
 

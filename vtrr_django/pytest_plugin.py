@@ -66,7 +66,7 @@ def _set_up(request: pytest.FixtureRequest, fixture: str) -> AbstractContextMana
 def pytest_sessionstart(session: pytest.Session) -> None:
     """Isolate the queues from collection onward, even if no test database is created."""
     if _has_django(session.config):
-        from vtrr_django.enqueuing.detect_tests import pytest_session
+        from vtrr_django.queues.enqueuing.detect_tests import pytest_session
 
         stack = ExitStack()
         stack.enter_context(pytest_session())

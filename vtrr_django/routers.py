@@ -24,7 +24,7 @@ from django.db import DEFAULT_DB_ALIAS
 from django.db.models import Model
 
 from vtrr_django.conf import get_settings
-from vtrr_django.connections import schemas
+from vtrr_django.execution.connections import schemas
 
 APP_LABEL = "vtrr_django"
 

@@ -16,7 +16,7 @@ from benchmarks.sites.vtrr import clear, no_op, queue, send_timed
 from vtrr_django import get_queue
 from vtrr_django.conf import get_settings
 from vtrr_django.models import Job, Partition
-from vtrr_django.schedules.schedule import Schedule
+from vtrr_django.queues.schedules.schedule import Schedule
 
 __all__ = ["clear", "send_timed"]
 

@@ -18,11 +18,11 @@ from tests.admin.helpers import (
     start,
     submit,
 )
-from tests.batches.helpers import Tasks, cancelled_batch, fail_next, failed_batch, summary
+from tests.queues.batches.helpers import Tasks, cancelled_batch, fail_next, failed_batch, summary
 from tests.steps.test_state import recording, run_slice
-from vtrr_django.batches.callback import without_payload
 from vtrr_django.domain.job.progress import Report
 from vtrr_django.models import Batch, BatchMember, FailedJob
+from vtrr_django.queues.batches.callback import without_payload
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")

@@ -5,11 +5,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.admin.helpers import get_page, queue_url
-from tests.batches.helpers import Tasks
 from tests.contract.jobs import put
 from tests.errors import invalid
+from tests.queues.batches.helpers import Tasks
 from vtrr_django.models import PartitionSample
-from vtrr_django.stats.writer import TENANT_STEP, floor
+from vtrr_django.queues.stats.writer import TENANT_STEP, floor
 
 pytestmark = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 

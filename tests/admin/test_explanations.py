@@ -8,10 +8,10 @@ from django.core.management import CommandError
 from tests.admin.helpers import get_page, job_url, lookup_url, post_forms, queue_url, submit
 from tests.admin.test_batches import badges
 from tests.admin.test_job_pages import celery_payload
-from tests.batches.helpers import Tasks
 from tests.contract.jobs import put
-from tests.locks import helpers as locks
 from tests.management.manage import call
+from tests.queues.batches.helpers import Tasks
+from tests.queues.locks import helpers as locks
 from vtrr_django.domain.job import Outcome, OutcomeKind
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.extended]

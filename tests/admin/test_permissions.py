@@ -41,8 +41,8 @@ from tests.admin.helpers import (
     queue_url,
     start,
 )
-from tests.batches.helpers import Tasks
 from tests.contract.jobs import put
+from tests.queues.batches.helpers import Tasks
 from vtrr_django.admin.queues.actions import ACTION_PERMISSIONS
 from vtrr_django.models import (
     CompletedJob,

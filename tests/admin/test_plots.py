@@ -7,15 +7,15 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.admin.html import Page, numbers
-from tests.stats.test_histogram import histogram_of
+from tests.queues.stats.test_histogram import histogram_of
 from vtrr_django.admin.plots import Bar, Plot, Series
 from vtrr_django.admin.queues import charts
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.stats.counts import OTHER_TENANTS, TenantCounts
-from vtrr_django.stats.reader import Minute
-from vtrr_django.stats.writer import TOP_BACKLOGS
+from vtrr_django.queues.stats.counts import OTHER_TENANTS, TenantCounts
+from vtrr_django.queues.stats.reader import Minute
+from vtrr_django.queues.stats.writer import TOP_BACKLOGS
 
 START = datetime(2026, 11, 30, 17, tzinfo=UTC)
 

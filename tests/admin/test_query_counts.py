@@ -27,8 +27,8 @@ from tests.admin.helpers import (
     queue_url,
     tenant_url,
 )
-from tests.batches.helpers import Tasks
 from tests.contract.jobs import job, put
+from tests.queues.batches.helpers import Tasks
 from vtrr_django import get_queue
 from vtrr_django.admin.queues.batch_members import MAX_LISTED
 from vtrr_django.models import (

@@ -24,7 +24,7 @@ from tests.admin.helpers import (
 )
 from tests.admin.test_history_lists import assert_lists, job_ids
 from tests.contract.jobs import put
-from tests.locks import helpers as locks
+from tests.queues.locks import helpers as locks
 
 UNAVAILABLE = "503 Server Error for url: /hook?key=s3cret"
 BAD_REQUEST = "400 Bad Request for url: /orders/15030"

@@ -26,7 +26,7 @@ from tests.contract.jobs import all_pages, ids_of, put
 from tests.contract.stores import SQL_STORES, every_store
 from tests.contract.test_statistics import analyze
 from tests.engine_calls import lease_from
-from tests.locks import helpers as locks
+from tests.queues.locks import helpers as locks
 from vtrr_django.domain.job.states import State
 from vtrr_django.exceptions import StoreUnavailable
 

@@ -3,8 +3,8 @@
 import pytest
 
 from tests.admin.helpers import PERMISSIONS, get_page, log_in, logged, post_forms, queue_url, submit
+from tests.queues.schedules.helpers import tick
 from tests.races.roles import Note
-from tests.schedules.helpers import tick
 from vtrr_django.admin import markup
 
 pytestmark = pytest.mark.stores("sqlite")

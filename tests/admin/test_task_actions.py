@@ -16,8 +16,8 @@ from tests.admin.helpers import (
     queue_url,
     submit,
 )
-from tests.batches.helpers import Tasks
 from tests.contract.jobs import put
+from tests.queues.batches.helpers import Tasks
 from vtrr_django import ConfigurationError, StoreUnavailable
 from vtrr_django.models import Batch
 

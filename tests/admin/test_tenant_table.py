@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from tests.stats.test_histogram import histogram_of
+from tests.queues.stats.test_histogram import histogram_of
 from vtrr_django.admin import markup
 from vtrr_django.admin.queues.tenant_rows import TenantRow, tenant_rows
 from vtrr_django.admin.queues.tenant_table import sort_rows
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.health.status import tenant_state
-from vtrr_django.stats.counts import OTHER_TENANTS, TenantCounts
+from vtrr_django.queues.stats.counts import OTHER_TENANTS, TenantCounts
 
 pytestmark = pytest.mark.stores("sqlite")
 

@@ -4,7 +4,7 @@ from unittest import mock
 
 import pytest
 
-from tests.batches.helpers import Tasks, cancelled_batch, failed_batch, summary
+from tests.queues.batches.helpers import Tasks, cancelled_batch, failed_batch, summary
 from tests.steps.test_state import recording, run_slice
 from vtrr_django import StoreUnavailable
 from vtrr_django.testing import run_jobs

@@ -16,7 +16,7 @@ from tests.api.server import (
 from tests.api.signing import SECRET, encoded, headers
 from tests.races.faults import database_server
 from tests.races.waiting import until
-from vtrr_django.connections.web import SERVER_CONN_MAX_AGE, PersistentConnections
+from vtrr_django.execution.connections.web import SERVER_CONN_MAX_AGE, PersistentConnections
 
 CLAIM = encoded({"worker_id": "w", "limit": 1})
 

@@ -9,7 +9,7 @@ import pytest
 from django.utils import timezone
 
 from tests.api.api_client import Answer, Api
-from tests.limits.test_rates import advance_rate
+from tests.queues.limits.test_rates import advance_rate
 from vtrr_django import get_queue
 from vtrr_django.domain.job.refusals import SKIPPED_BASE
 

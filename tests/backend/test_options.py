@@ -9,7 +9,7 @@ from django.db import transaction
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
 from tests.backend.tasks import framework
-from tests.batches.helpers import counts, summary
+from tests.queues.batches.helpers import counts, summary
 from vtrr_django import ConfigurationError, tenant
 from vtrr_django.backend import fair_task, using
 from vtrr_django.backend.task import with_options

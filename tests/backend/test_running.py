@@ -10,8 +10,8 @@ from django.utils import timezone
 from tests.backend import tasks
 from tests.backend.helpers import get_result, on, work
 from tests.backend.tasks import framework
-from tests.batches.helpers import summary
 from tests.contract.stores import STORES
+from tests.queues.batches.helpers import summary
 from tests.races.waiting import until
 from tests.steps.test_state import run_slice
 from vtrr_django import Discard, JobStopped, SoftTimeLimitExceeded, ValidationError

@@ -12,9 +12,9 @@ from tests.contract.jobs import job
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import JobInfo, LeasedJob
-from vtrr_django.limits.plans import declared_shares
+from vtrr_django.queues.limits.plans import declared_shares
 from vtrr_django.queues.queue import Queue
-from vtrr_django.stats.writer import MINUTE, TOP_BACKLOGS, Writer, floor
+from vtrr_django.queues.stats.writer import MINUTE, TOP_BACKLOGS, Writer, floor
 
 both_engines = pytest.mark.parametrize("queue", ["orm", "redis"], indirect=True)
 

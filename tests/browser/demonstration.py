@@ -24,8 +24,8 @@ from vtrr_django.models import (
     WorkerSighting,
 )
 from vtrr_django.queues.queue import Queue
-from vtrr_django.stats.histogram import Histogram
-from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
+from vtrr_django.queues.stats.histogram import Histogram
+from vtrr_django.queues.stats.writer import MINUTE, TENANT_STEP, floor
 
 WAITING = {
     "uploads": {"acme": 4180, "globex": 212, "initech": 96, "umbrella": 41, "hooli": 9, "stark": 4},

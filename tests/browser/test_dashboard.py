@@ -12,7 +12,7 @@ from tests.browser.conftest import SECRET
 from tests.browser.data import both_engines, complete, fail, measure_now, put, take, waiting
 from tests.races.waiting import until
 from vtrr_django.models import QueueSample, TaskTotals
-from vtrr_django.stats.writer import MINUTE, TOP_BACKLOGS, floor
+from vtrr_django.queues.stats.writer import MINUTE, TOP_BACKLOGS, floor
 
 
 def has_run(queue, task_name):

@@ -8,7 +8,7 @@ from tests.admin.helpers import COMPLETED, FAILED, QUEUES, all_urls, fill, queue
 from tests.browser.accessibility import PHONE, is_too_wide
 from tests.browser.data import complete, fail, payload, put
 from vtrr_django.models import PartitionSample, WorkerSighting
-from vtrr_django.stats.histogram import Histogram
+from vtrr_django.queues.stats.histogram import Histogram
 
 pytestmark = pytest.mark.admin_versions
 

@@ -4,7 +4,7 @@ import re
 
 from tests.browser.conftest import SECRET
 from tests.contrib.liteworks.files import SendEmail
-from tests.standalone.programs import Programs
+from tests.liteworks.programs import Programs
 from vtrr_django.client import RemoteQueue
 
 

@@ -34,8 +34,8 @@ from vtrr_django.client import Liteworks, RemoteQueue
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.models import Nonce
+from vtrr_django.queues.stats.recorder import Recorder
 from vtrr_django.signals import job_finished
-from vtrr_django.stats.recorder import Recorder
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")

@@ -1,7 +1,7 @@
 import pytest
 
-from tests.batches.helpers import Tasks
 from tests.combined.clock import Clock
+from tests.queues.batches.helpers import Tasks
 
 pytestmark = [pytest.mark.filterwarnings("ignore::vtrr_django.testing.NotIsolatedWarning")]
 

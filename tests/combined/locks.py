@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from tests.locks.helpers import requests
+from tests.queues.locks.helpers import requests
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.job.locks import HOLD_SECONDS, Stage, lock_of, stored_lock
 from vtrr_django.models import LockRequest

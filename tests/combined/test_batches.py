@@ -4,9 +4,9 @@ from unittest import mock
 
 import pytest
 
-from tests.batches.helpers import Tasks, counts, summary
 from tests.contract.stores import every_store, one_sql_store
-from vtrr_django.batches import finishing
+from tests.queues.batches.helpers import Tasks, counts, summary
+from vtrr_django.queues.batches import finishing
 from vtrr_django.testing import run_jobs
 
 pytestmark = [pytest.mark.extended, one_sql_store]

@@ -8,7 +8,7 @@ from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
 from tests.contract.jobs import put
-from tests.locks import helpers as locks
+from tests.queues.locks import helpers as locks
 from tests.races.threads import Background
 from vtrr_django import JobYielded, Snooze, current_job
 from vtrr_django.domain.job import Outcome, OutcomeKind
@@ -218,7 +218,7 @@ def test_a_lock_and_its_holder(clock, served):
 
 
 def test_an_identical_unique_job(queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.unique.starting.MIN_WAIT", 600)
+    monkeypatch.setattr("vtrr_django.queues.unique.starting.MIN_WAIT", 600)
     task = queue.task(name="sync", unique="until_started")(lambda self: None)
     task.enqueue(partition_key="a")
     [running] = queue.lease()

@@ -5,11 +5,11 @@ from contextlib import suppress
 import pytest
 from django.db import OperationalError
 
-from tests.batches.helpers import Tasks, summary
 from tests.contract.stores import every_store, one_sql_store
+from tests.queues.batches.helpers import Tasks, summary
 from vtrr_django import ConfigurationError, QuotaExceeded, Snooze
 from vtrr_django.health import check_health
-from vtrr_django.limits import successors
+from vtrr_django.queues.limits import successors
 from vtrr_django.testing import fire_schedule, run_jobs
 
 pytestmark = [pytest.mark.extended, one_sql_store]

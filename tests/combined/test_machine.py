@@ -31,7 +31,6 @@ from tests.combined.clock import Clock
 from tests.combined.locks import LOCKS, LockRules
 from tests.engine_calls import failed_ids
 from vtrr_django import Discard, JobStopped, JobYielded, QuotaExceeded, Snooze, current_job
-from vtrr_django.batches.finishing import Batches
 from vtrr_django.domain.job import batch_status
 from vtrr_django.domain.job.batch_status import callback_id
 from vtrr_django.domain.job.unique_keys import is_draft
@@ -40,6 +39,7 @@ from vtrr_django.exceptions import Retry, StoreUnavailable
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.health import check_health
+from vtrr_django.queues.batches.finishing import Batches
 from vtrr_django.testing import fire_schedule
 
 LEASE, BACKLOG = 3000, 5

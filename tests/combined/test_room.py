@@ -9,9 +9,9 @@ import pytest
 from django.core.management import call_command
 from django.db import transaction
 
-from tests.batches.helpers import Tasks
 from tests.contract.stores import STORES
 from tests.engine_calls import lease_from
+from tests.queues.batches.helpers import Tasks
 from vtrr_django import QuotaExceeded, Snooze
 from vtrr_django.domain.context.current_job import CURRENT_JOB
 from vtrr_django.domain.job import Outcome, OutcomeKind, room

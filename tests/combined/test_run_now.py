@@ -4,7 +4,7 @@ import pytest
 from django.db import transaction
 
 from tests.errors import invalid
-from tests.locks.helpers import put, run, take
+from tests.queues.locks.helpers import put, run, take
 
 pytestmark = pytest.mark.stores("sqlite", "redis", "postgres", "mariadb")
 

@@ -6,7 +6,7 @@ from contextlib import contextmanager, nullcontext
 import pytest
 from django.db import connections, transaction
 
-from tests.batches.helpers import Tasks, summary
+from tests.queues.batches.helpers import Tasks, summary
 from tests.races.threads import Background, together
 from tests.races.waiting import WAIT_TIMEOUT
 from vtrr_django import QuotaExceeded

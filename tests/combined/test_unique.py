@@ -16,9 +16,9 @@ from vtrr_django.execution.job_options import check_expiry
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.run import Runner
 from vtrr_django.models import MergedJob
-from vtrr_django.schedules import definition
+from vtrr_django.queues.schedules import definition
+from vtrr_django.queues.unique import starting
 from vtrr_django.testing import fire_schedule, run_jobs
-from vtrr_django.unique import starting
 
 pytestmark = one_sql_store
 both_kinds = pytest.mark.parametrize("kind", ["until_started", "until_finished"])

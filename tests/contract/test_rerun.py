@@ -6,7 +6,7 @@ from django.db import transaction
 from tests.contract.jobs import drain, end, job, take
 from vtrr_django import DuplicateJobError
 from vtrr_django.domain.job import OutcomeKind
-from vtrr_django.enqueuing import enqueue as pipeline
+from vtrr_django.queues.enqueuing import enqueue as pipeline
 
 pytestmark = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
 

@@ -22,7 +22,7 @@ from tests.contract.jobs import (
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES
 from tests.engine_calls import finish_and_lease
-from tests.locks import helpers as locks
+from tests.queues.locks import helpers as locks
 from vtrr_django.db.bulk_insert import Table, insert_rows
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import Expiry, OutcomeKind, Renewal

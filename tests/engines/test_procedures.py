@@ -24,9 +24,9 @@ from vtrr_django.domain.leasing.rate_bucket import Refund, Reservation, SharedBu
 from vtrr_django.domain.settings.rates import check_queue_rate, check_rate, stored_rate
 from vtrr_django.engines.sql.procedures import source
 from vtrr_django.engines.sql.procedures.source import install, prefix
-from vtrr_django.limits.rate_buckets import BucketRow
 from vtrr_django.models import RateBucket
 from vtrr_django.models.tables import JOB, PARTITION, QUEUE
+from vtrr_django.queues.limits.rate_buckets import BucketRow
 
 pytestmark = [
     pytest.mark.stores("postgres"),

@@ -431,7 +431,7 @@ def test_queues_share_the_loop_unless_they_opt_out(make_queues):
 
 
 def test_beside_greenlets_each_job_gets_its_own_loop(queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.connections.async_jobs.is_green", lambda: True)
+    monkeypatch.setattr("vtrr_django.execution.connections.async_jobs.is_green", lambda: True)
     loops = []
 
     @queue.task

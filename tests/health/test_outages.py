@@ -20,7 +20,7 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.engine import SQLEngine
 from vtrr_django.health import check_health, probe
 from vtrr_django.queues.registry import all_queues, live_jobs
-from vtrr_django.stats.reader import StatisticsReader
+from vtrr_django.queues.stats.reader import StatisticsReader
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

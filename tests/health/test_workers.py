@@ -11,7 +11,7 @@ from tests.races.roles import Note
 from tests.races.waiting import until
 from vtrr_django import Queue, Snooze, StoreUnavailable, get_queue
 from vtrr_django.health import check_health
-from vtrr_django.schedules.beat_tasks import MAINTENANCE_TASK
+from vtrr_django.queues.schedules.beat_tasks import MAINTENANCE_TASK
 
 pytestmark = pytest.mark.stores("sqlite")
 

@@ -159,7 +159,7 @@ def test_a_projects_tests_run_async_jobs_and_open_the_admin(windows):
         ["manage.py", "vtrr_worker", "--max-memory=1G"],
         ["manage.py", "vtrr_worker", "--start-method=spawn"],
         ["manage.py", "vtrr_serve"],
-        ["-c", "from vtrr_django.standalone.cli import main; main()", "serve"],
+        ["-c", "from vtrr_django.liteworks.cli import main; main()", "serve"],
         ["-m", "example_project.demo"],
         ["-m", "example_project.serve"],
     ],

@@ -5,12 +5,12 @@ from django.db import connections
 from django.test.utils import CaptureQueriesContext
 
 from tests.admin.helpers import add_retries
-from tests.batches.helpers import Tasks, fail_next
 from tests.contract.jobs import put
 from tests.contract.rows_read import rows_read
 from tests.contract.stores import SQL_STORES, every_store
 from tests.contract.test_statistics import analyze
-from tests.locks import helpers as locks
+from tests.queues.batches.helpers import Tasks, fail_next
+from tests.queues.locks import helpers as locks
 from vtrr_django.engines.redis.commands import Commands
 from vtrr_django.queues import purging
 from vtrr_django.queues.explain import job_reasons

@@ -11,8 +11,8 @@ from tests.contract.stores import SQL_STORES
 from tests.engine_calls import finish_and_lease
 from tests.races.roles import Note
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.connections.pools import pool_size
 from vtrr_django.domain.job import Outcome, OutcomeKind
+from vtrr_django.execution.connections.pools import pool_size
 from vtrr_django.signals import job_finished
 
 pytestmark = pytest.mark.stores("sqlite")
@@ -36,7 +36,7 @@ def test_the_size_of_a_pool(pool, size):
 def test_a_pooled_connection_goes_back_before_a_job_runs(store, monkeypatch, size, kept):
     connection = connections[store.databases[-1]]
     connection.ensure_connection()
-    monkeypatch.setattr("vtrr_django.connections.hooks.pool_size", lambda _: size)
+    monkeypatch.setattr("vtrr_django.execution.connections.hooks.pool_size", lambda _: size)
     with transaction.atomic(using=connection.alias):
         DjangoHooks().before_job()
         assert not connection.closed_in_transaction, "it is whose the transaction is"

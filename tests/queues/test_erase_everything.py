@@ -19,10 +19,10 @@ from vtrr_django.domain.job.receipts import with_receipts
 from vtrr_django.domain.leasing.steps_turns import Standing
 from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.redis.keys import KEYS
-from vtrr_django.enqueuing.insertion import Insertion
-from vtrr_django.enqueuing.unsent.saving import SavedCall
 from vtrr_django.models import BatchAddition, JobKey, UnsentJob
-from vtrr_django.schedules.run import ScheduleRun
+from vtrr_django.queues.enqueuing.insertion import Insertion
+from vtrr_django.queues.enqueuing.unsent.saving import SavedCall
+from vtrr_django.queues.schedules.run import ScheduleRun
 from vtrr_django.steps.records import Saved
 
 pytestmark = pytest.mark.extended

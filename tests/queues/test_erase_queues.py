@@ -5,10 +5,10 @@ from unittest import mock
 import pytest
 from django.core.management import CommandError
 
-from tests.batches.helpers import Tasks
 from tests.contract.jobs import kill, put
 from tests.contract.stores import every_store
 from tests.management.manage import call
+from tests.queues.batches.helpers import Tasks
 from tests.queues.test_erase import after_history
 from vtrr_django import StoreUnavailable
 

@@ -12,13 +12,13 @@ from django.core.management import CommandError, call_command
 from django.db import transaction
 from django.utils.timezone import now
 
-from tests.batches.helpers import Tasks
 from tests.contract.jobs import drain, ids_of, kill, put
 from tests.errors import invalid
+from tests.queues.batches.helpers import Tasks
 from vtrr_django import TenantQueue, current_job
 from vtrr_django.domain.job.cursor import write_cursor
 from vtrr_django.models import CompletedJob, JobResult
-from vtrr_django.stats.forecast import Forecast
+from vtrr_django.queues.stats.forecast import Forecast
 from vtrr_django.testing import run_jobs
 
 STATUSES = ("waiting", "running", "completed", "failed")

@@ -6,8 +6,8 @@ from tests.clock import Clock
 from tests.engine_calls import lease_from
 from vtrr_django import Snooze
 from vtrr_django.models import CompletedJob
+from vtrr_django.queues.stats import recorder
 from vtrr_django.signals import job_finished, job_retried
-from vtrr_django.stats import recorder
 
 pytestmark = pytest.mark.stores("sqlite")
 

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.batches.helpers import summary
+from tests.queues.batches.helpers import summary
 from tests.races.waiting import until
 from vtrr_django import Discard
 

@@ -13,9 +13,9 @@ from tests.admin import helpers as admin
 from tests.api.signing import staff_user
 from tests.backend import tasks as django_tasks
 from tests.backend.helpers import on
-from tests.batches.helpers import summary
 from tests.contrib.celery.conftest import _django_db_helper  # noqa: F401 - a fixture
 from tests.errors import invalid
+from tests.queues.batches.helpers import summary
 from tests.runners import runners
 from tests.runners.project import jobs
 from vtrr_django import ValidationError, tenant

@@ -5,9 +5,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from django.core.management import call_command
 
-from tests.batches.helpers import Tasks
 from tests.combined.attempts import Attempt, obey
 from tests.contract.stores import every_store
+from tests.queues.batches.helpers import Tasks
 from tests.steps.helpers import enqueue, fails, run
 from vtrr_django import Discard, JobYielded, current_job
 from vtrr_django.execution.hooks import NoHooks

@@ -11,7 +11,7 @@ import pytest
 from django.db import transaction
 
 from tests.contract.stores import every_store
-from tests.enqueuing.roles import query
+from tests.queues.enqueuing.roles import query
 from tests.races.roles import Note
 from tests.races.waiting import until
 from tests.steps.helpers import enqueue, fails, run, working
@@ -292,7 +292,7 @@ def test_a_tenants_role_needs_no_access_to_the_steps(store, queue, settings, run
     role = f"tenant_{uuid4().hex[:8]}"
     query(f"CREATE ROLE {role}")
     request.addfinalizer(lambda: query(f"DROP ROLE {role}"))
-    settings.VTRR = settings.VTRR | {"TENANT_SCOPE": "tests.enqueuing.roles.set_role"}
+    settings.VTRR = settings.VTRR | {"TENANT_SCOPE": "tests.queues.enqueuing.roles.set_role"}
     fail = fails()
 
     def task(self):

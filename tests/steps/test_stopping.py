@@ -3,8 +3,8 @@
 import pytest
 from django.db import transaction
 
-from tests.batches.helpers import Tasks
 from tests.contract.stores import every_store
+from tests.queues.batches.helpers import Tasks
 from tests.steps.test_state import recording, run_slice
 from vtrr_django.domain.job.progress import STOPPED
 from vtrr_django.signals import job_finished

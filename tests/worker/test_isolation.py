@@ -19,8 +19,8 @@ from django.utils import timezone, translation
 from tests.worker.fakes import MemorySource, burst
 from vtrr_django import get_queue
 from vtrr_django.connections import DjangoHooks
-from vtrr_django.connections.async_jobs import run_on_own_loop
 from vtrr_django.domain.job import LeasedJob
+from vtrr_django.execution.connections.async_jobs import run_on_own_loop
 from vtrr_django.signals import job_started
 from vtrr_django.testing import run_jobs
 from vtrr_django.worker import NoHooks

@@ -12,8 +12,8 @@ from django.db.backends.signals import connection_created
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
-from tests.batches.helpers import Tasks, fail_next
 from tests.contract.jobs import put, take
+from tests.queues.batches.helpers import Tasks, fail_next
 from tests.races.waiting import until
 from tests.starvation.workers import working
 from tests.worker.fakes import running
@@ -25,7 +25,7 @@ from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.execution.maintenance import STEPS, MaintenanceThread
 from vtrr_django.models import QueueSample, QueueTotals, StoreSighting, WorkerSighting
 from vtrr_django.queues.leasing.group import LocalGroup
-from vtrr_django.stats import idle
+from vtrr_django.queues.stats import idle
 
 
 @pytest.fixture

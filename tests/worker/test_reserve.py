@@ -18,7 +18,7 @@ from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.models import WorkerSighting
-from vtrr_django.stats.capacity import read_slots, save_slots
+from vtrr_django.queues.stats.capacity import read_slots, save_slots
 
 pytestmark = pytest.mark.stores("sqlite", "postgres", "redis")
 

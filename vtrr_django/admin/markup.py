@@ -17,8 +17,8 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext, gettext_lazy, ngettext
 
 from vtrr_django.domain.estimates import Estimate
-from vtrr_django.stats import durations
-from vtrr_django.stats.reader import MAX_HISTORY_COUNT
+from vtrr_django.queues.stats import durations
+from vtrr_django.queues.stats.reader import MAX_HISTORY_COUNT
 
 MAX_NAME_LENGTH: Final = 48
 REASON_LENGTH: Final = 200

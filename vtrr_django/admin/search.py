@@ -31,15 +31,15 @@ from vtrr_django.admin.history_queries import (
 from vtrr_django.admin.markup import local
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.admin.tenant_search import find_named_tenant
-from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.domain.job.msg_ids import identity, key_range
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.execution.error_text import MAX_REASON
 from vtrr_django.models import FailedJob
+from vtrr_django.queues.batches.cancelled_jobs import is_cancelled
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.errors import class_contains, message_contains, unquote
-from vtrr_django.reports.task_terms import TaskTerm, read_history_term
+from vtrr_django.queues.reports.errors import class_contains, message_contains, unquote
+from vtrr_django.queues.reports.task_terms import TaskTerm, read_history_term
 
 FILTERS: Final[Mapping[str, str]] = {
     "queue": "queue",

@@ -10,7 +10,7 @@ from django.utils.html import format_html
 from django.utils.translation import gettext
 
 from vtrr_django.admin import markup
-from vtrr_django.reports.tenant_lookup import is_valid_key, tenant_names
+from vtrr_django.queues.reports.tenant_lookup import is_valid_key, tenant_names
 
 _UUID = re.compile(r"[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}")
 _ISOLATES = str.maketrans("", "", "\u2068\u2069")  # They are copied with a name in a sentence.

@@ -12,7 +12,7 @@ from vtrr_django.admin.tenant_names import TenantNames, keys_in_label
 from vtrr_django.conf import get_settings
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.tenant_lookup import all_keys, is_known
+from vtrr_django.queues.reports.tenant_lookup import all_keys, is_known
 
 MAX_CHOICES: Final = 10
 

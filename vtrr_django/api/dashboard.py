@@ -21,7 +21,7 @@ from django.views.decorators.csrf import csrf_exempt, ensure_csrf_cookie
 
 from vtrr_django.api.auth import Caller, authenticate
 from vtrr_django.api.responses import ApiError
-from vtrr_django.connections.web import outside_transactions
+from vtrr_django.execution.connections.web import outside_transactions
 
 SCRIPTS: Final = (
     *("utils", "api", "polling", "tables", "charts"),

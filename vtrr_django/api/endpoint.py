@@ -32,7 +32,6 @@ from vtrr_django.api.fields import Request, Schema, validate
 from vtrr_django.api.maintenance import maintain
 from vtrr_django.api.responses import ApiError, ApiResponse, json_response
 from vtrr_django.conf import get_config
-from vtrr_django.connections.web import outside_transactions
 from vtrr_django.db.store import lock_timeout
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.http.protocol import QUOTA_FIELDS, QUOTA_STATUS
@@ -46,6 +45,7 @@ from vtrr_django.exceptions import (
     ValidationError,
     VTRRError,
 )
+from vtrr_django.execution.connections.web import outside_transactions
 from vtrr_django.queues.queue import Queue, get_queue
 
 LOCK_TIMEOUT: Final = 3.0

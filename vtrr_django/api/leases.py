@@ -40,7 +40,7 @@ from vtrr_django.execution.error_text import (
     describe_exception,
 )
 from vtrr_django.execution.rejection import fallback_outcome
-from vtrr_django.limits.reserve import Exchange
+from vtrr_django.queues.limits.reserve import Exchange
 from vtrr_django.queues.queue import Queue
 
 Data = dict[str, Any]

@@ -14,11 +14,11 @@ from django.http import HttpRequest
 
 from vtrr_django.api.wakeups import PollWakeups
 from vtrr_django.conf import get_settings
-from vtrr_django.connections.hooks import DjangoHooks
-from vtrr_django.connections.pools import return_pooled_connections
 from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.domain.leasing.request import LeaseReply, Wait
+from vtrr_django.execution.connections.hooks import DjangoHooks
+from vtrr_django.execution.connections.pools import return_pooled_connections
 from vtrr_django.queues.queue import Queue
 
 DEFAULT_LIMIT: Final = 8

@@ -24,8 +24,8 @@ from vtrr_django.health.probe import MAX_TENANTS, Probe, overviews
 from vtrr_django.health.status import queue_state, state_summary, tenant_state
 from vtrr_django.health.views import VIEW_QUEUES, health_response
 from vtrr_django.queues.registry import all_queues
+from vtrr_django.queues.reports.tenant_lookup import tenant_names
 from vtrr_django.redact import redact_result
-from vtrr_django.reports.tenant_lookup import tenant_names
 
 HIDDEN: Final = "(hidden: requires the see_payloads permission)"
 METRICS: Final = "vtrr_django.contrib.prometheus.public_metrics"

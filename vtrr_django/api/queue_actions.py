@@ -19,12 +19,12 @@ from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.domain.payloads.payload import restore_arguments
 from vtrr_django.domain.payloads.typed_values import unpack
 from vtrr_django.domain.values import child_path, describe
-from vtrr_django.enqueuing.enqueue import enqueue
-from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.limits.waiters import for_remote_job
 from vtrr_django.queues.all_tenants import ALL_TENANTS
 from vtrr_django.queues.by_task.names import closest_names
+from vtrr_django.queues.enqueuing.enqueue import enqueue
+from vtrr_django.queues.enqueuing.insertion import Exempt
+from vtrr_django.queues.limits.waiters import for_remote_job
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.requeue import Requeue, failed_jobs
 from vtrr_django.tasks.discovery import load_tasks

@@ -13,9 +13,9 @@ from vtrr_django.domain import values
 from vtrr_django.domain.http import protocol
 from vtrr_django.domain.job.progress import MAX_AMOUNT, MAX_TEXT_LENGTH
 from vtrr_django.domain.job.unique_keys import ClientKey
-from vtrr_django.enqueuing.enqueue import CHUNK
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.execution.error_text import MAX_ERROR_CLASS, MAX_REASON, MAX_TRACEBACK
+from vtrr_django.queues.enqueuing.enqueue import CHUNK
 from vtrr_django.tasks.lock_options import MAX_LOCK_LIMIT
 
 MAX_REQUEUED: Final = 1000

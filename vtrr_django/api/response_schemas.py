@@ -11,7 +11,7 @@ from vtrr_django.api.fields import JOB_ID, PARTITION_KEY, QUEUE_NAME, Token, doc
 from vtrr_django.domain.job.status import Status
 from vtrr_django.health import report
 from vtrr_django.health.status import QUEUE_STATES, TENANT_STATES
-from vtrr_django.stats.reader import MAX_HISTORY_COUNT
+from vtrr_django.queues.stats.reader import MAX_HISTORY_COUNT
 
 RETRY_AFTER: Final = (
     "Seconds to wait before polling again. Present only if no job was available and the request "

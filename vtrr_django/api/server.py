@@ -20,7 +20,7 @@ from gunicorn.arbiter import Arbiter
 
 from vtrr_django.api import maintenance, polling
 from vtrr_django.api.gunicorn_worker import STOP_SIGNALS, BufferingWorker
-from vtrr_django.connections.web import PersistentConnections
+from vtrr_django.execution.connections.web import PersistentConnections
 
 GRACEFUL_TIMEOUT: Final = 30
 

@@ -19,7 +19,7 @@ from vtrr_django.health.views import VIEW_QUEUES
 from vtrr_django.health.workers import is_recent
 from vtrr_django.queues.by_task.names import closest_names
 from vtrr_django.queues.queue import Queue
-from vtrr_django.stats.counts import OTHER_TASKS
+from vtrr_django.queues.stats.counts import OTHER_TASKS
 from vtrr_django.tasks.discovery import load_tasks
 
 MAX_NAMED: Final = 3

@@ -31,15 +31,15 @@ from vtrr_django.domain.job.msg_ids import with_stored_keys
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import check_arguments, read_metadata
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.enqueuing.enqueue import enqueue
-from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import (
     ConfigurationError,
     DuplicateJobError,
     UnknownQueueError,
     ValidationError,
 )
-from vtrr_django.limits.unsent import known_ids
+from vtrr_django.queues.enqueuing.enqueue import enqueue
+from vtrr_django.queues.enqueuing.insertion import Exempt
+from vtrr_django.queues.limits.unsent import known_ids
 from vtrr_django.queues.queue import Queue, get_queue
 
 _INSTALL_HINT = 'Add "vtrr_django" to INSTALLED_APPS and run "manage.py migrate".'

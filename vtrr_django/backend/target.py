@@ -15,8 +15,8 @@ from vtrr_django.backend.task import Options, call_signature, own_limits, task_o
 from vtrr_django.conf import get_config
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.payloads.payload import add_metadata
-from vtrr_django.enqueuing.targets import Target
 from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queues.enqueuing.targets import Target
 from vtrr_django.tasks.job_options import Trait, options_without
 from vtrr_django.tasks.options import NO_OPTIONS
 from vtrr_django.tasks.parameters import Parameters

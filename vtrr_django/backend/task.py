@@ -12,12 +12,12 @@ from typing import Any, Self, cast
 
 from vtrr_django.backend.compat import DEFAULT, framework_of
 from vtrr_django.backend.results import project_time
-from vtrr_django.batches.other_backends import has_other_backend
 from vtrr_django.domain import values
 from vtrr_django.domain.context.current_tenant import new_job_tenant, tenant
 from vtrr_django.domain.job.locks import LOCK_OPTIONS
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues.batches.other_backends import has_other_backend
 from vtrr_django.tasks.lock_options import as_template, check_template
 from vtrr_django.tasks.options import NO_OPTIONS, TaskOptions
 from vtrr_django.tasks.parameters import task_signature

@@ -12,7 +12,7 @@ from django.core.checks import CheckMessage
 from django.utils.module_loading import import_string
 
 from vtrr_django.checks.utils import configured_queues
-from vtrr_django.connections import schemas
+from vtrr_django.execution.connections import schemas
 
 
 def check_beat_scheduler(**kwargs: Any) -> Iterator[CheckMessage]:

@@ -14,7 +14,7 @@ from django.core.checks import CheckMessage, Error
 from django.db import connections, router
 
 from vtrr_django.checks.utils import configured_queues, queue_path, without_repeats
-from vtrr_django.connections import schemas
+from vtrr_django.execution.connections import schemas
 from vtrr_django.models import Job
 from vtrr_django.routers import VTRRRouter, queue_databases
 

@@ -10,9 +10,9 @@ from typing import Any
 from django.core.checks import CheckMessage, Error
 
 from vtrr_django.checks.utils import configured_queues, queue_path, without_repeats
-from vtrr_django.enqueuing.base import engine_class
-from vtrr_django.enqueuing.isolation import current_isolation
 from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queues.enqueuing.base import engine_class
+from vtrr_django.queues.enqueuing.isolation import current_isolation
 from vtrr_django.queues.queue import get_queue
 
 

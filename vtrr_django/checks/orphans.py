@@ -14,7 +14,7 @@ from vtrr_django.exceptions import QueueTaken
 from vtrr_django.models import Job, StoreSighting
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.queues.registry import depths
-from vtrr_django.reports import orphans
+from vtrr_django.queues.reports import orphans
 
 
 def check_orphans_in_databases(

@@ -12,7 +12,7 @@ from django.core import checks
 from django.core.checks import CheckMessage
 from django.db import OperationalError, connections
 
-from vtrr_django.connections import schemas
+from vtrr_django.execution.connections import schemas
 from vtrr_django.models.tables import JOB
 
 _SCHEMAS_SHOWN = 5

@@ -25,8 +25,8 @@ from vtrr_django.conf import get_config
 from vtrr_django.conf.task_backends import fair_backends, outdated_backport
 from vtrr_django.exceptions import ConfigurationError, UnknownQueueError, ValidationError
 from vtrr_django.queues.registry import known_queues
-from vtrr_django.schedules.schedule import Schedule
-from vtrr_django.schedules.tenants import tenants_function
+from vtrr_django.queues.schedules.schedule import Schedule
+from vtrr_django.queues.schedules.tenants import tenants_function
 from vtrr_django.tasks.discovery import import_tasks, is_unrelated
 
 

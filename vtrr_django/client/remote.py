@@ -33,10 +33,10 @@ from vtrr_django.domain.values import (
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, ValidationError
 from vtrr_django.execution.enqueued import ENQUEUED, refused
 from vtrr_django.execution.logs import logger
-from vtrr_django.limits.successors import is_successor
-from vtrr_django.limits.throttles import check_throttle
-from vtrr_django.limits.waiters import waiter_lock
 from vtrr_django.queues.all_tenants import ALL_TENANTS, changed_tenant
+from vtrr_django.queues.limits.successors import is_successor
+from vtrr_django.queues.limits.throttles import check_throttle
+from vtrr_django.queues.limits.waiters import waiter_lock
 from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.task import Task

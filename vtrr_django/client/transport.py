@@ -22,7 +22,7 @@ from vtrr_django.client.serialization import ResponseBody
 from vtrr_django.domain.http.protocol import CONCURRENCY_HEADER, GENERATED_IDS_HEADER
 from vtrr_django.domain.http.signature import signed_headers
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.limits.throttles import parse_retry_after
+from vtrr_django.queues.limits.throttles import parse_retry_after
 
 MIN_BACKOFF, MAX_BACKOFF = 0.25, 5.0
 CONNECT_TIMEOUT: Final = 5.0

@@ -29,18 +29,18 @@ from prometheus_client.utils import floatToGoString
 
 from vtrr_django.conf import get_settings
 from vtrr_django.conf.keys import MAX_METRICS_TENANTS
-from vtrr_django.connections.web import outside_transactions
 from vtrr_django.domain.http import basic
 from vtrr_django.domain.job import QueueStats
+from vtrr_django.execution.connections.web import outside_transactions
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.startable import startable_jobs
 from vtrr_django.health.status import QUEUE_STATES, queue_state
 from vtrr_django.health.views import VIEW_QUEUES, is_permitted_user
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
-from vtrr_django.stats.counts import OTHER_TASKS, TaskCounts
-from vtrr_django.stats.histogram import BOUNDS, Histogram
-from vtrr_django.stats.reader import Totals
+from vtrr_django.queues.stats.counts import OTHER_TASKS, TaskCounts
+from vtrr_django.queues.stats.histogram import BOUNDS, Histogram
+from vtrr_django.queues.stats.reader import Totals
 
 GAUGES: Final = {
     "vtrr_store_up": "1 if the database or Redis that holds the jobs is available, otherwise 0.",

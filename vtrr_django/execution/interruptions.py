@@ -34,10 +34,10 @@ DRIVER_SECONDS: Final = 15.0
 
 _DRIVERS: Final = {"psycopg", "psycopg2", "pymysql", "MySQLdb"}
 _TRANSACTIONS: Final = {"django.db.transaction", "django.db.backends.base.base"}
-_QUERY: Final = ("vtrr_django.connections.running_queries", "track_query")
+_QUERY: Final = ("vtrr_django.execution.connections.running_queries", "track_query")
 _SAFE_IN_TRANSACTIONS: Final = {
     ("django.db.backends.base.base", "run_and_clear_commit_hooks"),  # They are the job's own code.
-    ("vtrr_django.connections.pools", "get"),  # It has no connection yet.
+    ("vtrr_django.execution.connections.pools", "get"),  # It has no connection yet.
 }
 
 _SAFE_IN_LOGGING = {"debug", "info", "warning", "error", "exception", "critical", "log", "_log"}

@@ -7,9 +7,9 @@ from typing import Final
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.reclaim import MAX_MISSED_RUNS, overdue_after
 from vtrr_django.health.report import Finding, Status, finding
-from vtrr_django.schedules.beat_tasks import MAINTENANCE_TASK, reclaim_task
-from vtrr_django.stats.durations import duration
-from vtrr_django.stats.reader import Totals
+from vtrr_django.queues.schedules.beat_tasks import MAINTENANCE_TASK, reclaim_task
+from vtrr_django.queues.stats.durations import duration
+from vtrr_django.queues.stats.reader import Totals
 
 EXPECTED_FOR: Final = 86_400.0
 """Seconds for which beat is expected to run again if django-celery-beat doesn't list the task."""

@@ -9,7 +9,7 @@ from django.db import router
 from django.db.models import Q
 
 from vtrr_django.db.store import Store
-from vtrr_django.schedules.beat_tasks import MAINTENANCE_TASK, RECLAIM_TASK_PREFIX
+from vtrr_django.queues.schedules.beat_tasks import MAINTENANCE_TASK, RECLAIM_TASK_PREFIX
 
 BEAT: Final[str] = "django_celery_beat"
 

@@ -9,10 +9,10 @@ from vtrr_django.domain.job import QueueStats
 from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Finding, finding
-from vtrr_django.limits.plans import read_plans
-from vtrr_django.limits.settings import read_each
-from vtrr_django.stats.durations import duration
-from vtrr_django.stats.unblocking import STARVING_SECONDS
+from vtrr_django.queues.limits.plans import read_plans
+from vtrr_django.queues.limits.settings import read_each
+from vtrr_django.queues.stats.durations import duration
+from vtrr_django.queues.stats.unblocking import STARVING_SECONDS
 
 _MAX_CHECKED, _MAX_NAMES = 50, 3
 

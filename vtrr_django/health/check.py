@@ -26,8 +26,8 @@ from vtrr_django.health.tenants import tenants_finding
 from vtrr_django.health.workers import workers_finding
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
-from vtrr_django.stats.durations import duration
-from vtrr_django.stats.reader import Totals
+from vtrr_django.queues.stats.durations import duration
+from vtrr_django.queues.stats.reader import Totals
 
 MAX_OUTBOX_JOBS: Final = 10_000
 """Workers empty the Redis outbox every second, so more jobs than this indicate a problem."""

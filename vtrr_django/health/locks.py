@@ -14,9 +14,9 @@ from vtrr_django.domain.job.locks import Request, Stage
 from vtrr_django.domain.job.states import State
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Finding, finding
-from vtrr_django.locks.removed_queues import advice
+from vtrr_django.queues.locks.removed_queues import advice
 from vtrr_django.queues.queue import Queue
-from vtrr_django.stats.durations import duration
+from vtrr_django.queues.stats.durations import duration
 
 _MAX_PAGES: Final = 50
 _MAX_TENANTS: Final = 20

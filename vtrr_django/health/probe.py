@@ -11,20 +11,19 @@ from typing import Final, TypeVar
 
 from django.db import InterfaceError, OperationalError
 
-from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.db.store import Store
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Due, JobInfo, PartitionStats, QueueStats
 from vtrr_django.exceptions import StoreUnavailable, VTRRError
+from vtrr_django.execution.connections.hooks import DjangoHooks
 from vtrr_django.execution.error_text import format_frames
 from vtrr_django.health import beat_schedule, yields
 from vtrr_django.health.recent import RecentCounts, recent_counts, remember_if_large
 from vtrr_django.queues.declared import declared_queues
+from vtrr_django.queues.enqueuing.unsent.pending import Overdue, overdue
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import depths, dues, store_key
-from vtrr_django.queues.stores import StoreKey
-from vtrr_django.queues.unsent import Overdue, overdue
-from vtrr_django.stats.reader import (
+from vtrr_django.queues.stats.reader import (
     QueueActivity,
     SeenWorker,
     Totals,
@@ -32,7 +31,8 @@ from vtrr_django.stats.reader import (
     busy_workers,
     load_activity,
 )
-from vtrr_django.stats.unblocking import startable_seconds
+from vtrr_django.queues.stats.unblocking import startable_seconds
+from vtrr_django.queues.stores import StoreKey
 
 T = TypeVar("T")
 

@@ -9,8 +9,8 @@ from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Fact, Finding, finding
 from vtrr_django.health.workers import runnable_waits, since_resume
 from vtrr_django.queues.queue import Queue
-from vtrr_django.stats.durations import duration
-from vtrr_django.stats.reader import Totals
+from vtrr_django.queues.stats.durations import duration
+from vtrr_django.queues.stats.reader import Totals
 
 MAX_MISSED_RUNS: Final = 3
 

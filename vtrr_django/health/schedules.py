@@ -12,7 +12,7 @@ from vtrr_django.health.reclaim import overdue_after
 from vtrr_django.health.report import Finding, Status, finding
 from vtrr_django.queues.explain.queue_reasons import how_to_start_worker
 from vtrr_django.queues.queue import Queue
-from vtrr_django.schedules.schedule import Schedule, schedule_rows
+from vtrr_django.queues.schedules.schedule import Schedule, schedule_rows
 from vtrr_django.tasks.discovery import load_tasks
 
 if TYPE_CHECKING:

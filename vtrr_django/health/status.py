@@ -22,8 +22,8 @@ from vtrr_django.health.workers import (
     workers_finding,
 )
 from vtrr_django.queues.explain.queue_reasons import how_to_start_worker
-from vtrr_django.stats.durations import duration
-from vtrr_django.stats.reader import QueueActivity, StatisticsReader
+from vtrr_django.queues.stats.durations import duration
+from vtrr_django.queues.stats.reader import QueueActivity, StatisticsReader
 
 QUEUE_STATES: Final = ("unavailable", "paused", "no_workers", "rate_limited", "blocked", "active")
 TENANT_STATES: Final = (

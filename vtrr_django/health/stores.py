@@ -9,8 +9,8 @@ from vtrr_django.engines.shared import losses
 from vtrr_django.health.probe import Probe
 from vtrr_django.health.report import Finding, finding
 from vtrr_django.queues import left_behind
-from vtrr_django.reports import orphans
-from vtrr_django.stats.durations import duration
+from vtrr_django.queues.reports import orphans
+from vtrr_django.queues.stats.durations import duration
 
 
 def unsent_finding(probe: Probe) -> Finding | None:

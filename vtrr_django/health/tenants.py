@@ -11,7 +11,7 @@ from vtrr_django.conf import get_settings
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.health.probe import MAX_TENANTS, Probe
 from vtrr_django.health.report import Finding, finding
-from vtrr_django.stats.reader import Totals
+from vtrr_django.queues.stats.reader import Totals
 
 BUSY_JOBS: Final = 20
 """A queue is busy if this many jobs are waiting or have started in the last hour."""

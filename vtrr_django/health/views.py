@@ -10,7 +10,7 @@ from django.http import HttpRequest, JsonResponse
 from django.views.decorators.cache import never_cache
 from django.views.decorators.http import require_safe
 
-from vtrr_django.connections.web import outside_transactions
+from vtrr_django.execution.connections.web import outside_transactions
 from vtrr_django.health.check import check_recent_health
 
 VIEW_QUEUES: Final = "vtrr_django.view_queuestate"

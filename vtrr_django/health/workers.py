@@ -14,9 +14,9 @@ from vtrr_django.execution.run import MOVED_TASK_ADVICE
 from vtrr_django.health.probe import Probe, ProbeSession
 from vtrr_django.health.report import Finding, Status, finding
 from vtrr_django.queues.queue import Queue
-from vtrr_django.stats.durations import duration
-from vtrr_django.stats.reader import ALIVE, SeenWorker, Totals
-from vtrr_django.stats.unblocking import startable_seconds
+from vtrr_django.queues.stats.durations import duration
+from vtrr_django.queues.stats.reader import ALIVE, SeenWorker, Totals
+from vtrr_django.queues.stats.unblocking import startable_seconds
 from vtrr_django.tasks.discovery import load_tasks
 
 STALL_SECONDS: Final = 60.0

@@ -23,20 +23,21 @@ from vtrr_django.domain.job.requeued import Requeued, no_callback_text
 from vtrr_django.domain.settings.rates import check_rate
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import UNSET, Unset
-from vtrr_django.enqueuing import events
-from vtrr_django.enqueuing.base import logger
-from vtrr_django.enqueuing.enqueue import store
-from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import JobStopped, StoreUnavailable, ValidationError, count_progress
 from vtrr_django.execution import error_text
-from vtrr_django.limits.throttles import check_throttle
-from vtrr_django.queues import purging, unsent
+from vtrr_django.queues import purging
 from vtrr_django.queues.all_tenants import ALL_TENANTS, changed_tenant
-from vtrr_django.queues.batches import BatchMixin
+from vtrr_django.queues.batches.methods import BatchMixin
 from vtrr_django.queues.by_task.names import find_task
+from vtrr_django.queues.enqueuing import events
+from vtrr_django.queues.enqueuing.base import logger
+from vtrr_django.queues.enqueuing.enqueue import store
+from vtrr_django.queues.enqueuing.insertion import Exempt
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
 from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.leasing.source import LocalSource
+from vtrr_django.queues.limits.throttles import check_throttle
 from vtrr_django.queues.requeue import copy_failed_job
 from vtrr_django.queues.run_now import run_all_now
 

@@ -19,7 +19,6 @@ from django.db.models import F
 from django.db.transaction import TransactionManagementError
 from django.http import QueryDict
 
-from vtrr_django.batches.finishing import Batches
 from vtrr_django.db.deleting import CHUNK_SIZE
 from vtrr_django.db.store import Store
 from vtrr_django.domain import values as checks
@@ -29,16 +28,17 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared.running_jobs import RunningJobs
-from vtrr_django.enqueuing.unsent.earlier import import_unsent
-from vtrr_django.enqueuing.unsent.removing import remove_all
 from vtrr_django.exceptions import ValidationError, VTRRError, count_progress
-from vtrr_django.limits.unsent import has_records, job_records, redis_records
 from vtrr_django.models import BulkAction, ScheduleState
 from vtrr_django.queues import left_behind
+from vtrr_django.queues.batches.finishing import Batches
 from vtrr_django.queues.controls import ControlMixin
+from vtrr_django.queues.enqueuing.unsent.earlier import import_unsent
+from vtrr_django.queues.enqueuing.unsent.removing import remove_all
+from vtrr_django.queues.limits.unsent import has_records, job_records, redis_records
 from vtrr_django.queues.run_now import end_retry_messages, tokens_of_retry_messages
-from vtrr_django.stats.erase import erase_attempts, erase_samples
-from vtrr_django.stats.writer import Writer
+from vtrr_django.queues.stats.erase import erase_attempts, erase_samples
+from vtrr_django.queues.stats.writer import Writer
 
 T = TypeVar("T")
 

@@ -9,11 +9,11 @@ from vtrr_django.domain.estimates import Estimate
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.batch_status import BatchStatus
 from vtrr_django.queues.inspect import InspectMixin
-from vtrr_django.stats.counts import MAX_PARTITIONS
-from vtrr_django.stats.forecast import MAX_COMPARED, Forecast
+from vtrr_django.queues.stats.counts import MAX_PARTITIONS
+from vtrr_django.queues.stats.forecast import MAX_COMPARED, Forecast
 
 if TYPE_CHECKING:
-    from vtrr_django.stats.reader import TenantActivity
+    from vtrr_django.queues.stats.reader import TenantActivity
 
 
 def forecast(

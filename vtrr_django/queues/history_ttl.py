@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 
 from django.db.models import CharField, F, Model, Value
 
-from vtrr_django.batches.finishing import Batches
 from vtrr_django.db.deleting import read_chunks
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job.progress import UNKNOWN_TIME
@@ -22,9 +21,10 @@ from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.archiving import archive_all
 from vtrr_django.engines.shared.find import find_finished
 from vtrr_django.engines.shared.retention import Pruner
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.models import FailedAttempt, JobProgress, JobStep
 from vtrr_django.models.tables import COMPLETED, FAILED, RESULT
+from vtrr_django.queues.batches.finishing import Batches
+from vtrr_django.queues.enqueuing.base import BaseQueue
 
 _HISTORY_CHUNK: Final = 1000
 

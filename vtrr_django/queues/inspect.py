@@ -18,12 +18,12 @@ from vtrr_django.domain.job.progress import STOPPED, Progress
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.values import Key
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues import unsent
+from vtrr_django.queues.enqueuing.base import BaseQueue
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
 
 if TYPE_CHECKING:
-    from vtrr_django.stats.reader import StatisticsReader
+    from vtrr_django.queues.stats.reader import StatisticsReader
 
 
 _Job = TypeVar("_Job", bound=JobStatus)
@@ -151,7 +151,7 @@ class InspectMixin(BaseQueue):
     @property
     def figures(self) -> StatisticsReader:
         """A reader for the statistics that :meth:`measure` has saved."""
-        from vtrr_django.stats.reader import StatisticsReader  # noqa: PLC0415 - it imports models
+        from vtrr_django.queues.stats.reader import StatisticsReader  # noqa: PLC0415 - it imports models
 
         return StatisticsReader(self.name, self._database())
 

@@ -9,8 +9,6 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Final
 
-from vtrr_django.batches.callback import stored_prefix
-from vtrr_django.batches.finishing import Batches
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.deleting import CHUNK_SIZE
 from vtrr_django.db.fields import from_microseconds
@@ -21,10 +19,8 @@ from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.orphans import inventories
 from vtrr_django.engines.sql.engine import SQLEngine
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.maintenance import INVENTORY_INTERVAL
-from vtrr_django.limits.unsent import has_records
 from vtrr_django.models import (
     Batch,
     BatchMember,
@@ -40,7 +36,11 @@ from vtrr_django.models import (
     YieldClaim,
 )
 from vtrr_django.queues import other_redis
+from vtrr_django.queues.batches.callback import stored_prefix
+from vtrr_django.queues.batches.finishing import Batches
 from vtrr_django.queues.controls import ControlMixin
+from vtrr_django.queues.enqueuing.base import BaseQueue
+from vtrr_django.queues.limits.unsent import has_records
 
 _IN_USE: Final = timedelta(seconds=2 * INVENTORY_INTERVAL)
 """A store that was seen this recently may still have workers."""

@@ -12,10 +12,10 @@ from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.task_pauses import decode_pauses
 from vtrr_django.domain.settings.rates import stored_rate
 from vtrr_django.engines.base import Engine
-from vtrr_django.limits.unsent import job_records, redis_records
 from vtrr_django.models import JobRecord, QueueRecord, TenantRecord
 from vtrr_django.models.records import LEFT, UNCONFIRMED
 from vtrr_django.queues.controls import ControlMixin
+from vtrr_django.queues.limits.unsent import job_records, redis_records
 
 
 def _own_addresses(engine: Engine) -> list[str]:

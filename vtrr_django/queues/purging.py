@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.domain.job.progress import UNKNOWN_TIME
 from vtrr_django.domain.job.states import State
-from vtrr_django.queues import unsent
 from vtrr_django.queues.by_task.names import names_of
 from vtrr_django.queues.by_task.pages import enqueue_times
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
 from vtrr_django.queues.inspect import InspectMixin
 from vtrr_django.queues.run_now import end_retry_messages, tokens_of_retry_messages
 

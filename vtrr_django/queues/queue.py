@@ -10,7 +10,6 @@ from typing import Any
 from asgiref.sync import sync_to_async
 
 from vtrr_django.conf import DEFAULT_QUEUE, get_settings
-from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.domain import values as checks
 from vtrr_django.domain.context.propagation import Propagator
 from vtrr_django.domain.job import LeasedJob, Outcome
@@ -21,14 +20,15 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.turns import in_turns
 from vtrr_django.domain.values import Duration, Key, check_queue_name
 from vtrr_django.engines.base import add_up_pruned
-from vtrr_django.enqueuing.enqueue import enqueue, store_each
+from vtrr_django.execution.connections.hooks import DjangoHooks
 from vtrr_django.execution.worker_id import process_worker_id
 from vtrr_django.queues.controls import ControlMixin
+from vtrr_django.queues.enqueuing.enqueue import enqueue, store_each
 from vtrr_django.queues.explain import explain
 from vtrr_django.queues.leasing.source import LocalSource
+from vtrr_django.queues.schedules.schedule import Schedule
+from vtrr_django.queues.schedules.scheduler import Scheduler
 from vtrr_django.queues.tenant import TenantQueue
-from vtrr_django.schedules.schedule import Schedule
-from vtrr_django.schedules.scheduler import Scheduler
 from vtrr_django.tasks.finish import FinishMixin, Leased, renewal
 from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.task import Task
@@ -277,7 +277,7 @@ class Queue(ControlMixin, FinishMixin):
                 for the next call.
         """
         # This module can be imported before models are available.
-        from vtrr_django.stats.writer import TOP_BACKLOGS, StatsReport, Writer
+        from vtrr_django.queues.stats.writer import TOP_BACKLOGS, StatsReport, Writer
 
         worker_id = (
             checks.check_worker_id(worker_id, "worker_id") if checks.as_text(worker_id) else ""

@@ -11,8 +11,6 @@ from typing import Final, Self
 
 from django.db.models import Q, QuerySet
 
-from vtrr_django.batches.cancelled_jobs import is_cancelled
-from vtrr_django.batches.requeuing import Holds, RequeuedBatches
 from vtrr_django.db.cursor import Row
 from vtrr_django.db.store import Store
 from vtrr_django.db.transactions import after_commit
@@ -24,9 +22,11 @@ from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.job.unique_keys import is_unique, request_key
 from vtrr_django.domain.payloads.payload import change_options, load_options, load_payload
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError, count_progress
 from vtrr_django.models import FailedJob
+from vtrr_django.queues.batches.cancelled_jobs import is_cancelled
+from vtrr_django.queues.batches.requeuing import Holds, RequeuedBatches
+from vtrr_django.queues.enqueuing.base import BaseQueue
 from vtrr_django.queues.leasing.step_rows import StepRows
 
 _CHUNK: Final = 1000

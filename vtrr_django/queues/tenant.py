@@ -16,9 +16,9 @@ from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.domain.job.status import BatchResult, JobStatus, Status, StatusPage
 from vtrr_django.domain.values import Duration, Key
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues import unsent
-from vtrr_django.queues.batches import failed_members
+from vtrr_django.queues.batches.methods import failed_members
 from vtrr_django.queues.controls import ControlMixin
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
 from vtrr_django.queues.explain import explain
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.listing import list_jobs

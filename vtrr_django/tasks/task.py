@@ -9,7 +9,6 @@ from dataclasses import is_dataclass, replace
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Unpack, cast, get_type_hints
 
-from vtrr_django.connections.async_jobs import run_on_own_loop, run_on_shared_loop
 from vtrr_django.domain.context.current_job import placeholder_job
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.job import LeasedJob, Outcome
@@ -17,6 +16,7 @@ from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.retry import RetryPolicy
 from vtrr_django.domain.values import Duration, Key, Timestamp
 from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.execution.connections.async_jobs import run_on_own_loop, run_on_shared_loop
 from vtrr_django.execution.context import TaskContext
 from vtrr_django.execution.leases import Lease
 from vtrr_django.tasks.items import (

@@ -20,8 +20,8 @@ from vtrr_django.domain.payloads.payload import (
 from vtrr_django.domain.payloads.sizes import json_contents
 from vtrr_django.domain.values import check_integer, check_partition_key, describe, pluralize
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.limits.waiting import waiting_jobs
 from vtrr_django.queues.inspect import MAX_PER_PAGE
+from vtrr_django.queues.limits.waiting import waiting_jobs
 from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.tasks.job_options import CHECKS, JOB_OPTIONS, USING_ONLY
 from vtrr_django.tasks.message_types import encode

@@ -13,8 +13,8 @@ from django.db.backends.base.creation import TEST_DATABASE_PREFIX
 from django.test import TransactionTestCase
 
 from vtrr_django.domain.settings.config import QueueConfig
-from vtrr_django.enqueuing.isolation import Isolation, current_isolation
 from vtrr_django.exceptions import ConfigurationError
+from vtrr_django.queues.enqueuing.isolation import Isolation, current_isolation
 from vtrr_django.queues.queue import Queue
 from vtrr_django.routers import queue_databases
 

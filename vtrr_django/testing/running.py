@@ -10,7 +10,6 @@ from vtrr_django import signals
 from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.domain.job import room
 from vtrr_django.domain.values import MAX_DELAY, describe
-from vtrr_django.enqueuing.isolation import SilentDispatcher, current_isolation
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import Lease, LeaseTracker, RunnerSetup
@@ -19,6 +18,7 @@ from vtrr_django.execution.run import Runner
 from vtrr_django.execution.source import JobSource
 from vtrr_django.execution.summary import WorkerSummary, summarize
 from vtrr_django.execution.worker_id import new_worker_id
+from vtrr_django.queues.enqueuing.isolation import SilentDispatcher, current_isolation
 from vtrr_django.queues.queue import Queue, get_queue
 from vtrr_django.testing.autocommit import simulate_autocommit
 from vtrr_django.testing.isolation import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from vtrr_django.conf import DEFAULT_QUEUE
 from vtrr_django.domain.job.ids import new_job_id
 from vtrr_django.queues.queue import Queue, get_queue
-from vtrr_django.schedules.run import ScheduleRun
+from vtrr_django.queues.schedules.run import ScheduleRun
 from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.testing.isolation import warn_unless_isolated
 

@@ -20,12 +20,12 @@ from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from typing import cast
 
-from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
-from vtrr_django.connections.shared import ConnectionTurns, SharedConnections
 from vtrr_django.db.dialect import MYSQL
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import OutcomeKind
 from vtrr_django.domain.leasing.request import assign_slots
+from vtrr_django.execution.connections.hooks import DjangoHooks, prepare_thread
+from vtrr_django.execution.connections.shared import ConnectionTurns, SharedConnections
 from vtrr_django.execution.hooks import WorkerHooks
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.source import JobSource

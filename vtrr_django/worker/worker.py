@@ -10,7 +10,6 @@ from typing import Protocol
 
 from django.conf import settings
 
-from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.domain.context import startup
 from vtrr_django.domain.values import (
     Duration,
@@ -21,6 +20,7 @@ from vtrr_django.domain.values import (
     pluralize,
 )
 from vtrr_django.exceptions import ConfigurationError, WorkerError
+from vtrr_django.execution.connections.hooks import DjangoHooks
 from vtrr_django.execution.hooks import NoHooks, WorkerHooks
 from vtrr_django.execution.logs import logger
 from vtrr_django.execution.source import JobSource

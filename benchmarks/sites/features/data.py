@@ -15,8 +15,8 @@ from benchmarks.sites.settings import REDIS_URL
 from vtrr_django import get_queue
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.models import PartitionSample, SiteRecord
-from vtrr_django.stats.reader import HOUR
-from vtrr_django.stats.writer import TENANT_STEP
+from vtrr_django.queues.stats.reader import HOUR
+from vtrr_django.queues.stats.writer import TENANT_STEP
 
 queue, limited = get_queue("default"), get_queue("limited")
 

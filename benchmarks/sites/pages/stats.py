@@ -22,10 +22,10 @@ from vtrr_django.models import (
     TaskSample,
     WorkerSighting,
 )
-from vtrr_django.stats.counts import COUNTERS, MAX_PARTITIONS, MAX_TASKS, OTHER_TENANTS
-from vtrr_django.stats.histogram import Histogram
-from vtrr_django.stats.pruning import RETENTION, TENANT_RETENTION
-from vtrr_django.stats.writer import MINUTE, TENANT_STEP, floor
+from vtrr_django.queues.stats.counts import COUNTERS, MAX_PARTITIONS, MAX_TASKS, OTHER_TENANTS
+from vtrr_django.queues.stats.histogram import Histogram
+from vtrr_django.queues.stats.pruning import RETENTION, TENANT_RETENTION
+from vtrr_django.queues.stats.writer import MINUTE, TENANT_STEP, floor
 
 ENTRIES = 5000
 """Changes in the admin's log, of one queue."""

@@ -11,8 +11,8 @@ from tests.errors import invalid
 from tests.oversized import endless, little_memory
 from vtrr_django.contrib.beat.enqueue import enqueue
 from vtrr_django.domain import chunks as batches
-from vtrr_django.enqueuing.enqueue import CHUNK
 from vtrr_django.exceptions import StoreUnavailable, UnknownQueueError, ValidationError
+from vtrr_django.queues.enqueuing.enqueue import CHUNK
 from vtrr_django.queues.queue import Queue
 from vtrr_django.testing import run_jobs
 
@@ -262,7 +262,7 @@ def test_the_number_of_tenants_is_limited(queue, monkeypatch):
 
 
 def test_the_arguments_are_not_copied_for_each_tenant(queue, monkeypatch):
-    monkeypatch.setattr("vtrr_django.enqueuing.enqueue.Insertion.run", lambda insertion: [])
+    monkeypatch.setattr("vtrr_django.queues.enqueuing.enqueue.Insertion.run", lambda insertion: [])
     monkeypatch.setattr(PATH, lambda: range(100))
     with little_memory():
         enqueue(said(queue, partitions=PATH, args=["x" * 100_000]), "m1")

@@ -15,7 +15,7 @@ from tests.contract.jobs import put
 from tests.contrib.prometheus.conftest import OPENMETRICS, scrape
 from tests.races.waiting import until
 from vtrr_django.contrib.prometheus import VTRRCollector
-from vtrr_django.stats.histogram import BOUNDS
+from vtrr_django.queues.stats.histogram import BOUNDS
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite")

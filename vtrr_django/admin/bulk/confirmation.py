@@ -30,8 +30,8 @@ from vtrr_django.admin.rendering import render
 from vtrr_django.admin.returning import current_page
 from vtrr_django.admin.search import Selection
 from vtrr_django.admin.selected_jobs import describe_jobs
-from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.models import BulkAction, FailedJob
+from vtrr_django.queues.batches.cancelled_jobs import is_cancelled
 
 SALT: Final = "vtrr_django.admin.bulk.confirmation"
 MAX_AGE: Final = 24 * 3600

@@ -27,8 +27,8 @@ from vtrr_django.exceptions import OUTAGE_ERRORS, VTRRError
 from vtrr_django.models import CompletedJob, FailedAttempt, FailedJob
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.registry import live_jobs
+from vtrr_django.queues.stats.reader import StatisticsReader
 from vtrr_django.routers import queue_databases
-from vtrr_django.stats.reader import StatisticsReader
 
 MAX_RELATIVES: Final = 20
 

@@ -39,7 +39,7 @@ from vtrr_django.admin.permissions import REQUEUE, SEE_PAYLOADS, ReadOnlyMixin, 
 from vtrr_django.admin.rendering import catch_outage, render
 from vtrr_django.admin.search import Selection, allowed_lookups
 from vtrr_django.admin.tenant_names import TenantNames
-from vtrr_django.connections.web import outside_transactions
+from vtrr_django.execution.connections.web import outside_transactions
 from vtrr_django.models import CompletedJob, FailedJob
 
 if TYPE_CHECKING:

@@ -18,16 +18,16 @@ from vtrr_django.admin.bulk.actions import ACTIONS, cancelled_message, no_callba
 from vtrr_django.admin.markup import capped_count, number
 from vtrr_django.admin.permissions import PURGE, REQUEUE, STEER, has_perm
 from vtrr_django.admin.queues.changes import ButtonView
-from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.requeued import Requeued
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError, count_progress
 from vtrr_django.models import FailedJob
 from vtrr_django.queues.all_tenants import or_all
+from vtrr_django.queues.batches.cancelled_jobs import is_cancelled
 from vtrr_django.queues.by_task.names import find_task, is_paused
 from vtrr_django.queues.requeue import Requeue, failed_jobs, pages_to_requeue
-from vtrr_django.stats.reader import MAX_HISTORY_COUNT
+from vtrr_django.queues.stats.reader import MAX_HISTORY_COUNT
 
 ACTION_PERMISSIONS: Final = {
     "pause": STEER,

@@ -18,7 +18,7 @@ from vtrr_django.domain.job import QueueStats
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.tenant_lookup import check_quiet_tenant, strip_key
+from vtrr_django.queues.reports.tenant_lookup import check_quiet_tenant, strip_key
 
 
 def configured_queue(name: str) -> Queue:

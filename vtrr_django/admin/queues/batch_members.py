@@ -15,17 +15,17 @@ from vtrr_django.admin.arguments import MAX_PAYLOAD_LENGTH, task_cell
 from vtrr_django.admin.permissions import SEE_PAYLOADS, has_perm
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.explanation import badge_state, reason_rows
-from vtrr_django.batches.reading import BatchReader
 from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.models import BatchMember, FailedJob
 from vtrr_django.models.batches import FAILED, PENDING
+from vtrr_django.queues.batches.reading import BatchReader
 from vtrr_django.queues.declared import declared_queues
 from vtrr_django.queues.explain import explain_job, job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.paused_jobs import is_waiting
+from vtrr_django.queues.reports.paused_jobs import is_waiting
 
 MAX_LISTED: Final = 20
 

@@ -11,11 +11,11 @@ from django.utils.translation import gettext
 from vtrr_django.admin import markup
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.batch_members import MemberRows, take_shared_reasons
-from vtrr_django.batches.reading import BatchReader
 from vtrr_django.domain.estimates import Estimate
 from vtrr_django.domain.job.batch_status import BatchStage, BatchStatus
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import QueueState
+from vtrr_django.queues.batches.reading import BatchReader
 from vtrr_django.queues.estimates import estimate_batches
 
 PER_PAGE: Final = 20

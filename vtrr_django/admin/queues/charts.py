@@ -15,9 +15,9 @@ from vtrr_django.admin.plots import Bar, Plot, Series
 from vtrr_django.admin.queues.tenant_rows import TenantRow
 from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job import PartitionStats
-from vtrr_django.stats.counts import OTHER_TENANTS, TenantCounts
-from vtrr_django.stats.reader import Minute
-from vtrr_django.stats.writer import TOP_BACKLOGS
+from vtrr_django.queues.stats.counts import OTHER_TENANTS, TenantCounts
+from vtrr_django.queues.stats.reader import Minute
+from vtrr_django.queues.stats.writer import TOP_BACKLOGS
 
 MAX_SERIES: Final = 6  # Each needs a colour in admin.css.
 MAX_BARS: Final = 10

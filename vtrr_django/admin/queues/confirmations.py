@@ -18,11 +18,11 @@ from vtrr_django.admin.queues.actions import count_failed, missed_message
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.changes import ButtonView
 from vtrr_django.admin.selected_jobs import describe_jobs
-from vtrr_django.batches.cancelled_jobs import is_cancelled
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job.status import JobStatus, unfinished_status
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import QueueState
+from vtrr_django.queues.batches.cancelled_jobs import is_cancelled
 from vtrr_django.queues.by_task.names import find_task
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.requeue import failed_jobs, newest_failure

@@ -39,8 +39,8 @@ from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.domain.values import check_lookup_id
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import Batch, CompletedJob, FailedJob, JobResult, QueueState
-from vtrr_django.queues import unsent
 from vtrr_django.queues.declared import declared_queues
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
 from vtrr_django.queues.explain import explain_job, job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.run_now import has_delay

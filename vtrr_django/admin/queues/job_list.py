@@ -24,7 +24,7 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.queues.inspect import MAX_PER_PAGE
-from vtrr_django.reports.paused_jobs import is_waiting, paused_ids
+from vtrr_django.queues.reports.paused_jobs import is_waiting, paused_ids
 
 PER_PAGE: Final = 50
 MAX_SEARCHED: Final = 2000

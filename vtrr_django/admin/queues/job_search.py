@@ -20,12 +20,12 @@ from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob
 from vtrr_django.queues.inspect import checked_key
-from vtrr_django.reports.job_search import LIVE_STATES, STATES, JobSearch
-from vtrr_django.reports.paused_jobs import is_waiting, paused_ids
-from vtrr_django.reports.retry_errors import RetryError
-from vtrr_django.reports.search_terms import SearchTerms
-from vtrr_django.reports.task_terms import TaskTerm, read_task_term
-from vtrr_django.reports.tenant_lookup import is_known
+from vtrr_django.queues.reports.job_search import LIVE_STATES, STATES, JobSearch
+from vtrr_django.queues.reports.paused_jobs import is_waiting, paused_ids
+from vtrr_django.queues.reports.retry_errors import RetryError
+from vtrr_django.queues.reports.search_terms import SearchTerms
+from vtrr_django.queues.reports.task_terms import TaskTerm, read_task_term
+from vtrr_django.queues.reports.tenant_lookup import is_known
 
 
 class JobSearchView(QueueView):

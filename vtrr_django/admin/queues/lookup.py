@@ -16,10 +16,15 @@ from vtrr_django.domain.values import check_lookup_id
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.health.probe import MAX_TENANTS, Probe, ProbeSession
 from vtrr_django.models import QueueState
-from vtrr_django.queues import unsent
-from vtrr_django.reports.job_search import find_celery_task
-from vtrr_django.reports.tenant_lookup import closest_key, is_valid_key, known_keys, recorded_keys
-from vtrr_django.stats.counts import OTHER_TENANTS
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
+from vtrr_django.queues.reports.job_search import find_celery_task
+from vtrr_django.queues.reports.tenant_lookup import (
+    closest_key,
+    is_valid_key,
+    known_keys,
+    recorded_keys,
+)
+from vtrr_django.queues.stats.counts import OTHER_TENANTS
 
 MAX_LISTED: Final = 50
 

@@ -42,8 +42,8 @@ from vtrr_django.admin.queues.tenant_detail import TenantDetailView
 from vtrr_django.admin.queues.tenant_overview import TenantOverviewView
 from vtrr_django.admin.queues.tenant_settings import TenantSettingsView
 from vtrr_django.admin.rendering import render
-from vtrr_django.connections.web import outside_transactions
 from vtrr_django.domain.formats import Formats, use_formats
+from vtrr_django.execution.connections.web import outside_transactions
 from vtrr_django.models import QueueState
 
 if TYPE_CHECKING:

@@ -25,9 +25,10 @@ from vtrr_django.admin.tenant_names import TenantNames
 from vtrr_django.domain.job.states import State
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError, count_progress
 from vtrr_django.models import QueueState
-from vtrr_django.queues import purging, unsent
+from vtrr_django.queues import purging
 from vtrr_django.queues.all_tenants import or_all
 from vtrr_django.queues.by_task.names import find_task
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
 from vtrr_django.queues.inspect import checked_key
 from vtrr_django.queues.purging import FoundJob
 

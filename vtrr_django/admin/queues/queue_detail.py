@@ -33,11 +33,11 @@ from vtrr_django.health.status import infer_due, stall_notes
 from vtrr_django.health.stores import unsent_warning
 from vtrr_django.health.tenants import NO_TENANTS, jobs_without_tenant
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
-from vtrr_django.reports.losses import loss_warnings
-from vtrr_django.reports.paused_jobs import SetAsideJobs, count_set_aside
-from vtrr_django.stats.counts import TenantCounts
-from vtrr_django.stats.forecast import Forecast
-from vtrr_django.stats.reader import (
+from vtrr_django.queues.reports.losses import loss_warnings
+from vtrr_django.queues.reports.paused_jobs import SetAsideJobs, count_set_aside
+from vtrr_django.queues.stats.counts import TenantCounts
+from vtrr_django.queues.stats.forecast import Forecast
+from vtrr_django.queues.stats.reader import (
     Minute,
     SeenWorker,
     StatisticsReader,

@@ -20,8 +20,8 @@ from vtrr_django.health.status import queue_notes, queue_state
 from vtrr_django.health.stores import unsent_warning
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.declared import declared_queues
-from vtrr_django.reports import orphans
-from vtrr_django.reports.losses import loss_warnings
+from vtrr_django.queues.reports import orphans
+from vtrr_django.queues.reports.losses import loss_warnings
 
 
 class Stat(NamedTuple):

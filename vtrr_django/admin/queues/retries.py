@@ -21,9 +21,9 @@ from vtrr_django.domain.job.states import State
 from vtrr_django.exceptions import OUTAGE_ERRORS, ValidationError
 from vtrr_django.queues.explain import job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
-from vtrr_django.reports.paused_jobs import paused_ids
-from vtrr_django.reports.retry_search import RetrySearch
-from vtrr_django.reports.task_terms import TaskTerm, read_task_term
+from vtrr_django.queues.reports.paused_jobs import paused_ids
+from vtrr_django.queues.reports.retry_search import RetrySearch
+from vtrr_django.queues.reports.task_terms import TaskTerm, read_task_term
 
 MAX_PLANNED: Final = 10_000
 """The most retries that one action runs. Its token must fit in a request's body."""

@@ -25,8 +25,8 @@ from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.explain import job_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.inspect import checked_ids
+from vtrr_django.queues.reports.paused_jobs import paused_ids
 from vtrr_django.queues.run_now import has_delay, run_all_now
-from vtrr_django.reports.paused_jobs import paused_ids
 
 
 class RunNowView(ButtonView):

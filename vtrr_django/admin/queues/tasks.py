@@ -21,7 +21,7 @@ from vtrr_django.domain.job.task_pauses import NO_PAUSES, TaskPauses
 from vtrr_django.exceptions import OUTAGE_ERRORS
 from vtrr_django.models import FailedJob, QueueState
 from vtrr_django.queues.by_task.names import is_paused
-from vtrr_django.stats.counts import OTHER_TASKS, TaskCounts
+from vtrr_django.queues.stats.counts import OTHER_TASKS, TaskCounts
 
 MAX_GROUPED: Final = 20_000
 """The number of newest failed jobs that are grouped. No index has their tasks and errors."""

@@ -20,9 +20,9 @@ from vtrr_django.domain.values import check_partition_key
 from vtrr_django.exceptions import OUTAGE_ERRORS, ConfigurationError, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, QueueState
 from vtrr_django.queues.estimates import forecast
-from vtrr_django.reports.paused_jobs import SetAsideJobs, count_set_aside
-from vtrr_django.reports.tenant_lookup import idle_tenants
-from vtrr_django.stats.counts import TenantCounts
+from vtrr_django.queues.reports.paused_jobs import SetAsideJobs, count_set_aside
+from vtrr_django.queues.reports.tenant_lookup import idle_tenants
+from vtrr_django.queues.stats.counts import TenantCounts
 
 
 def requested_key(request: HttpRequest) -> str:

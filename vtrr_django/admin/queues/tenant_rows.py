@@ -10,9 +10,9 @@ from vtrr_django.admin import markup
 from vtrr_django.domain.job import PartitionStats
 from vtrr_django.health.status import tenant_state
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.paused_jobs import SetAsideJobs
-from vtrr_django.reports.tenant_lookup import idle_tenants
-from vtrr_django.stats.counts import OTHER_TENANTS, TenantCounts
+from vtrr_django.queues.reports.paused_jobs import SetAsideJobs
+from vtrr_django.queues.reports.tenant_lookup import idle_tenants
+from vtrr_django.queues.stats.counts import OTHER_TENANTS, TenantCounts
 
 
 class TenantRow(NamedTuple):

@@ -14,8 +14,8 @@ from vtrr_django.admin import markup
 from vtrr_django.admin.markup import EMPTY, duration, number, percent
 from vtrr_django.admin.queues.base import QueueView
 from vtrr_django.admin.queues.tenant_rows import TenantRow, tenant_badge
-from vtrr_django.reports.tenant_lookup import closest_key
-from vtrr_django.stats.forecast import Forecast
+from vtrr_django.queues.reports.tenant_lookup import closest_key
+from vtrr_django.queues.stats.forecast import Forecast
 
 PER_PAGE: Final = 50
 DEFAULT_ORDER: Final = "-ready"

@@ -14,10 +14,10 @@ from vtrr_django.domain import values as checks
 from vtrr_django.domain.chunks import enumerate_limited
 from vtrr_django.domain.hints import name_hint
 from vtrr_django.domain.values import MAX_MSG_ID_LENGTH
-from vtrr_django.enqueuing.targets import target_of
 from vtrr_django.exceptions import ValidationError
+from vtrr_django.queues.enqueuing.targets import target_of
 from vtrr_django.queues.queue import Queue, get_queue
-from vtrr_django.schedules.tenants import tenants_function
+from vtrr_django.queues.schedules.tenants import tenants_function
 from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.tasks.job_options import Trait, options_without
 from vtrr_django.tasks.task import BaseTask, Handler

@@ -23,7 +23,7 @@ from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import ConfigurationError, QuotaExceeded, StoreUnavailable, VTRRError
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.queues.registry import all_queues
-from vtrr_django.schedules.beat_tasks import MAINTENANCE_TASK
+from vtrr_django.queues.schedules.beat_tasks import MAINTENANCE_TASK
 
 logger = logging.getLogger("vtrr_django.beat")
 

@@ -10,7 +10,7 @@ from vtrr_django.contrib.celery.broker import RECLAIM_PRIORITY
 from vtrr_django.execution.maintenance import BEAT_INTERVAL
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
-from vtrr_django.schedules.beat_tasks import MAINTENANCE_TASK, reclaim_task
+from vtrr_django.queues.schedules.beat_tasks import MAINTENANCE_TASK, reclaim_task
 
 _MAX_MICROSECONDS = 2_147_483_647
 """The limit of ``IntervalSchedule.every``. Longer intervals are rounded to whole seconds."""

@@ -10,11 +10,11 @@ from django.core.exceptions import ValidationError
 from django.db import DatabaseError
 from django.db.models.signals import post_migrate
 
-from vtrr_django.connections import schemas
 from vtrr_django.contrib.beat import sync
 from vtrr_django.contrib.beat.messages import describe_change
 from vtrr_django.contrib.beat.plan import required_tasks
 from vtrr_django.exceptions import VTRRError
+from vtrr_django.execution.connections import schemas
 
 logger = logging.getLogger("vtrr_django.beat")
 

@@ -27,11 +27,11 @@ from celery.utils.dispatch import Signal
 from kombu.utils.compat import detect_environment
 
 from vtrr_django import exceptions
-from vtrr_django.connections.running_queries import cancel_query
 from vtrr_django.contrib.celery.internals import before_cold_shutdown, current_app
 from vtrr_django.domain.context import startup
 from vtrr_django.domain.forks import anonymous_file
 from vtrr_django.execution import coroutines
+from vtrr_django.execution.connections.running_queries import cancel_query
 from vtrr_django.execution.context import Runnable
 from vtrr_django.execution.interrupt_thread import RECHECK_SECONDS
 from vtrr_django.execution.interruptions import Interruption

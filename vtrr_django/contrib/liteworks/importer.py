@@ -30,10 +30,10 @@ from vtrr_django.db.limits import text_length
 from vtrr_django.db.store import Conflict, Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.domain.job import NewJob
-from vtrr_django.enqueuing.enqueue import store
-from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import DuplicateJobError, ValidationError
 from vtrr_django.models import CompletedJob, FailedJob, ImportedJob
+from vtrr_django.queues.enqueuing.enqueue import store
+from vtrr_django.queues.enqueuing.insertion import Exempt
 from vtrr_django.queues.queue import Queue
 
 CHUNK: Final = 100

@@ -21,11 +21,11 @@ from vtrr_django.conf.numbers import (
     parse_number,
     seconds_option,
 )
-from vtrr_django.connections import schemas
 from vtrr_django.db.deadlines import own_calls
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.values import check_partition_key, pluralize
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, VTRRError
+from vtrr_django.execution.connections import schemas
 from vtrr_django.management.commands._messages import (
     quoted,
 )
@@ -43,7 +43,7 @@ from vtrr_django.models import Job, JobResult
 from vtrr_django.queues.all_tenants import ALL_TENANTS
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues
-from vtrr_django.reports.tenant_lookup import check_tenant
+from vtrr_django.queues.reports.tenant_lookup import check_tenant
 
 
 class QueueCommand(BaseCommand):

@@ -21,8 +21,8 @@ from vtrr_django.management.commands._messages import printable
 from vtrr_django.models import FailedJob
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.reports.errors import class_contains, message_contains
 from vtrr_django.queues.requeue import failed_jobs, pages_to_requeue
-from vtrr_django.reports.errors import class_contains, message_contains
 
 MAX_GROUPS: Final = 20
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from django.conf import settings
 
-from vtrr_django.reports import job_log
+from vtrr_django.queues.reports import job_log
 
 PACKAGE = "vtrr_django"
 LEVELS = {0: logging.WARNING, 1: logging.INFO}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.values import pluralize
 from vtrr_django.exceptions import StoreUnavailable
-from vtrr_django.queues import unsent
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
 from vtrr_django.queues.queue import Queue
 
 

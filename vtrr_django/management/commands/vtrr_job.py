@@ -16,15 +16,15 @@ from django.core.serializers.json import DjangoJSONEncoder
 from vtrr_django.domain.job.explanation import Explanation, Reason
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.values import check_lookup_id
-from vtrr_django.locks.removed_queues import advice
 from vtrr_django.management.commands._base import MultiQueueRunner, QueueCommand
 from vtrr_django.management.commands._messages import display_key, printable
 from vtrr_django.management.commands._options import Repeatable, select_queue, select_queues
+from vtrr_django.queues.locks.removed_queues import advice
 from vtrr_django.queues.queue import Queue
+from vtrr_django.queues.reports.job_search import find_celery_task
+from vtrr_django.queues.reports.losses import loss_warnings
 from vtrr_django.queues.run_now import has_delay
 from vtrr_django.redact import visible_arguments
-from vtrr_django.reports.job_search import find_celery_task
-from vtrr_django.reports.losses import loss_warnings
 
 _FIELDS = {
     "id": "Job",

@@ -12,10 +12,11 @@ from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import count_waiting, describe_scope
 from vtrr_django.management.commands._options import add_noinput_argument, only_value, select_queue
 from vtrr_django.management.commands._tasks import add_task_argument, for_each_task
-from vtrr_django.queues import left_behind, purging, unsent
+from vtrr_django.queues import left_behind, purging
 from vtrr_django.queues.all_tenants import or_all
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports import orphans
+from vtrr_django.queues.reports import orphans
 
 
 class Command(TenantCommand):

@@ -12,7 +12,7 @@ from vtrr_django.domain.values import pluralize
 from vtrr_django.management.commands._base import QueueCommand
 from vtrr_django.management.commands._options import add_queues_argument, select_queues
 from vtrr_django.queues.registry import all_queues
-from vtrr_django.reports import orphans
+from vtrr_django.queues.reports import orphans
 
 
 class Command(QueueCommand):

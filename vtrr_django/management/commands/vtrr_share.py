@@ -10,7 +10,7 @@ from vtrr_django.exceptions import count_progress
 from vtrr_django.management.commands._base import TenantCommand
 from vtrr_django.management.commands._messages import describe_throttle, quoted
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports.tenant_lookup import idle_tenants
+from vtrr_django.queues.reports.tenant_lookup import idle_tenants
 
 
 class Command(TenantCommand):

@@ -38,8 +38,8 @@ from vtrr_django.management.commands._options import (
 )
 from vtrr_django.management.commands._table import table
 from vtrr_django.queues.queue import Queue
-from vtrr_django.reports import orphans
-from vtrr_django.stats.durations import duration
+from vtrr_django.queues.reports import orphans
+from vtrr_django.queues.stats.durations import duration
 
 DEFAULT_WATCH, MAX_WATCH = 2.0, 86_400
 CLEAR = "\x1b[H\x1b[2J"

@@ -7,9 +7,9 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 
 from vtrr_django.domain.values import pluralize
-from vtrr_django.locks.removed_queues import IN_USE_SECONDS, RemovedQueues
 from vtrr_django.management.commands._base import QueueCommand
 from vtrr_django.management.commands._options import Repeatable, add_noinput_argument, only_value
+from vtrr_django.queues.locks.removed_queues import IN_USE_SECONDS, RemovedQueues
 from vtrr_django.queues.registry import all_queues
 
 

@@ -19,11 +19,11 @@ from django.db import connections
 
 from vtrr_django.checks.schemas import check_tenant_schemas
 from vtrr_django.conf import get_config
-from vtrr_django.connections.hooks import DjangoHooks
-from vtrr_django.connections.pools import close_before_fork
 from vtrr_django.domain.context import startup
 from vtrr_django.domain.context.environment import original_environment
 from vtrr_django.exceptions import UnknownQueueError
+from vtrr_django.execution.connections.hooks import DjangoHooks
+from vtrr_django.execution.connections.pools import close_before_fork
 from vtrr_django.execution.run import MOVED_TASK_ADVICE
 from vtrr_django.execution.summary import format_summary
 from vtrr_django.management.commands._base import QueueCommand, require_tables

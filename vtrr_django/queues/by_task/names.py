@@ -15,11 +15,11 @@ from vtrr_django.domain.hints import question
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.task_pauses import TaskPauses
 from vtrr_django.domain.values import check_task_name
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ValidationError
-from vtrr_django.queues import unsent
 from vtrr_django.queues.by_task.pages import pages
-from vtrr_django.stats.counts import OTHER_TASKS
+from vtrr_django.queues.enqueuing.base import BaseQueue
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
+from vtrr_django.queues.stats.counts import OTHER_TASKS
 from vtrr_django.tasks.discovery import load_tasks
 
 SEARCH_SECONDS: Final = 2.0
@@ -81,7 +81,7 @@ def _match(queue: BaseQueue, given: str, names: Collection[str]) -> str | None:
 
 def _known_names(queue: BaseQueue, seconds: float) -> Iterator[Collection[str]]:
     """Yield names from each source, quickest first. Only the last ones need the database."""
-    from vtrr_django.stats.reader import StatisticsReader  # noqa: PLC0415 - it imports models
+    from vtrr_django.queues.stats.reader import StatisticsReader  # noqa: PLC0415 - it imports models
 
     paused = queue.engine.task_pauses().names
     yield {*paused, *_declared_names(queue), *_names_of_jobs(queue, seconds=0.0)}

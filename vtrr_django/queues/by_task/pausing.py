@@ -11,11 +11,11 @@ from typing import Final, NamedTuple
 from vtrr_django.domain import integrations
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.job.task_pauses import NO_PAUSES, TaskPauses
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, count_progress
 from vtrr_django.queues.by_task.names import is_paused, names_of
 from vtrr_django.queues.by_task.pages import PAGE_SIZE, pages
 from vtrr_django.queues.by_task.setting_aside import TURN_SECONDS, set_aside
+from vtrr_django.queues.enqueuing.base import BaseQueue
 
 SWEEP_SECONDS: Final = 5.0
 """How long a pause searches the ready jobs for its task's. Workers set aside the rest."""

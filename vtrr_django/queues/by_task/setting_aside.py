@@ -19,10 +19,10 @@ from vtrr_django.domain.job import Cause, JobInfo, LeasedJob, Outcome, OutcomeKi
 from vtrr_django.domain.job.locks import lock_of, stored_lock
 from vtrr_django.domain.job.states import State
 from vtrr_django.engines.base import Engine
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.by_task.pages import PAGE_SIZE
+from vtrr_django.queues.enqueuing.base import BaseQueue
 
 TURN_SECONDS: Final = 0.1
 """How long a worker sets a tenant's jobs aside before it leases again."""

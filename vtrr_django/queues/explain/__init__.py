@@ -8,7 +8,7 @@ from vtrr_django.domain.job import JobInfo
 from vtrr_django.domain.job.explanation import Explanation
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.values import Key, check_lookup_id
-from vtrr_django.queues import unsent
+from vtrr_django.queues.enqueuing.unsent import pending as unsent
 from vtrr_django.queues.explain import job_reasons, queue_reasons
 from vtrr_django.queues.explain.snapshot import Snapshot
 from vtrr_django.queues.inspect import InspectMixin

@@ -23,8 +23,8 @@ from vtrr_django.exceptions import VTRRError
 from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.explain.snapshot import MAX_AHEAD, Snapshot
 from vtrr_django.queues.inspect import InspectMixin
+from vtrr_django.queues.unique.starting import jobs_to_wait_for
 from vtrr_django.tasks.discovery import load_tasks
-from vtrr_django.unique.starting import jobs_to_wait_for
 
 MAX_HOLDERS: Final = 10
 

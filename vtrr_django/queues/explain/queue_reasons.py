@@ -11,11 +11,11 @@ from django.utils.translation import gettext, ngettext
 from vtrr_django.domain.formats import format_count
 from vtrr_django.domain.job import PartitionStats, QueueStats
 from vtrr_django.domain.job.explanation import Reason
-from vtrr_django.enqueuing.base import BaseQueue
-from vtrr_django.limits.plans import read_plans
-from vtrr_django.limits.settings import read_each
+from vtrr_django.queues.enqueuing.base import BaseQueue
 from vtrr_django.queues.explain.snapshot import Snapshot
-from vtrr_django.stats.unblocking import STARVING_SECONDS, startable_seconds
+from vtrr_django.queues.limits.plans import read_plans
+from vtrr_django.queues.limits.settings import read_each
+from vtrr_django.queues.stats.unblocking import STARVING_SECONDS, startable_seconds
 
 
 def pauses(snapshot: Snapshot, tenant: PartitionStats) -> Iterator[Reason]:

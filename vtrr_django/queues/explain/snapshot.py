@@ -75,7 +75,7 @@ class Snapshot:
     @cached_property
     def has_workers(self) -> bool:
         """Whether a worker was seen in the last minute. A new one leases before it reports."""
-        from vtrr_django.stats.reader import ALIVE, is_active  # noqa: PLC0415 - it imports models
+        from vtrr_django.queues.stats.reader import ALIVE, is_active  # noqa: PLC0415 - it imports models
 
         if any(is_active(worker, self.now) for worker in self.queue.figures.workers()):
             return True
@@ -90,7 +90,7 @@ class Snapshot:
     @cached_property
     def free_slots(self) -> int:
         """The workers' idle slots. The jobs of one prefetch have the same lease time."""
-        from vtrr_django.stats.capacity import read_slots  # noqa: PLC0415 - it imports models
+        from vtrr_django.queues.stats.capacity import read_slots  # noqa: PLC0415 - it imports models
 
         queue = self.queue
         reported = read_slots(queue.figures.store, [queue.name]).total()

@@ -15,10 +15,10 @@ from vtrr_django.db.timeouts import QUICK, Timeouts, limit_rest
 from vtrr_django.db.worker_session import WorkerSession
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import Outcome
-from vtrr_django.enqueuing import events
-from vtrr_django.enqueuing.base import BaseQueue, require_database
 from vtrr_django.exceptions import Snooze
 from vtrr_django.execution.leases import Lease
+from vtrr_django.queues.enqueuing import events
+from vtrr_django.queues.enqueuing.base import BaseQueue, require_database
 
 if TYPE_CHECKING:
     from vtrr_django.engines.shared.history import EndedJob

@@ -13,17 +13,17 @@ from vtrr_django.db.fields import to_microseconds
 from vtrr_django.db.store import Store
 from vtrr_django.domain.job import QueueStats
 from vtrr_django.engines.shared.lookups import first_values
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.execution import maintenance
 from vtrr_django.execution.leases import LeaseTracker
-from vtrr_django.limits.reserve import Reserve
-from vtrr_django.limits.unsent import job_records
 from vtrr_django.models import StopRequest
 from vtrr_django.models.batches import BATCH, REOPENED
 from vtrr_django.models.tables import LOCK, RECORD, UNSENT
-from vtrr_django.stats import capacity
-from vtrr_django.stats.idle import needing_no_pruning, save_idle
-from vtrr_django.stats.writer import StatsReport
+from vtrr_django.queues.enqueuing.base import BaseQueue
+from vtrr_django.queues.limits.reserve import Reserve
+from vtrr_django.queues.limits.unsent import job_records
+from vtrr_django.queues.stats import capacity
+from vtrr_django.queues.stats.idle import needing_no_pruning, save_idle
+from vtrr_django.queues.stats.writer import StatsReport
 
 
 class _Source(Protocol):

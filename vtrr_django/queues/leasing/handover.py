@@ -8,7 +8,7 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from vtrr_django.enqueuing.base import BaseQueue
+from vtrr_django.queues.enqueuing.base import BaseQueue
 
 STEP_SECONDS: Final = 0.05
 """Jobs that become due within one such step share a timer."""

@@ -8,9 +8,9 @@ from django.db import Error
 
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.status import JobStatus
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import VTRRError
 from vtrr_django.execution.logs import job_extra, label, logger
+from vtrr_django.queues.enqueuing.base import BaseQueue
 
 _STATUS = {OutcomeKind.ACK: "completed", OutcomeKind.FAIL: "failed"}
 

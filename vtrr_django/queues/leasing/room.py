@@ -14,11 +14,11 @@ from vtrr_django.domain.job.progress import has_stop_option
 from vtrr_django.domain.job.room import ROOM_OPTION, RoomRequest, request_in, request_of
 from vtrr_django.domain.values import check_partition_key
 from vtrr_django.engines.base import Engine
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
-from vtrr_django.limits.backlog import must_wait_for_room
-from vtrr_django.limits.waiters import kept_lock
-from vtrr_django.unique.merging import set_options
+from vtrr_django.queues.enqueuing.base import BaseQueue
+from vtrr_django.queues.limits.backlog import must_wait_for_room
+from vtrr_django.queues.limits.waiters import kept_lock
+from vtrr_django.queues.unique.merging import set_options
 
 
 def save_requests(engine: Engine, outcomes: Iterable[Outcome]) -> None:

@@ -11,16 +11,16 @@ from django.core.exceptions import ObjectDoesNotExist
 from django.db import InterfaceError, OperationalError
 
 from vtrr_django.conf import get_settings
-from vtrr_django.connections import schemas
 from vtrr_django.db.transactions import open_transactions
 from vtrr_django.domain.context.current_tenant import tenant
 from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.values import type_name
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import ConfigurationError, Discard
+from vtrr_django.execution.connections import schemas
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.outcomes import make_outcome
+from vtrr_django.queues.enqueuing.base import BaseQueue
 from vtrr_django.queues.leasing.atomic import AtomicJob, Call
 from vtrr_django.queues.leasing.lost_replies import confirm
 

@@ -32,30 +32,30 @@ from vtrr_django.domain.leasing.request import LeaseReply, LeaseRequest
 from vtrr_django.domain.payloads.payload import read_metadata
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.values import Duration
-from vtrr_django.enqueuing import events
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import Snooze, StoreUnavailable, is_yield
 from vtrr_django.execution.database_wait import DatabaseWait
 from vtrr_django.execution.leases import Lease, LeaseTracker
 from vtrr_django.execution.source import JobSource, Maintained, QueueGroup
-from vtrr_django.limits.reserve import Reserve
-from vtrr_django.limits.successors import FAN_OUT_OPTION, is_fan_out
-from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.by_task import setting_aside
 from vtrr_django.queues.by_task.names import is_paused
 from vtrr_django.queues.by_task.pausing import TaskPauser
+from vtrr_django.queues.enqueuing import events
+from vtrr_django.queues.enqueuing.base import BaseQueue
 from vtrr_django.queues.leasing import lost_replies, room, scope
 from vtrr_django.queues.leasing.atomic import Call
 from vtrr_django.queues.leasing.handover import Handover
 from vtrr_django.queues.leasing.starting import start
-from vtrr_django.stats.recorder import EndedLeases
+from vtrr_django.queues.limits.reserve import Reserve
+from vtrr_django.queues.limits.successors import FAN_OUT_OPTION, is_fan_out
+from vtrr_django.queues.limits.throttles import apply_deferred_throttles
+from vtrr_django.queues.stats.recorder import EndedLeases
+from vtrr_django.queues.unique.merging import set_options
+from vtrr_django.queues.unique.starting import settle_postponed
 from vtrr_django.tasks.task import BaseTask
-from vtrr_django.unique.merging import set_options
-from vtrr_django.unique.starting import settle_postponed
 
 if TYPE_CHECKING:
     from vtrr_django.engines.shared.running_jobs import RunningJobs
-    from vtrr_django.enqueuing.unsent.sending import Sender
+    from vtrr_django.queues.enqueuing.unsent.sending import Sender
     from vtrr_django.queues.leasing.step_rows import StepRows
 
 MAX_LEASE_ATTEMPTS = 20
@@ -122,7 +122,7 @@ class LocalSource(JobSource):
 
     def claim_step(self, step: str, interval: float) -> bool:
         from vtrr_django.engines.shared import other_stores  # noqa: PLC0415 - it imports models
-        from vtrr_django.stats.writer import Writer  # noqa: PLC0415 - it imports models
+        from vtrr_django.queues.stats.writer import Writer  # noqa: PLC0415 - it imports models
 
         if step == "inventory":
             return not other_stores.has_recent_inventory(self.queue.engine, interval)
@@ -190,7 +190,7 @@ class LocalSource(JobSource):
 
     @cached_property
     def sender(self) -> Sender:
-        from vtrr_django.enqueuing.unsent.sending import Sender  # noqa: PLC0415 - it imports models
+        from vtrr_django.queues.enqueuing.unsent.sending import Sender  # noqa: PLC0415 - it imports models
 
         return Sender(self.queue)
 

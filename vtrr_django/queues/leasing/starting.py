@@ -8,15 +8,15 @@ from functools import partial
 from vtrr_django.domain.context.repeatable import repeatable
 from vtrr_django.domain.job import LeasedJob, Outcome, OutcomeKind
 from vtrr_django.domain.job.locks import HELD_REASON, HOLD_SECONDS, lock_of
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution.error_text import describe_exception, reason
 from vtrr_django.execution.outcomes import UNKNOWN_TASK_DELAY
+from vtrr_django.queues.enqueuing.base import BaseQueue
 from vtrr_django.queues.leasing.room import check_room
+from vtrr_django.queues.unique.merging import set_options
+from vtrr_django.queues.unique.starting import start_unique
 from vtrr_django.tasks.locks import lock_options
 from vtrr_django.tasks.task import BaseTask
-from vtrr_django.unique.merging import set_options
-from vtrr_django.unique.starting import start_unique
 
 
 def start(queue: BaseQueue, job: LeasedJob, runnable: BaseTask | None) -> LeasedJob | Outcome:

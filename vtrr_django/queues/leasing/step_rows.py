@@ -25,11 +25,11 @@ from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.leasing.steps_turns import Standing, Standings, next_turn
 from vtrr_django.engines.shared import other_stores
 from vtrr_django.engines.shared.archiving import archive_all
-from vtrr_django.enqueuing.base import BaseQueue
 from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.models import CompletedJob, FailedJob, JobStep, YieldClaim
+from vtrr_django.queues.enqueuing.base import BaseQueue
+from vtrr_django.queues.unique.merging import apply
 from vtrr_django.steps.records import KEYS_PREFIX, Saved, dump_saved, load_saved
-from vtrr_django.unique.merging import apply
 
 _COLUMNS = ("queue", "id", "partition_key", "enqueued_at", "updated_at", "store")
 _STEPS = Table(JobStep._meta.db_table, (*_COLUMNS, "name", "state"), True, key="queue, id, name")

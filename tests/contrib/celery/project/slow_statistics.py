@@ -6,7 +6,7 @@ import time
 
 from vtrr_django.contrib.celery.pool import is_shutting_down
 from vtrr_django.execution import maintenance
-from vtrr_django.stats.writer import Writer
+from vtrr_django.queues.stats.writer import Writer
 
 _add = Writer.add
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.batches.helpers import summary
+from tests.queues.batches.helpers import summary
 from tests.races.waiting import until
 
 pytestmark = [pytest.mark.extended, pytest.mark.django_db(transaction=True, databases="__all__")]

@@ -22,9 +22,9 @@ from kombu.transport import virtual
 
 from tests import launcher, services
 from tests.backend import tasks as django_tasks
-from tests.batches.helpers import summary
 from tests.contract.stores import STORES
 from tests.contrib.celery.triggers.consumers import stop_consumers
+from tests.queues.batches.helpers import summary
 from tests.races.waiting import WAIT_TIMEOUT
 from vtrr_django.contrib.celery import VTRRQueue
 from vtrr_django.contrib.celery.broker import visibility_timeout

@@ -10,7 +10,6 @@ from fractions import Fraction
 from functools import partial
 from typing import Any, Final
 
-from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.delivery import Delivery
 from vtrr_django.contrib.celery.fair.feeds import (
@@ -29,6 +28,7 @@ from vtrr_django.contrib.celery.fair.way_back import forward
 from vtrr_django.contrib.celery.gate import gate
 from vtrr_django.contrib.celery.pool import has_processes
 from vtrr_django.domain.job import CELERY_MESSAGE, UNKNOWN_TASK, Cause, Outcome, OutcomeKind
+from vtrr_django.execution.connections.hooks import DjangoHooks
 from vtrr_django.execution.leases import Lease, drain
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.outcomes import fail, postpone

@@ -7,9 +7,9 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
-from vtrr_django.connections.hooks import create_caches
 from vtrr_django.contrib.celery.pool import is_green
 from vtrr_django.domain.context.isolation import own_context
+from vtrr_django.execution.connections.hooks import create_caches
 
 _has_caches: ContextVar[bool] = ContextVar("vtrr_has_caches", default=False)
 

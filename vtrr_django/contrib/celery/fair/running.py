@@ -16,7 +16,6 @@ from billiard.einfo import ExceptionInfo
 from django.db import connections
 
 from vtrr_django.conf import get_settings
-from vtrr_django.connections import schemas
 from vtrr_django.contrib.celery import internals
 from vtrr_django.contrib.celery.fair.threads import call_apart
 from vtrr_django.contrib.celery.pool import is_prefork
@@ -28,10 +27,11 @@ from vtrr_django.domain.context.tracing import untraced
 from vtrr_django.domain.job import LeasedJob, Renewal
 from vtrr_django.domain.job.progress import LISTENERS, ProgressReceiver
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
+from vtrr_django.execution.connections import schemas
 from vtrr_django.execution.database_wait import may_be_outage
 from vtrr_django.execution.logs import job_extra, label, logger, omit_discard_traceback
-from vtrr_django.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.leasing.scope import call_as_tenant
+from vtrr_django.queues.limits.throttles import apply_deferred_throttles
 from vtrr_django.queues.queue import get_queue
 from vtrr_django.steps.calls import RESUMABLE
 

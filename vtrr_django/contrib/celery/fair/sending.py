@@ -33,12 +33,12 @@ from vtrr_django.domain.context.current_batch import warn_if_in_batch
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.ids import new_job_ids
-from vtrr_django.enqueuing import events
-from vtrr_django.enqueuing.insertion import Insertion
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable, ValidationError
-from vtrr_django.limits.backlog import compare_backlogs, read_limits
-from vtrr_django.limits.plans import Declared, read_declared
-from vtrr_django.limits.throttles import apply_deferred_throttles, has_deferred_throttles
+from vtrr_django.queues.enqueuing import events
+from vtrr_django.queues.enqueuing.insertion import Insertion
+from vtrr_django.queues.limits.backlog import compare_backlogs, read_limits
+from vtrr_django.queues.limits.plans import Declared, read_declared
+from vtrr_django.queues.limits.throttles import apply_deferred_throttles, has_deferred_throttles
 from vtrr_django.queues.queue import Queue
 from vtrr_django.redact import PLACEHOLDER
 from vtrr_django.signals import job_enqueued

@@ -10,7 +10,6 @@ from celery.contrib.django.task import DjangoTask
 from django.db import DEFAULT_DB_ALIAS, connections
 
 from vtrr_django.conf import get_settings
-from vtrr_django.connections import schemas
 from vtrr_django.contrib.celery.broker import logger
 from vtrr_django.contrib.celery.fair.options import TENANT, FairOptions
 from vtrr_django.db.transactions import Callback, wrapping_callbacks
@@ -21,6 +20,7 @@ from vtrr_django.domain.context.current_tenant import (
     tenant,
 )
 from vtrr_django.domain.values import check_partition_key
+from vtrr_django.execution.connections import schemas
 
 
 def take_tenant(

@@ -15,11 +15,11 @@ from weakref import WeakSet
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from vtrr_django.connections.hooks import DjangoHooks, prepare_thread
 from vtrr_django.domain.context.repeatable import is_repeatable, repeatable
 from vtrr_django.domain.context.tracing import Resume, current_trace
 from vtrr_django.domain.forks import at_fork
 from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.execution.connections.hooks import DjangoHooks, prepare_thread
 from vtrr_django.execution.threads import BackgroundThread
 
 T = TypeVar("T")

@@ -10,7 +10,6 @@ from typing import Any, Final, Literal
 from kombu.exceptions import OperationalError
 
 from vtrr_django.conf import get_settings
-from vtrr_django.connections import schemas
 from vtrr_django.contrib.celery.broker import RETRY_POLICY, acquire_app_producer
 from vtrr_django.contrib.celery.fair.all_queues import missing_queues
 from vtrr_django.contrib.celery.fair.message import HeldMessage
@@ -20,6 +19,7 @@ from vtrr_django.domain.job import CELERY_MESSAGE, JobInfo, LeasedJob, Outcome, 
 from vtrr_django.domain.job.states import State
 from vtrr_django.domain.payloads.payload import load_options
 from vtrr_django.exceptions import ConfigurationError, StoreUnavailable
+from vtrr_django.execution.connections import schemas
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.outcomes import make_outcome, postpone

@@ -10,8 +10,6 @@ from typing import Any
 from celery.exceptions import Ignore
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 
-from vtrr_django.connections import schemas
-from vtrr_django.connections.hooks import DjangoHooks
 from vtrr_django.contrib.celery.broker import (
     CALL,
     KIND,
@@ -25,10 +23,12 @@ from vtrr_django.contrib.celery.triggers.runner import RUNNING
 from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.celery_ids import converted_job_id, converted_msg_id
 from vtrr_django.domain.payloads.payload import change_options
-from vtrr_django.enqueuing.enqueue import enqueue
-from vtrr_django.enqueuing.insertion import Exempt
 from vtrr_django.exceptions import StoreUnavailable, ValidationError
 from vtrr_django.execution import error_text
+from vtrr_django.execution.connections import schemas
+from vtrr_django.execution.connections.hooks import DjangoHooks
+from vtrr_django.queues.enqueuing.enqueue import enqueue
+from vtrr_django.queues.enqueuing.insertion import Exempt
 from vtrr_django.redact import HIDDEN_OPTION
 from vtrr_django.tasks.task import Task, unqueued_job
 from vtrr_django.tasks.unique import is_unique_call

@@ -16,8 +16,6 @@ from typing import Any, Final, cast
 from celery import signals
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from vtrr_django.connections.hooks import DjangoHooks
-from vtrr_django.connections.shared import ConnectionTurns
 from vtrr_django.contrib.celery.internals import (
     current_app,
     is_terminating,
@@ -43,6 +41,8 @@ from vtrr_django.contrib.celery.triggers.wakeups import WakeupTriggers
 from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.domain.turns import Turns
 from vtrr_django.execution import shared_loop
+from vtrr_django.execution.connections.hooks import DjangoHooks
+from vtrr_django.execution.connections.shared import ConnectionTurns
 from vtrr_django.execution.leases import Lease, LeaseTracker, RunnerSetup
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.maintenance import STEPS, STOP_SECONDS, MaintenanceThread, finish_paused

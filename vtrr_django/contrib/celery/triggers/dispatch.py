@@ -29,7 +29,7 @@ from vtrr_django.contrib.celery.hangs import BrokerHung, one_timeout, raise_if_h
 from vtrr_django.contrib.celery.internals import broadcast, current_app
 from vtrr_django.domain.forks import fork_safe_lock
 from vtrr_django.domain.job import LeasedJob, Renewal
-from vtrr_django.enqueuing.dispatch import MAX_WAKE_DELAY
+from vtrr_django.queues.enqueuing.dispatch import MAX_WAKE_DELAY
 from vtrr_django.queues.queue import Queue
 
 COUNT_INTERVAL: Final = 1.0

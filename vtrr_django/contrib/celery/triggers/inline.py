@@ -12,10 +12,10 @@ from celery.utils import uuid
 from vtrr_django.contrib.celery.triggers.dispatch import TriggerSender
 from vtrr_django.contrib.celery.triggers.runner import TASK, CeleryAttempt, CeleryRunner
 from vtrr_django.contrib.celery.triggers.shared import switch_task
-from vtrr_django.enqueuing.dispatch import Dispatcher
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution.context import Runnable, seconds_until
 from vtrr_django.execution.leases import Lease
+from vtrr_django.queues.enqueuing.dispatch import Dispatcher
 
 
 class InlineRunner(CeleryRunner):

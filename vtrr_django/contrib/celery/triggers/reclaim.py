@@ -14,7 +14,7 @@ from vtrr_django.execution.maintenance import (
     finish_paused,
 )
 from vtrr_django.queues.queue import Queue
-from vtrr_django.schedules.beat_tasks import reclaim_task
+from vtrr_django.queues.schedules.beat_tasks import reclaim_task
 
 _steps: dict[Queue, dict[str, MaintenanceStep]] = {}
 at_fork(after_in_child=_steps.clear)  # Each has a lock, which another thread may have held.

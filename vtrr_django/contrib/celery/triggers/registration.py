@@ -41,7 +41,7 @@ from vtrr_django.execution.outcomes import FATAL_EXCEPTIONS
 from vtrr_django.execution.run import MOVED_TASK_ADVICE
 from vtrr_django.queues.queue import Queue
 from vtrr_django.queues.registry import all_queues, known_queues
-from vtrr_django.schedules.beat_tasks import shared_trigger
+from vtrr_django.queues.schedules.beat_tasks import shared_trigger
 from vtrr_django.tasks.discovery import load_tasks
 from vtrr_django.tasks.options import TaskOptions
 from vtrr_django.tasks.task import BaseTask, Task

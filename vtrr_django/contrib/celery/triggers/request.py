@@ -28,7 +28,7 @@ from vtrr_django.contrib.celery.triggers import drain, ledger
 from vtrr_django.contrib.celery.triggers.calls import is_call
 from vtrr_django.contrib.celery.triggers.crashes import KILL_SECONDS, token_prefix
 from vtrr_django.queues.queue import Queue
-from vtrr_django.schedules.beat_tasks import shared_trigger
+from vtrr_django.queues.schedules.beat_tasks import shared_trigger
 from vtrr_django.worker.prefetch_size import PREFETCH_SECONDS
 
 NO_LIMIT: Final = 10**9

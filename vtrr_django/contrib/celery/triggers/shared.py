@@ -17,10 +17,10 @@ from celery import signals, states
 from celery.exceptions import Ignore, Reject
 from celery.exceptions import Retry as CeleryRetry
 
-from vtrr_django.connections.hooks import sessions_of
 from vtrr_django.contrib.celery.internals import as_current_task, send_for
 from vtrr_django.contrib.celery.triggers.runner import TASK, CeleryAttempt, CeleryRunner
 from vtrr_django.domain.job import LeasedJob, Outcome
+from vtrr_django.execution.connections.hooks import sessions_of
 from vtrr_django.execution.context import Runnable, TaskContext
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import label, logger

@@ -12,7 +12,6 @@ from celery import signals
 from celery.exceptions import Ignore
 from celery.exceptions import Retry as CeleryRetry
 
-from vtrr_django.connections.hooks import borrowed_connections, callers_sessions, sessions_of
 from vtrr_django.contrib.celery import pool
 from vtrr_django.contrib.celery.failures import safe_exception, short_exception, substitute
 from vtrr_django.contrib.celery.gate import Gate, Slot, gate, longest_wait
@@ -35,6 +34,11 @@ from vtrr_django.domain.job import Outcome, OutcomeKind
 from vtrr_django.domain.job.refusals import ASYNC_IN_GREENLET
 from vtrr_django.exceptions import Retry
 from vtrr_django.execution import error_text
+from vtrr_django.execution.connections.hooks import (
+    borrowed_connections,
+    callers_sessions,
+    sessions_of,
+)
 from vtrr_django.execution.database_wait import DatabaseDown
 from vtrr_django.execution.leases import Lease
 from vtrr_django.execution.logs import LONGEST_PAUSE

@@ -22,7 +22,7 @@ from vtrr_django.exceptions import StoreUnavailable
 from vtrr_django.queues.queue import Queue
 
 if TYPE_CHECKING:
-    from vtrr_django.limits.rate_buckets import BucketRow
+    from vtrr_django.queues.limits.rate_buckets import BucketRow
 
 _PRECISION: Final = WAKEUP_PRECISION / SECOND
 """The shortest delay."""
@@ -44,7 +44,7 @@ class WakeupTriggers:
 
     def on_wait(self, wait: Wait) -> None:
         """Handle ``RunnerSetup.on_wait``. An exception would keep the leased job from running."""
-        from vtrr_django.limits.rate_buckets import BucketRow  # noqa: PLC0415 - it imports models
+        from vtrr_django.queues.limits.rate_buckets import BucketRow  # noqa: PLC0415 - it imports models
 
         request, now = TASK.get().request, time.monotonic()
         delay, own = max(wait.seconds, _PRECISION), wakeup_of(request)

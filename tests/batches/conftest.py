@@ -1,8 +1,0 @@
-import pytest
-
-from tests.batches.helpers import Tasks
-
-
-@pytest.fixture
-def tasks(make_queue):
-    return Tasks(make_queue(RETRY=None))

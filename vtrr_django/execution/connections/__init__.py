@@ -1,0 +1,1 @@
+"""Manage the database connections of workers and the HTTP server."""

@@ -1,0 +1,215 @@
+"""Write validated jobs to the store, and send their signals and triggers."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from copy import copy
+from enum import Flag, auto
+from typing import TYPE_CHECKING
+
+from django.db import DEFAULT_DB_ALIAS, connections
+
+from vtrr_django.db.other_transactions import unless_rolled_back
+from vtrr_django.db.transactions import after_commit
+from vtrr_django.domain.job import MatchedId, NewJob
+from vtrr_django.domain.job.locks import stored_lock
+from vtrr_django.domain.job.msg_ids import given_msg_id
+from vtrr_django.domain.job.unique_keys import is_unique
+from vtrr_django.execution.logs import job_label
+from vtrr_django.queues.enqueuing import events
+from vtrr_django.queues.enqueuing.base import BaseQueue, logger
+from vtrr_django.queues.enqueuing.dispatch import dispatch_on_commit
+from vtrr_django.queues.limits.pending import PendingEnqueue
+from vtrr_django.queues.limits.plans import Declared, read_declared
+from vtrr_django.queues.unique.drafts import duplicates
+from vtrr_django.queues.unique.requests import (
+    CommittedRequests,
+    repeat_after_commit,
+    store_requests,
+)
+
+if TYPE_CHECKING:
+    from vtrr_django.queues.locks.enqueuing import NewRequests
+
+_NOTHING_DECLARED = Declared({}, {})
+
+
+class Exempt(Flag):
+    """Flags that each turn off one part of an enqueue, such as the backlog limit."""
+
+    NOTHING = 0
+    CONTEXT = auto()
+    """Don't capture ``CONTEXT``, because the jobs were requested elsewhere."""
+    BACKLOG = auto()
+    """Ignore ``PARTITION_BACKLOG``, because the work has already been accepted."""
+    SETTINGS = auto()
+    """Reject no job if a per-tenant setting's function fails. Workers read the limits later."""
+    RERUN = auto()
+    """Ignore ``RERUN_FINISHED_IDS``, because the ids are idempotency keys."""
+    TASK_ENQUEUED = auto()
+    """The caller sends Django's ``task_enqueued`` itself."""
+
+
+def unknown(jobs: Sequence[NewJob], known: Sequence[str | None]) -> list[NewJob]:
+    """Return the jobs for which ``known`` has no id."""
+    return [job for job, job_id in zip(jobs, known, strict=True) if job_id is None]
+
+
+class Insertion:
+    """Writes validated jobs to the store, and then sends their signals and Celery triggers.
+
+    Create it before the transaction's first write, because it may call the functions in settings
+    such as ``SHARES``, unless ``declared`` has their results. After :meth:`write`, ``ids`` has each
+    job's id, or that of the job it duplicates. ``stored_ids`` is the same, except that a unique
+    job's duplicate that is stored until the commit, and only merged then, appears with its own id.
+
+    With ``never_rerun``, :meth:`write` drops the jobs that ``RERUN_FINISHED_IDS`` would run again.
+    """
+
+    def __init__(
+        self,
+        queue: BaseQueue,
+        jobs: Sequence[NewJob],
+        declared: Declared | None = None,
+        exempt: Exempt = Exempt.NOTHING,
+        *,
+        never_rerun: bool = False,
+    ) -> None:
+        self.queue = queue
+        self.engine = queue.engine
+        self.jobs = jobs
+        self._exempt = exempt
+        self._never_rerun = never_rerun
+        self._dispatcher = queue.dispatcher  # Fail now if Celery is missing.
+        config = self.engine.config
+        if declared is None and (config.shares is not None or config.has_plans):
+            if callable(config.shares) or config.has_plans:  # A function may query the database.
+                self.engine.lock_for_writing()
+            keys = {job.partition_key for job in jobs}
+            if Exempt.SETTINGS in exempt:
+                declared = Declared(self.engine.shares_of(keys), {})
+            else:
+                declared = read_declared(config, keys)
+        self._declared = declared or _NOTHING_DECLARED
+        self._has_msg_ids = any(job.msg_id is not None for job in jobs)
+        self._lock_requests: NewRequests | None = None
+        self.triggers_after = self.engine.transaction_alias  # The database whose commit sends them.
+        self.ids: list[str] = []
+        self.stored_ids: list[str] = []
+        self.without_signals: Collection[str] = ()  # The ids of jobs that were only restored.
+
+    @property
+    def new_jobs(self) -> list[NewJob]:
+        """After :meth:`write`, the jobs that were not duplicates."""
+        return [job for job, job_id in zip(self.jobs, self.ids, strict=False) if job.id == job_id]
+
+    def run(self) -> list[str]:
+        self.write()
+        return self.announce()
+
+    def run_after_commit(self) -> list[str]:
+        """Store the jobs once the default database has committed, but return their ids now."""
+        name, commit = self.queue.name, CommittedRequests.of(connections[DEFAULT_DB_ALIAS])
+        pending = PendingEnqueue(
+            name, self.jobs, lambda: self._run_for(commit.unhandled(name, self.jobs))
+        )
+        ids = pending.ids(duplicates(self.engine, self.jobs))
+        unless_rolled_back(pending)  # It isn't robust, so the caller learns of a failure.
+        return list(map(str, ids))
+
+    def only(self, jobs: Sequence[NewJob]) -> Insertion:
+        """Return an insertion of some of the jobs."""
+        some = copy(self)
+        some.jobs, some._lock_requests = jobs, None
+        return some
+
+    def without(self, duplicates: Mapping[NewJob, str]) -> Insertion:
+        """Return an insertion of the other jobs."""
+        return self.only([job for job in self.jobs if job not in duplicates])
+
+    def announce_all(self, jobs: Sequence[NewJob], duplicates: Mapping[NewJob, str]) -> list[str]:
+        """Like :meth:`announce`, but also for the jobs that :meth:`without` has left out."""
+        ids = iter(self.ids)
+        self.jobs, self.ids = jobs, [duplicates.get(job) or next(ids) for job in jobs]
+        return self.announce()
+
+    def _run_for(self, jobs: Sequence[NewJob]) -> None:
+        self.only([job._replace(receipt="") for job in jobs]).run()
+
+    def write(self, *, has_requests: bool = False) -> None:
+        """Insert the jobs. A transaction that is retried calls this again.
+
+        ``has_requests`` is whether their requests for locks are already saved.
+        """
+        engine, (shares, plans) = self.engine, self._declared
+        if self.jobs and engine.config.rerun_finished_ids and self._never_rerun:
+            self.jobs = unknown(self.jobs, engine.known(self.jobs))
+        has_unique = self._has_msg_ids and any(is_unique(job.msg_id) for job in self.jobs)
+        if plans:  # This locks tenants, so it must not join the caller's transaction.
+            after_commit(engine.transaction_alias, lambda: engine.declare(plans))
+
+        def insert(jobs: Sequence[NewJob]) -> list[str]:
+            if has_unique:
+                self.ids, self.stored_ids = store_requests(engine, jobs, shares)
+            else:
+                self.ids = self.stored_ids = engine.enqueue(jobs, shares) if jobs else []
+            return self.stored_ids
+
+        if any(stored_lock(job.payload) for job in self.jobs):
+            self._lock_requests = self.queue.locks.write(self.jobs, insert, saved=has_requests)
+        else:
+            insert(self.jobs)
+
+    def announce(self) -> list[str]:
+        """Send the signals and Celery triggers, and return the job ids."""
+        if not self.ids:
+            return []
+        queue, jobs, ids, alias = self.queue, self.jobs, self.ids, self.engine.transaction_alias
+        if (requests := self._lock_requests) is not None:
+            queue.locks.after_commit(requests.submit)
+        if self._has_msg_ids:
+            repeat_after_commit(self.engine, jobs, ids, self._run_for)
+            warn_of_conflicts(queue, jobs, ids)
+        ids = list(map(str, ids))
+        if not self.without_signals:
+            events.enqueued(queue, jobs, ids, alias)
+        elif new := [at for at, job in enumerate(jobs) if job.id not in self.without_signals]:
+            events.enqueued(queue, [jobs[at] for at in new], [ids[at] for at in new], alias)
+        if Exempt.TASK_ENQUEUED not in self._exempt:
+            events.django_tasks_enqueued(queue, self.new_jobs)
+        if self._dispatcher is not None:
+            not_held = jobs if requests is None else requests.not_held
+            dispatch_on_commit(self._dispatcher, not_held, self.triggers_after)
+        return ids
+
+
+def warn_of_conflicts(queue: BaseQueue, jobs: Sequence[NewJob], ids: Sequence[str | None]) -> None:
+    """Log one warning for the jobs dropped because another task has their ``msg_id``.
+
+    A Python warning would be shown only once, and with ``-W error`` it would fail the enqueue.
+    """
+    task_names: dict[str, str] = {}
+    conflicts = []
+    for job, job_id in zip(jobs, ids, strict=True):
+        if isinstance(job_id, MatchedId):
+            task_names[job_id] = job_id.task_name
+        elif job_id == job.id:
+            task_names[job_id] = job.task_name
+        if job_id is None or job.msg_id is None or is_unique(job.msg_id):
+            continue
+        if task_names.get(job_id, job.task_name) != job.task_name:
+            conflicts.append((job, job_id))
+    if not conflicts:
+        return
+    job, job_id = conflicts[0]
+    logger.warning(
+        "A job of task %s for tenant %r was not enqueued, because its msg_id %r belongs to job %s. "
+        "A tenant's tasks on queue %s share their msg_ids, so include the task in each.%s",
+        job.task_name,
+        job.partition_key,
+        given_msg_id(job.msg_id, job.payload),
+        job_label(job_id, task_names[job_id], job.partition_key),
+        queue.name,
+        f" This call dropped {len(conflicts):,} jobs for that reason." if conflicts[1:] else "",
+        extra={"queue": queue.name, "task_name": job.task_name, "partition_key": job.partition_key},
+    )

@@ -1,1 +1,0 @@
-"""Queues in a directory of SQLite files, for programs that have no Django project."""
