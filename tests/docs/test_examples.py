@@ -182,9 +182,9 @@ def test_sentinel(project, own_redis):
 
 
 def test_no_page_has_untested_python():
-    # Other modules run the examples of these topics. contributing.md's is a test.
+    # Other modules run the examples of these topics.
     topics = [*EXPECTED, "client", "existing-celery", "redis-and-celery", "standalone", "stores"]
-    tested = {"README", "contributing", "guides/documents", "guides/moving", "guides/testing"}
+    tested = {"README", "guides/documents", "guides/moving", "guides/testing"}
     tested = tested.union(*map(pages_of, topics))
     rest = [page for page in PAGES if not page.startswith(("tutorial/", "recipes/"))]
     assert [page for page in rest if blocks(page, "python") and page not in tested] == []
