@@ -10,16 +10,29 @@ from tests.docs.pages import ROOT
 PAGE = (ROOT / "docs/design/architecture.md").read_text()
 
 
-def test_the_table_of_folders_has_every_package():
+def folders(parent):
+    sources = (
+        one for kind in ("py", "html", "css") for one in (ROOT / parent).glob(f"*/**/*.{kind}")
+    )
+    return {one.relative_to(ROOT / parent).parts[0] for one in sources}
+
+
+def test_the_table_of_folders_has_every_folder():
     table = PAGE.partition("## Folders")[2].partition("The folders form layers")[0]
     cells = re.findall(r"^\|[^|]*\|([^|]*)\|", table, flags=re.MULTILINE)
-    packages = {path.parent.name for path in ROOT.glob("vtrr_django/*/__init__.py")}
-    assert set(re.findall(r"`(\w+)`", "".join(cells))) == packages
+    assert set(re.findall(r"`(\w+)`", "".join(cells))) == folders("vtrr_django")
+
+
+def test_the_table_of_features_has_every_subfolder_of_queues():
+    table = PAGE.partition("| Subfolder |")[2].partition("##")[0]
+    cells = re.findall(r"^\|([^|]*)\|", table, flags=re.MULTILINE)
+    assert set(re.findall(r"`(\w+)`", "".join(cells))) == folders("vtrr_django/queues")
 
 
 @pytest.mark.extended
 def test_files_exist():
-    paths = re.findall(r"`([\w*/]+\.(?:py|lua))`", PAGE)
+    text = PAGE + (ROOT / "docs/contributors/private-interfaces.md").read_text()
+    paths = re.findall(r"`([\w*/]+\.(?:py|lua))`", text)
     assert paths
     for path in paths:
         pattern = path if path.startswith("tests/") else f"vtrr_django/**/{path}"
@@ -30,6 +43,5 @@ def test_each_step_names_a_function_in_its_file():
     steps = re.findall(r"\| `([\w*/]+\.py)`[^|]*\| `([\w.]+)` \|", PAGE)
     assert steps
     for pattern, function in steps:
-        for path in ROOT.glob(f"vtrr_django/{pattern}"):
-            module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-            assert callable(pkgutil.resolve_name(f"{module}:{function}"))
+        module = pattern.removesuffix(".py").replace("/", ".")
+        assert callable(pkgutil.resolve_name(f"vtrr_django.{module}:{function}"))
