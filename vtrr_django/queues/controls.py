@@ -38,7 +38,6 @@ from vtrr_django.queues.estimates import forecast
 from vtrr_django.queues.inspect import checked_ids
 from vtrr_django.queues.leasing.source import LocalSource
 from vtrr_django.queues.limits.throttles import check_throttle
-from vtrr_django.queues.requeue import copy_failed_job
 from vtrr_django.queues.run_now import run_all_now
 
 MAX_PER_REQUEUE = 1_000_000
@@ -335,6 +334,8 @@ class ControlMixin(BatchMixin):
             ValidationError: A failed job's data is corrupt. Nothing was enqueued.
             DuplicateJobError: A failed job has changed since it was copied with this key.
         """
+        from vtrr_django.queues.requeue import copy_failed_job  # noqa: PLC0415 - it has models
+
         wanted = checked_ids(ids)
         self.engine.lock_for_writing()
         live = self.engine.live_ids(wanted)
