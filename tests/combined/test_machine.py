@@ -1,4 +1,22 @@
-"""Mix all features at random, and check the rules in docs/design/reliability.md.
+"""Mix all features at random, and check these rules on every store.
+
+1. A request is never lost by merging it into a job that won't do its work, such as an expired or
+   stopped one, or a member of a batch that is then cancelled.
+2. Identical unique jobs never run at the same time, and don't
+   pile up.
+3. An enqueue doesn't wait for another transaction's unique key, and its job commits with its own
+   transaction. It does wait for an `id` or `msg_id` that you pass.
+4. A batch calls back once each time that its work has ended, and in that
+   order. Its counts and its cancellation cover exactly that work.
+5. A job that never starts uses no rate.
+6. A backlog limit lets a running job enqueue one successor, but
+   no fan-out. A refused job waits for room.
+7. A tenant whose settings can't be read affects
+   no other tenant, and health reports its stuck jobs.
+8. A resumable job never repeats a saved step and doesn't expire.
+   No request that needs a whole run is merged into it.
+9. A lock never has more holders than its limit, and jobs get it in order.
+10. A job that waits for a lock can start as soon as that is free, and leaves nothing behind.
 
 The machine only records what was requested and what has run. It doesn't predict the queue.
 """

@@ -13,7 +13,7 @@ from vtrr_django.checks.beat import check_beat_rows, check_beat_scheduler
 from vtrr_django.checks.celery import check_celery_app, check_celery_queues
 from vtrr_django.checks.databases import check_database_versions, check_databases, check_router
 from vtrr_django.checks.engines import check_engines, check_redis, check_redis_servers
-from vtrr_django.checks.http import check_loopback, check_secrets
+from vtrr_django.checks.http import check_loopback, check_metrics, check_secrets
 from vtrr_django.checks.isolation import check_isolation_defaults, check_isolation_options
 from vtrr_django.checks.leases import check_leases, check_limits
 from vtrr_django.checks.orphans import check_orphans_in_databases, check_orphans_in_stores
@@ -53,6 +53,7 @@ def register() -> None:
         checks.register(check, TAG)
     checks.register(check_redis_servers, TAG, deploy=True)
     checks.register(check_loopback, TAG, deploy=True)
+    checks.register(check_metrics, TAG, deploy=True)
     checks.register(check_orphans_in_stores, TAG, deploy=True)
     # Without TAG: Django 6.1 runs what is tagged "database" when one of its tags is asked for.
     checks.register(check_database_versions, Tags.database)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from typing import Any
 
 from django.conf import settings
 from django.core import checks
 from django.core.checks import CheckMessage, Error
+from django.urls import URLResolver, get_resolver
 
 from vtrr_django import conf
 from vtrr_django.checks.secret import MIN_SECRET_LENGTH, weakness
@@ -64,6 +66,29 @@ def _secrets() -> list[tuple[str, str]]:
     if found is None or isinstance(found, str):
         return [(_SECRET_PATH, found)] if found else []
     return [(f"{_SECRET_PATH}[{index}]", item) for index, item in enumerate(found)]
+
+
+def check_metrics(**kwargs: Any) -> Iterator[CheckMessage]:
+    """W036: Prometheus cannot authenticate for the ``metrics`` view."""
+    if _secrets() or not getattr(settings, "ROOT_URLCONF", None):
+        return
+    views = list(_views(get_resolver()))  # This imports the module, if the project uses it.
+    module = sys.modules.get("vtrr_django.contrib.prometheus")
+    if module is not None and module.metrics in views:
+        yield checks.Warning(
+            "The metrics view refuses Prometheus, because SECRET is not set.",
+            hint=(
+                "Set SECRET, and give it to Prometheus as its Basic authentication password. If "
+                "you protect that URL yourself, route it to public_metrics instead."
+            ),
+            obj=_SECRET_PATH,
+            id="vtrr.W036",
+        )
+
+
+def _views(resolver: URLResolver) -> Iterator[object]:
+    for pattern in resolver.url_patterns:
+        yield from _views(pattern) if isinstance(pattern, URLResolver) else [pattern.callback]
 
 
 def check_loopback(**kwargs: Any) -> Iterator[CheckMessage]:

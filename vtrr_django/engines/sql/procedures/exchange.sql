@@ -105,7 +105,8 @@ BEGIN
     END IF;
 
     -- A commit would keep its locks while it waits. Even a rejected outcome needs the wait, because
-    -- a call whose reply was lost may have saved it, and may still be waiting.
+    -- a call whose reply was lost may have saved it, and may still be waiting. Others see the changes
+    -- during the wait. That is safe, because starting a job needs a durable commit of its own.
     IF (request -> 'outcomes' <> '[]' OR pg_current_xact_id_if_assigned() IS NOT NULL)
         AND vtrr_v_can_wait()
     THEN
