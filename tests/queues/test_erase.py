@@ -20,7 +20,7 @@ pytestmark = one_sql_store
 
 @pytest.fixture
 def small_chunks(monkeypatch):
-    for module in ("db.deleting", "engines.shared.erase", "queues.erase", "stats.erase"):
+    for module in ("db.deleting", "engines.shared.erase", "queues.erase", "queues.stats.erase"):
         monkeypatch.setattr(f"vtrr_django.{module}.CHUNK_SIZE", 2)
     monkeypatch.setattr("vtrr_django.db.deleting.SCAN_SIZE", 3)
     monkeypatch.setattr("vtrr_django.engines.redis.outbox.ARCHIVE_CHUNK", 2)

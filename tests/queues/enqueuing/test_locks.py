@@ -11,7 +11,7 @@ from django.test import override_settings
 
 from tests import launcher
 from tests.races.threads import together
-from vtrr_django import Queue
+from vtrr_django import Queue, conf
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.sql.engine import SQLEngine
 
@@ -26,7 +26,7 @@ class SlowEngine(SQLEngine):
         pause.wait(0.1)
 
 
-def test_threads_that_come_at_once_share_an_engine():
+def test_threads_that_come_at_once_share_an_engine(monkeypatch):
     made.clear()
     queue = Queue("slow")
 
@@ -34,8 +34,8 @@ def test_threads_that_come_at_once_share_an_engine():
         engine = queue.engine
         return engine, engine.on_reclaimed, engine.shares_of
 
-    engine_class = f"{__name__}.SlowEngine"
-    with override_settings(VTRR={"QUEUES": {"slow": {"ENGINE": engine_class}}}):
+    monkeypatch.setitem(conf.ENGINES, "orm", f"{__name__}.SlowEngine")
+    with override_settings(VTRR={"QUEUES": {"slow": {}}}):
         found = together(*[ask] * 8)
     assert len(made) == 1
     assert {engine for engine, _, _ in found} == set(made)

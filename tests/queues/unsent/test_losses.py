@@ -169,6 +169,20 @@ def test_a_restart_that_lost_nothing_keeps_retries(configure, disposable_redis, 
 
 
 @once
+def test_jobs_that_were_enqueued_during_a_restart_are_no_loss(
+    configure, disposable_redis, clock, caplog
+):
+    queue = configure(URL=disposable_redis.url())
+    put(queue, "A")
+    queue.reclaim()
+    disposable_redis.stop()
+    put(queue, "B")
+    disposable_redis.start()
+    recover(queue, clock)
+    assert (drain(queue), restores(caplog)) == (["A", "B"], [])
+
+
+@once
 def test_clearing_other_keys_or_the_scripts_rebuilds_nothing(queue, server, caplog):
     put(queue, "AB")
     assert queue.ack(*queue.lease())

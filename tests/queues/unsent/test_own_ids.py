@@ -1,4 +1,4 @@
-"""An enqueue with its own ``id`` or ``msg_id`` needs one server, and never harms another job."""
+"""An enqueue with its own ``id`` or ``msg_id`` works without Redis, and never harms another job."""
 
 from contextlib import nullcontext
 from unittest import mock
@@ -47,11 +47,17 @@ def test_while_redis_is_down(queue, server, block, key):
 
 @either_key
 def test_while_the_database_is_down(queue, server, key, caplog):
+    put(queue, "F", **{key: "finished"})
+    drain(queue)
+    queue.archive()
     waiting = put(queue, "A", **{key: "waiting"})
     queue.reclaim()
     with database_down():
         assert put(queue, "A", **{key: "waiting"}) == waiting
-        assert put(queue, "B", **{key: "new"}) == put(queue, "B", **{key: "new"})
+        for label, value in [("F", "finished"), ("N", "new")]:  # Only the history can tell.
+            with pytest.raises(StoreUnavailable):
+                put(queue, label, **{key: value})
+        put(queue, "B", unique="until_started")
         put(queue, "C")
     assert caplog.text.count("are only in Redis") == 1
     queue.reclaim()

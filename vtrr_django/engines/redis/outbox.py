@@ -22,7 +22,7 @@ from vtrr_django.domain.turns import must_pause
 from vtrr_django.engines.redis import codec
 from vtrr_django.engines.redis.commands import Commands, Unverified
 from vtrr_django.engines.redis.records import RedisRecords
-from vtrr_django.engines.shared.duplicates import SKIPS_HISTORY, ExistingJobs, find_finished
+from vtrr_django.engines.shared.duplicates import ExistingJobs, find_finished, keys_in
 from vtrr_django.engines.shared.history import EndedJob, History
 from vtrr_django.engines.shared.queue_row import current_period
 from vtrr_django.exceptions import DataRejected
@@ -151,7 +151,7 @@ class Outbox:
         queue = self._commands.queue
         # Read without a transaction, which would need SQLite's write lock.
         known = ExistingJobs()
-        if not SKIPS_HISTORY.get():
+        if any(keys_in(COMPLETED, jobs, rerun).values()):  # Unique jobs work without the database.
             known = self._store.call(lambda at: find_finished(at, queue, jobs, rerun))
         rows = [(j.id, j.msg_id, j.partition_key, j.task_name, j.payload) for j in unarchived]
         known.add(rows, msg_ids_only=rerun)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from contextvars import ContextVar
+from collections.abc import Iterable, Sequence
 from operator import itemgetter
 from typing import Any
 
@@ -19,9 +17,6 @@ from vtrr_django.models.tables import COMPLETED, FAILED, JOB, KEY
 _FINISHED_TABLES = (COMPLETED, FAILED, KEY)
 _ALL_TABLES = (JOB, *_FINISHED_TABLES)
 """Jobs only move to later tables, so searching in this order misses none."""
-
-SKIPS_HISTORY: ContextVar[bool] = ContextVar("vtrr_skips_history", default=False)
-"""Set while the database is down, so that an enqueue only asks Redis for duplicates."""
 
 
 class ExistingJobs:
@@ -100,16 +95,6 @@ def _arguments_in(table: str) -> str:
 def find_finished(cursor: Cursor, queue: str, jobs: Sequence[NewJob], rerun: bool) -> ExistingJobs:
     """Like :func:`find_existing`, but only in the history and the keys that outlive it."""
     return find_existing(cursor, queue, jobs, rerun, _FINISHED_TABLES)
-
-
-@contextmanager
-def skipping_history(skips: bool) -> Iterator[None]:
-    """Set ``SKIPS_HISTORY`` during a block."""
-    token = SKIPS_HISTORY.set(skips)
-    try:
-        yield
-    finally:
-        SKIPS_HISTORY.reset(token)
 
 
 def keys_in(table: str, jobs: Sequence[NewJob], rerun: bool) -> dict[str, list[str]]:

@@ -15,7 +15,7 @@ from django.db import Error, connections, transaction
 
 from vtrr_django.db.cursor import MAX_KEYS, Cursor
 from vtrr_django.db.other_transactions import unless_rolled_back
-from vtrr_django.db.store import OutdatedRead, is_contention, lock_timeout
+from vtrr_django.db.store import OutdatedRead, lock_timeout
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
@@ -24,7 +24,6 @@ from vtrr_django.domain.job.receipts import FENCE_SECONDS, saved_later, with_rec
 from vtrr_django.domain.job.stores import UNSENT_STORE
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.engines.shared import lock_requests
-from vtrr_django.engines.shared.duplicates import skipping_history
 from vtrr_django.engines.shared.record_format import Record
 from vtrr_django.engines.shared.record_grants import explaining_refusals, is_denied
 from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable, VTRRError
@@ -69,8 +68,7 @@ def save_and_push(insertion: Insertion) -> list[str]:
     except StoreUnavailable as error:
         if is_denied(error):
             raise
-        with skipping_history(engine.config.database == store.alias and not is_contention(error)):
-            ids = _push_first(insertion)
+        ids = _push_first(insertion)  # This raises if only the history could know a duplicate.
         log_unrecorded(engine, error)
         return ids
     return call.send_now()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import secrets
 import sys
@@ -235,11 +236,19 @@ class _Turn:
         if (count := self._records.rebuilder.finish(verified)) is None:
             return
         queue, jobs = self._queue, pluralize(count, "job")
-        message = "Redis lost data of queue %s. Restored %s from the database."
+        level, message = (
+            logging.WARNING,
+            "Redis lost data of queue %s. Restored %s from the database.",
+        )
         if verified.is_for_backup:
             message = "The database of queue %s is older than Redis. Sent %s again."
+        elif verified.has_only_restarted:  # They were probably enqueued while it was down.
+            level, message = (
+                logging.INFO,
+                "The Redis of queue %s has restarted. Sent %s that it lacked.",
+            )
         if count or not (verified.has_only_restarted or verified.is_for_backup):
-            logger.warning(message, queue.name, jobs, extra={"queue": queue.name})
+            logger.log(level, message, queue.name, jobs, extra={"queue": queue.name})
         if (dispatcher := queue.dispatcher) is not None:
             dispatcher.dispatch_waiting()
 
