@@ -18,6 +18,7 @@ from tests.queues.unsent.helpers import (
     put,
     ready,
     records,
+    recover,
 )
 from tests.races.threads import Background, Halt
 from vtrr_django import DuplicateJobError, StoreUnavailable
@@ -46,7 +47,7 @@ def test_while_redis_is_down(queue, server, block, key):
 
 
 @either_key
-def test_while_the_database_is_down(queue, server, key, caplog):
+def test_while_the_database_is_down(queue, server, clock, key, caplog):
     put(queue, "F", **{key: "finished"})
     drain(queue)
     queue.archive()
@@ -62,7 +63,7 @@ def test_while_the_database_is_down(queue, server, key, caplog):
     assert caplog.text.count("are only in Redis") == 1
     queue.reclaim()
     flush(server)
-    queue.reclaim()
+    recover(queue, clock)
     assert sorted(drain(queue)) == list("ABC")
 
 

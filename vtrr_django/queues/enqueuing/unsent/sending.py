@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import secrets
 import sys
@@ -135,7 +134,7 @@ class _Turn:
         is_done = verified.stage in ("", "jobs") and self._send_rounds(verified)
         if self._has_turn:
             records.rebuilder.take_turn(self._name, last=True)
-        if self.sent and not verified.stage:
+        if self.sent and (not verified.stage or verified.has_only_restarted):
             jobs = pluralize(self.sent, "unsent job")
             logger.info("Sent %s to queue %s.", jobs, name, extra={"queue": name})
         if not is_done:
@@ -229,26 +228,19 @@ class _Turn:
         rest = self._records.rows.entries_at([row.seq for row in rows])
         count = len(rows) - len(self._confirm(verified, rest))
         self.sent += count
-        self._keep_turn(count)
+        never_sent = sum(row.was_left for row in rows)  # A rebuild must not report these as lost.
+        self._keep_turn(max(0, count - never_sent))
         return count
 
     def _finish_rebuild(self, verified: Verified) -> None:
         if (count := self._records.rebuilder.finish(verified)) is None:
             return
         queue, jobs = self._queue, pluralize(count, "job")
-        level, message = (
-            logging.WARNING,
-            "Redis lost data of queue %s. Restored %s from the database.",
-        )
+        message = "Redis lost data of queue %s. Restored %s from the database."
         if verified.is_for_backup:
             message = "The database of queue %s is older than Redis. Sent %s again."
-        elif verified.has_only_restarted:  # They were probably enqueued while it was down.
-            level, message = (
-                logging.INFO,
-                "The Redis of queue %s has restarted. Sent %s that it lacked.",
-            )
         if count or not (verified.has_only_restarted or verified.is_for_backup):
-            logger.log(level, message, queue.name, jobs, extra={"queue": queue.name})
+            logger.warning(message, queue.name, jobs, extra={"queue": queue.name})
         if (dispatcher := queue.dispatcher) is not None:
             dispatcher.dispatch_waiting()
 
