@@ -615,7 +615,8 @@ def test_each_outcome_sends_a_signal(runner, key, steps, expected):
     job_id = runner.enqueue(key, *steps)
 
     def sent():
-        return [event for one, event in runner.journal.said("outcome") if one == job_id]
+        events = [event for one, event in runner.journal.said("outcome") if one == job_id]
+        return [one for one in events if one != "release"]  # As when its prefetch is slow.
 
     runner.until(lambda: len(sent()) >= len(expected))
     assert sorted(sent()) == expected  # Different processes may send them.

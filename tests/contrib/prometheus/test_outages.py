@@ -9,7 +9,7 @@ from tests.contrib.prometheus.conftest import scrape
 from tests.health.conftest import atomic_database_down, broken
 from tests.races.roles import Note
 from tests.races.waiting import until
-from vtrr_django import get_queue
+from vtrr_django import conf, get_queue
 
 __all__ = ["broken"]
 
@@ -39,8 +39,13 @@ def test_a_redis_that_is_down(disposable_redis, settings, monkeypatch):
     assert scrape().by("queue", "vtrr_store_up") == {"down": 1, "too": 1, "up": 1}
 
 
-@pytest.mark.parametrize("engine", ["no.such.Engine", "tests.health.test_outages.Failing"])
-def test_an_unavailable_database_or_engine_does_not_hide_other_queues(settings, broken, engine):
+@pytest.mark.parametrize(
+    ("engine", "path"), [("redis", "no.such.Engine"), ("orm", "tests.health.test_outages.Failing")]
+)
+def test_an_unavailable_database_or_engine_does_not_hide_other_queues(
+    settings, monkeypatch, broken, engine, path
+):
+    monkeypatch.setitem(conf.ENGINES, engine, path)
     queues = {"down": {"DATABASE": broken}, "faulty": {"ENGINE": engine}, "up": {}}
     settings.VTRR = {"QUEUES": queues, "METRICS_TENANTS": 10}
     found = scrape()
