@@ -45,7 +45,7 @@ def _kill_after_leasing(self, label, number=signal.SIGKILL):
 
     def killing(lease_request):
         reply = exchange(lease_request)
-        if reply.jobs:
+        if reply.jobs and lease_request.outcomes:  # A trigger's first lease is not a drain's.
             engine.exchange = exchange
             os.kill(os.getpid(), number)
         return reply
