@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from vtrr_django.queues.tenant import TenantQueue
     from vtrr_django.tasks.using import TaskWithOptions
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 
 __all__ = [
     "BatchResult",
