@@ -6,6 +6,7 @@ import pytest
 
 from tests import services
 from tests.management.shop import Project
+from tests.settings import SQLITE
 
 pytestmark = [pytest.mark.documents, pytest.mark.extended]
 
@@ -96,7 +97,7 @@ def run(tmp_path_factory):
     project = Project(
         folder,
         {"models": MODELS, "tasks": TASKS, "urls": "urlpatterns = []"},
-        DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db.sqlite3"}},
+        DATABASES={"default": SQLITE | {"NAME": "db.sqlite3"}},
         INSTALLED_APPS=APPS,
         ROOT_URLCONF="shop.urls",
         STATIC_URL="/static/",
