@@ -6,11 +6,13 @@ import signal
 import sqlite3
 import threading
 from contextlib import closing, nullcontext, suppress
+from datetime import timedelta
 from typing import Any
 
 import pytest
 from django.db import connections
 
+from tests.aging import age_history
 from tests.contrib.liteworks.files import SMALL_CHUNK, File, envelope
 from tests.contrib.liteworks.helpers import apply, call, counts, drain, imported, refusal, rejected
 from tests.races.threads import Background, Halt, together
@@ -57,8 +59,11 @@ def test_finished_jobs_are_not_imported_again_after_pruning(store, make_queue, f
     assert (len(history["completed"]), history["failed"]) == (retention, [])
     assert counts(apply(file)) == [0, 0, 0]
     assert drain(queue) == []
-    told = call(file, "--again")
-    assert counts(told) == [5 - retention, 1, 0]
+    if retention:  # The queue remembers the ids of pruned jobs for a day.
+        assert counts(call(file, "--again")) == [0, 1, 0]
+        age_history(queue.name, seconds=timedelta(days=1).total_seconds())
+        queue.prune()
+    assert counts(call(file, "--again")) == [5 - retention, 1, 0]
 
 
 def test_purged_jobs_are_imported_with_again(queue, file):

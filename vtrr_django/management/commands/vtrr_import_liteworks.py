@@ -181,8 +181,8 @@ class Command(QueueCommand):
             action="store_true",
             help=(
                 "Also import jobs that were imported before but no longer exist. Use it to redo an "
-                "import after vtrr_purge. Jobs that already ran and were pruned from the history "
-                "will run again. Default: each job is imported only once."
+                "import after vtrr_purge. Jobs that already ran will run again if the queue has "
+                "forgotten their ids. Default: each job is imported only once."
             ),
         )
 
