@@ -284,4 +284,5 @@ def test_progress_in_thirty_queues_needs_few_connections(store, make_queues):
     with working(*queues, slots=4):
         until(lambda: len(done) == 30, "the jobs")
     assert 0 < max(counts[store.history_alias] for counts in done) < 12  # One more listens.
-    assert not any(one.connection for one in opened)
+    # A stopping worker only waits five seconds for the last maintenance of all thirty.
+    until(lambda: not any(one.connection for one in opened), "the connections to close")
