@@ -30,7 +30,7 @@ _REPEATED_PASSWORD: Final = re.compile(
     # Redis repeats the arguments of an unknown command, which can be AUTH or HELLO.
     r", with args beginning with.*"
     # Some versions of redis-py list each unavailable Sentinel with all its connection options.
-    r"|(?<=[(,]password=).*?(?=\)>\)>\)> - )",
+    r"|(?<=[(,]password=)(?!<REDACTED>,).*?(?=\)>\)>\)> - )",
     re.DOTALL,
 )
 
