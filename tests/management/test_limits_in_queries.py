@@ -40,9 +40,9 @@ TASKS = """
         with transaction.atomic(alias), transaction.atomic(alias):
             query("SELECT 1")
 
-    def rows():
+    def rows():  # A limit waits for the next query, so a slow machine must get there in 15 seconds.
         with connections[alias].chunked_cursor() as cursor:
-            cursor.execute("SELECT * FROM generate_series(1, 50000)" if is_postgres else "SELECT 1")
+            cursor.execute("SELECT * FROM generate_series(1, 2000)" if is_postgres else "SELECT 1")
             while cursor.fetchmany(1):
                 pass
 

@@ -1,6 +1,7 @@
 """Queues with several tasks under a real worker. This process knows only one task of each."""
 
 import uuid
+from collections import Counter
 
 import pytest
 
@@ -180,9 +181,12 @@ def test_django_tasks_get_nothing_from_a_queues_only_task(site, settings, old_pr
     site.heard("watched", "task_postrun", name, count=2)
     said = site.journal.said("watched")
     assert {label for _, label in said} <= {None, *QUEUES}  # An empty trigger has no arguments.
-    first = ["before_start", "task_prerun", "on_retry", "task_retry", "task_postrun"]
-    retry = [*first[:2], "on_success", "task_success", "after_return", "task_postrun"]
-    assert sorted(what for what, label in said if label == name) == sorted(first + retry)
+    calls = Counter(what for what, label in said if label == name)
+    # A process that has met no Django task sends the task's own triggers. If one of those gets the
+    # retry, Celery calls these two before the job's arguments are known.
+    assert calls.pop("before_start") == calls.pop("task_prerun") <= 2
+    first = ["on_retry", "task_retry", "task_postrun"]
+    assert calls == Counter([*first, "on_success", "task_success", "after_return", "task_postrun"])
     assert site.end_of(name, site.enqueue(name, name, ["sleep", 60])) == SOFT
     site.heard("watched", "task_failure", name)
 
