@@ -6,7 +6,11 @@ from tests import services
 from tests.api.fuzzing import STRESS, configured, expect_no_problem
 from tests.api.signing import SECRET
 
-pytestmark = pytest.mark.extended
+pytestmark = [
+    pytest.mark.extended,
+    # Hypothesis sometimes describes its own strategy for the recursive type of arguments.
+    pytest.mark.filterwarnings("ignore:Generating overly large repr"),
+]
 
 
 @pytest.fixture
