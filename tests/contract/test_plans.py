@@ -113,9 +113,12 @@ def check_job_listing(store, filled, state, index, key):
     ordered = [(sql, plan) for sql, plan in plans if "ORDER BY" in sql]
     assert ordered or key == "nobody"
     for sql, plan in ordered:
+        if "scheduled_at = %s AND seq" in sql:
+            # Either index finds the one job of that microsecond. PostgreSQL takes the shallower.
+            assert re.search("vtrr_job_(line|due)", plan), f"{sql}\n{plan}"
+            continue
         assert index in plan, f"{sql}\n{plan}"
-        # What is leased is little; and not every index tells those of one moment apart.
-        if state is not State.LEASED and "scheduled_at = %s AND seq" not in sql:
+        if state is not State.LEASED:  # Few jobs are leased, so sorting them is cheap.
             assert not [sort for sort in SORTS if sort in plan], f"{sql}\n{plan}"
 
 
