@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from tests.engine_calls import lease_from
 from vtrr_django.domain.job import LeasedJob, NewJob, Outcome, OutcomeKind, Renewal
+from vtrr_django.domain.leasing.request import LeaseRequest
 from vtrr_django.engines.base import Engine
 
 RENEWAL_SECONDS = 20
@@ -117,7 +117,7 @@ class Simulation:
         return seconds * self.dice.uniform(0.5, 1.5)
 
     def _start_next(self) -> None:
-        [lease] = lease_from(self.engine, 1, worker_id="simulated", lease_seconds=_LEASE_SECONDS)
+        [lease] = self.engine.exchange(LeaseRequest((), 1, "simulated", _LEASE_SECONDS)).jobs
         job = self.jobs[int(lease.id)]
         job.start = time, jobs, heavy_jobs = self.now
         self.now = Progress(time, jobs + 1, heavy_jobs + job.tenant.startswith("heavy"))
