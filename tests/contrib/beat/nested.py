@@ -23,10 +23,21 @@ def run_pytest(request, folder, settings, **variables):
         arguments.append(f"--randomly-seed={seed}")
     private = ("DJANGO_", "PYTEST_", "VTRR_TEST_DATABASES", "VTRR_ENGINE")
     env = {name: None for name in os.environ if name.startswith(private)} | variables
+    arguments += [f"--junitxml={report}", folder]
     # In a fork, Hypothesis takes the frozen objects of trio, which httpx 0.27 imports, for garbage.
-    ended = launcher.run(*PYTEST, *arguments, f"--junitxml={report}", folder, env=env, fresh=True)
+    with launcher.start(*PYTEST, *arguments, env=env, fresh=True) as process:
+        ended = _end_of_all_tests(process)
     if ended.status:
         pytest.fail(ended.out + ended.err, pytrace=False)
     cases = ET.parse(report)  # noqa: S314 - written by pytest
     if reasons := sorted({skip.get("message") for skip in cases.iter("skipped")}):
         pytest.skip(f"{ended.out.splitlines()[-1]}: {'; '.join(reasons)}")
+
+
+def _end_of_all_tests(process):
+    """Wait for pytest. Each test that ends prints something, and so gets its own deadline."""
+    printed = None
+    while process.running and process.out != printed:
+        printed = process.out
+        process.join()
+    return process.end(seconds=0)
