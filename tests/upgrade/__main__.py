@@ -17,7 +17,7 @@ from tests.upgrade.audit import audit
 from tests.upgrade.rollout import Rollout, jobs_run_by
 from tests.upgrade.site import Site
 
-PREVIOUS_RELEASE = "b8ff34ac"
+PREVIOUS_RELEASE = "6d8fc9e6"
 STORES = ("postgres", "redis")
 COSTS = ("weight", "runtime")
 
@@ -42,7 +42,7 @@ def run(store, cost, old_package):
         queue = {"COST": cost}
         if store == "redis":
             server = stack.enter_context(closing(OwnRedis({"appendonly": "yes"})))
-            queue |= {"ENGINE": "redis", "URL": server.url(), "RELIABLE_ENQUEUE": True}
+            queue |= {"ENGINE": "redis", "URL": server.url()}
         site = stack.enter_context(Site(folder, old_package, database, queue))
         try:
             Rollout(site).run()

@@ -72,6 +72,8 @@ class Rollout:
             lambda: halfway <= set(self.journal.first_words("waiting")),
             f"the jobs of the {gate} to begin",
         )
+        ending = (f"{gate}/finished", f"{gate}/reopened/run 1")
+        self.site.wait(lambda: not self.unfinished(ending), f"the first jobs of the {gate} to end")
         self.site.kill(worker)
 
     def finish_handover(self, release, gate):
@@ -79,6 +81,7 @@ class Rollout:
         self.site.call(self.producers[release], "continue_handover", gate)
         self.work()  # Jobs that missed the other release's lock would run now.
         (self.site.folder / gate).touch()
+        self.site.call(self.producers[release], "reopen_batch", gate)
         worker = self.site.start_worker(release, "crashing")
         self.site.wait(lambda: not self.unfinished(gate), f"the jobs of the {gate} to finish")
         self.stop(worker)

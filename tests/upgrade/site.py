@@ -15,7 +15,7 @@ from vtrr_django.worker.process import kill_descendants
 
 PROJECT = "tests.upgrade.project"
 WAIT_SECONDS = 60
-ERROR = re.compile("Traceback| ERROR | CRITICAL ")
+ERROR = re.compile("Traceback| CRITICAL | ERROR (?!.*This failure is expected)")
 
 
 class Site(ExitStack):

@@ -8,7 +8,7 @@ from django.db import transaction
 
 from tests.upgrade.project import tasks
 from tests.upgrade.project.tasks import INVOICE, ITEMS, journal, queue
-from vtrr_django.models import LockRequest
+from vtrr_django.models import JobRecord, LockRequest
 
 PAUSED = "paused tenant"
 
@@ -50,12 +50,19 @@ def enqueue_batch(name, gate=None):
             tasks.member.enqueue(label, number, gate if number == ITEMS[-1] else None)
 
 
+def enqueue_failing_batch(gate):
+    """Its member fails until the gate opens. Requeuing it then reopens the batch."""
+    label = f"{gate}/reopened"
+    expect(f"{label}/run 1: failed")
+    with queue.batch(then=tasks.report, kwargs={"label": label}, partition_key="initech"):
+        tasks.repairable.enqueue(expect(label), gate, id=label)
+
+
 def wave(name):
     """Enqueue ordinary work of every kind. The waves of both releases share their locks."""
     with transaction.atomic():
         for number in range(8):
-            msg_id = name if tasks.RELEASE == "new" else None  # Old workers run these jobs too.
-            enqueue_plain(expect(f"{name}/plain/{number}"), f"tenant {number}", msg_id)
+            enqueue_plain(expect(f"{name}/plain/{number}"), f"tenant {number}", msg_id=name)
     tasks.delayed.enqueue(expect(f"{name}/delayed"), time.time() + 0.9, partition_key=name, delay=1)
     tasks.retried.enqueue(expect(f"{name}/retried", ["first attempt"]), partition_key="acme")
     enqueue_locked(name, "plain", ordered=False)
@@ -74,6 +81,8 @@ def begin_handover(gate):
     enqueue_locked(gate, "held", ordered=True, gate=gate)
     enqueue_resumable(gate, gate)
     enqueue_batch(gate, gate)
+    enqueue_failing_batch(gate)
+    enqueue_plain(expect(f"{gate}/finished"), "acme")
     tasks.delayed.enqueue(expect(f"{gate}/run now"), 0, partition_key="acme", id=gate, delay=3600)
     tasks.crash.enqueue(expect(f"{gate}/crash", ["pay"]), gate, partition_key="acme")
 
@@ -83,13 +92,19 @@ def continue_handover(gate):
     ran = {label for _, label, _ in journal.said("ran")}
     tasks.check("The paused jobs", ran & {f"{gate}/paused", f"{gate}/paused task"}, set())
     enqueue_without_tenant(f"{gate}/no tenant")
-    if tasks.RELEASE == "new":  # 0.6.0 doesn't recognize the key that a tenant's job has now.
-        enqueue_plain(f"{gate}/paused", PAUSED)
-        enqueue_plain(expect(f"{gate}/same msg_id"), "acme", f"{gate}/paused")
+    enqueue_plain(f"{gate}/paused", PAUSED)
+    enqueue_plain(f"{gate}/finished", "acme")
+    enqueue_plain(expect(f"{gate}/same msg_id"), "acme", f"{gate}/paused")
     queue.resume(partition_key=PAUSED)
     queue.resume_task(tasks.paused)
     tasks.check("run_now()", queue.run_now(gate), True)
     enqueue_locked(f"{gate}/later", "held", ordered=True)
+
+
+def reopen_batch(gate):
+    """Requeue the member of a batch that the other release has finished."""
+    expect(f"{gate}/reopened/run 2: completed")
+    queue.requeue(f"{gate}/reopened")
 
 
 def check_store(expected):
@@ -102,6 +117,7 @@ def check_store(expected):
             tasks.check(f"The count of {state} jobs", stats[state], 0)
     tasks.check("The count of completed jobs", completed, expected)
     tasks.check("The count of lock requests", LockRequest.objects.count(), 0)
+    tasks.check("The count of job records", JobRecord.objects.count(), 0)
 
 
 def serve():

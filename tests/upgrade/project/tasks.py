@@ -13,7 +13,7 @@ from django.conf import settings
 
 import vtrr_django
 from tests.races.journal import Journal
-from vtrr_django import Snooze, current_tenant, get_queue
+from vtrr_django import Discard, Snooze, current_tenant, get_queue
 
 FOLDER = Path(settings.FOLDER)
 CHECKOUT = Path(__file__).parents[3]
@@ -130,6 +130,18 @@ def callback(self, batch, label):
     results = sorted(job.result for job in queue.batch_results(batch["id"]))
     check(label, (batch["completed"], results), (len(ITEMS), list(ITEMS)))
     record("job", label)
+
+
+@queue.task
+def repairable(self, label, gate):
+    if must_wait(label, gate):
+        raise Discard("This failure is expected.")
+    record("job", label)
+
+
+@queue.task
+def report(self, batch, label):
+    record("job", f"{label}/run {batch['run']}: {batch['outcome']}")
 
 
 @crashing_queue.task(lock="crash")

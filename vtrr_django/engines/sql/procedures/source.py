@@ -45,7 +45,7 @@ _CONSTANT = re.compile(r"(?<!:):([A-Z][A-Z_]+)\b")
 _CREATE = re.compile(r"CREATE (FUNCTION|PROCEDURE) ")
 _ANY_VERSION = "^vtrr_[0-9a-f]{8}_"
 
-_LATEST_RELEASE = "vtrr_bab1645a_"
+_LATEST_RELEASE = "vtrr_ca82dbca_"
 """The :func:`prefix` of the latest release, whose workers may run beside this version's."""
 
 # Each statement must see what was committed while it waited for a lock.
