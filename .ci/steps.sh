@@ -1,6 +1,7 @@
 # The steps of .ci/run. Each is a function named step_NAME, which prepares everything that it needs.
 
-STEPS=(install lint docs selection wheel compat compat-metrics oldest beat newest unsent)
+STEPS=(install lint docs wheel test contract smoke compat)
+ALL_STEPS=(selection releases extended oldest unsent)
 FULL_STEPS=(
     upgrade browser liteworks reliable-enqueue fresh all-stores standalone windows
     django-slack documents
@@ -10,10 +11,10 @@ FULL_STEPS=(
 )
 
 # A deadlocked test can ignore its timeout. This then prints its stacks and ends its process.
-PYTEST=(
-    -m pytest --numprocesses auto --max-worker-restart 0
-    -o faulthandler_timeout=400 -o faulthandler_exit_on_timeout=true
+STOP_DEADLOCKS=(
+    --max-worker-restart 0 -o faulthandler_timeout=400 -o faulthandler_exit_on_timeout=true
 )
+PYTEST=(-m pytest --numprocesses auto "${STOP_DEADLOCKS[@]}")
 
 prepare_tests() {
     need_servers "$python"
@@ -55,7 +56,7 @@ marked_tests() {
 # -- For every change --------------------------------------------------------------------
 
 step_install() {
-    together 'use_environment newest' 'use_environment oldest'
+    use_environment newest
 }
 
 step_lint() {
@@ -66,11 +67,6 @@ step_lint() {
 step_docs() {
     use_environment newest
     make_in newest docs
-}
-
-step_selection() {
-    use_environment newest
-    "$python" .ci/check_selection.py 'not slow'
 }
 
 step_wheel() {
@@ -88,58 +84,66 @@ step_wheel() {
     "$python" -I -W error .ci/smoke.py "$url"
 }
 
-prepare_compat() {
+step_test() {
+    use_environment newest
+    prepare_tests
+    make_in newest test ARGS="${STOP_DEADLOCKS[*]}"
+}
+
+# run_compat RELEASES: run the checker, and leave out the checks that pass and the accepted breaks.
+run_compat() {
     [[ -d ../shared/compat ]] || skip_step 'no ../shared/compat'
     # The checker has its own addresses and logins.
     [[ -z ${VTRR_TEST_POSTGRES:-}${VTRR_TEST_MARIADB:-} ]] || skip_step 'it needs the default servers'
     use_environment newest
     need_servers "$python"
     need_programs redis-server
-}
-
-# run_compat FOLDER: run the checker, and leave out the checks that pass and the accepted breaks.
-run_compat() {
-    "$1/run" "$python" | grep -vE ': ok$|^  accepted: '
+    COMPAT_RELEASES=$1 ../shared/compat/run "$python" | grep -vE ': ok$|^  accepted: '
 }
 
 step_compat() {
-    prepare_compat
-    run_compat ../shared/compat
+    run_compat latest
 }
 
-# The checker reads the metrics view without credentials, passes an ambiguous option while it checks
-# unsent jobs, has a loop with an else block, and requeues a stopped job in bulk. Accepting those
-# breaks also accepts whatever it would have compared next, so this runs a copy that has followed the
-# upgrade steps.
-step_compat-metrics() {
-    local copy=$scratch/compat
-    prepare_compat
-    mkdir -p "$copy/.ci"
-    cp -r ../shared/compat CHANGELOG.md "$copy"
-    chmod -R u+w "$copy"
-    sed -i 's/prometheus\.metrics)/prometheus.public_metrics)/' "$copy/compat/kit/urls.py"
-    sed -i 's/commit", msg_id="once"/&, kwargs={}/' "$copy/compat/kit/features/unsent.py"
-    sed -i '/^def search/,/footer/ { s/^    for /    _ran = []\n&/; s/_call(str(number))/_ran.append(&)/
-        s/^    else:/    if not _ran:/ }
-        s/^    queue.requeue()$/&; queue.requeue(ids["stopped"])/' "$copy/compat/kit/features/steps.py"
-    sed '/^# The step "compat-metrics"/,$d' .ci/accepted-breaks.txt >"$copy/.ci/accepted-breaks.txt"
-    (cd "$copy" && run_compat compat)
+# The step "test" has run the cases that are not extended.
+step_contract() {
+    use_environment newest
+    VTRR_TEST_ALL_STORES=1 run_tests -m 'extended and not slow' tests/contract
 }
 
+# Unlike "-m smoke", this fails if a listed test no longer exists.
+step_smoke() {
+    local tests
+    mapfile -t tests < <(grep '^tests/' tests/smoke.txt)
+    use_environment newest
+    run_tests "${tests[@]}"
+}
+
+# -- Before a piece of work is finished --------------------------------------------------
+
+step_selection() {
+    use_environment newest
+    "$python" .ci/check_selection.py 'not slow'
+}
+
+step_releases() {
+    run_compat all
+}
+
+# These tests wait more than the others, so it takes more processes to keep the cores busy.
+step_extended() {
+    local elsewhere='smoke or slow or beat or browser or documents or windows or liteworks'
+    use_environment newest
+    run_tests -m "extended and not ($elsewhere)" --ignore tests/contract \
+        --numprocesses $((3 * $(nproc))) --maxprocesses 8
+}
+
+VERSIONS_MATTER='all_versions or admin_versions or oldest_celery or redis_py_versions'
+
+# The tests that need django-celery-beat, and the quick ones whose result can depend on a version.
 step_oldest() {
     use_environment oldest
-    prepare_tests
-    make_in oldest test
-}
-
-step_beat() {
-    use_environment oldest
-    marked_tests 'beat and not slow' --numprocesses 2
-}
-
-step_newest() {
-    use_environment newest
-    run_tests -m 'not (slow or beat or browser or documents or windows or liteworks and extended)'
+    run_tests -m "not slow and (beat or not extended and ($VERSIONS_MATTER))"
 }
 
 step_unsent() {
@@ -150,7 +154,7 @@ step_unsent() {
     done
 }
 
-# -- More tests --------------------------------------------------------------------------
+# -- Only in full ------------------------------------------------------------------------
 
 step_upgrade() {
     need_programs initdb redis-server
@@ -231,10 +235,11 @@ step_documents() {
     marked_tests 'documents and not slow'
 }
 
-# -- Other versions and drivers. The step "oldest" has run the tests that are not extended. ---
+# -- Other versions and drivers ----------------------------------------------------------
 
 step_django-5.2() {
     use_environment oldest
+    run_tests -m "not (slow or extended or $VERSIONS_MATTER)"
     marked_tests 'all_versions and extended and not slow'
     want_programs chromium chromedriver
     marked_tests 'admin_versions and extended and not slow' -k 'not postgres and not mariadb'

@@ -7,7 +7,8 @@ import json
 import os
 import signal
 from collections.abc import Mapping
-from functools import partialmethod
+from functools import cache, partialmethod
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -52,6 +53,8 @@ def pytest_xdist_auto_num_workers() -> int:
 DATABASES = pytest.StashKey[list[str]]()
 """The databases of this run, once there are any."""
 
+SMOKE = frozenset(Path(__file__).with_name("smoke.txt").read_text("utf-8").splitlines())
+
 RUN_FIRST = tuple(
     f"tests/{name}"
     for name in ("browser", "chaos", "contrib", "example", "management", "outages", "races")
@@ -70,11 +73,17 @@ def pytest_make_collect_report(collector: pytest.Collector):
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Apply the ``pytestmark`` list of a conftest.py to all tests in and below its folder."""
-    for folder in item.path.parents:
-        conftest = item.config.pluginmanager.get_plugin(str(folder / "conftest.py"))
-        for mark in getattr(conftest, "pytestmark", ()):
-            item.add_marker(mark)
+    for mark in _marks_of_folders(item.config, item.path):
+        item.add_marker(mark)
+    if item.nodeid in SMOKE:
+        item.add_marker(pytest.mark.smoke)
+
+
+@cache
+def _marks_of_folders(config: pytest.Config, path: Path) -> list[pytest.MarkDecorator]:
+    """The ``pytestmark`` list of a conftest.py applies to all tests in and below its folder."""
+    conftests = [config.pluginmanager.get_plugin(str(one / "conftest.py")) for one in path.parents]
+    return [mark for conftest in conftests for mark in getattr(conftest, "pytestmark", ())]
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -8,7 +8,8 @@ A test that uses ``store`` runs once on each store. The closest ``stores`` marke
     def test_something(store): ...
 
 ``make test`` runs a test only on the first of its stores, in the order of ``STORES``, and on those
-in its ``quick_stores`` markers. Its other stores are ``extended``.
+in its ``quick_stores`` markers. Its other stores are ``extended``. With ``VTRR_TEST_ALL_STORES=1``,
+so are its ``slow`` stores.
 """
 
 import os
@@ -40,8 +41,9 @@ def pytest_generate_tests(metafunc):
             f"Use stores(NAME, ..., slow=[NAME, ...]) with these names: {', '.join(STORES)}.",
             pytrace=False,
         )
-    marks = [] if os.environ.get("VTRR_TEST_ALL_STORES") == "1" else [pytest.mark.slow]
-    slow = [pytest.param(name, marks=marks) for name in slow_names]
+    all_stores = os.environ.get("VTRR_TEST_ALL_STORES") == "1"
+    mark = pytest.mark.extended if all_stores else pytest.mark.slow
+    slow = [pytest.param(name, marks=mark) for name in slow_names]
     metafunc.parametrize("store", [*marker.args, *slow], indirect=True)
 
 

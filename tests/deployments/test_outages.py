@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 import pytest
 from django.db import transaction
 
+from tests.combinations import combinations
 from tests.deployments.site import runners
 from tests.logins import new_login
 from tests.relay import Link
@@ -59,8 +60,9 @@ def test_a_call_that_hung_reclaims_nothing(make_site, store):
 
 
 @pytest.mark.stores("postgres", slow=["mariadb"])
-@runners("worker", "fair", slow=["command", "triggers"])
-@pytest.mark.parametrize("max_age", [0, 4])
+@combinations(
+    ("worker", 4), ("fair", 0), runner=["worker", "fair", "command", "triggers"], max_age=[0, 4]
+)
 def test_leases_are_renewed_while_the_server_accepts_no_more_connections(
     make_site, store, runner, max_age
 ):

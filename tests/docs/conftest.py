@@ -3,7 +3,13 @@ import shutil
 import pytest
 
 from tests.docs.pages import blocks
-from tests.docs.project import add_files, run_commands, shell
+from tests.docs.project import add_files, run_code, run_commands, shell
+
+FORGET_THE_WORKER = """
+from vtrr_django.models import QueueTotals, WorkerSighting
+WorkerSighting.objects.all().delete()
+QueueTotals.objects.update(leased_at=None, reclaimed_at=None)
+"""
 
 
 @pytest.fixture(scope="session")
@@ -16,6 +22,8 @@ def tutorial(tmp_path_factory):
     assert add_files(project, "tutorial/first-project") == ""
     output = run_commands(project, "".join(commands))
     assert add_files(project, "tutorial/views-and-admin") == ""
+    # Otherwise, health would report that worker only to the tests of the next minute.
+    run_code(project, FORGET_THE_WORKER)
     return project, output
 
 

@@ -49,6 +49,14 @@ VTRR["QUEUES"]["default"]["RECLAIM_INTERVAL"] = 1
 """,
 }
 
+# Health only knows about a new worker once that has saved its statistics, after ten seconds.
+WAIT_FOR_STATISTICS = """
+from tests.races.waiting import until
+from vtrr_django.models import QueueTotals, WorkerSighting
+until(WorkerSighting.objects.exists, "a worker to be seen")
+until(QueueTotals.objects.filter(reclaimed_at__isnull=False).exists, "its reclaim to be saved")
+"""
+
 
 class Deployment:
     """The guide's project, with its own Redis."""
@@ -126,6 +134,7 @@ def test_the_deployment(site):
     assert site.stats()["ready"] > 500
 
     # Beat's messages wait behind the triggers. They don't pile up, and health doesn't blame beat.
+    run_code(site.project, WAIT_FOR_STATISTICS)
     beat = site.start("beat")
     for sent in (3, 6, 9):
         until(lambda n=sent: (beat.out + beat.err).count("Sending due task") >= n, "beat")
@@ -216,10 +225,6 @@ def test_the_deployment_checks_have_no_message(project, own_redis, page):
 @pytest.mark.extended
 def test_a_worker_without_the_queue_is_told_what_to_add(project, own_redis):
     use_readme(project, own_redis())
-    # The tutorial's worker may have run in the last minute.
-    run_code(
-        project, "from vtrr_django import models; models.WorkerSighting.objects.all().delete()"
-    )
     with celery_worker(project, "-l", "INFO") as worker:
         worker.wait_for(" ready.")
         run_code(project, "process_upload.enqueue('a.pdf', partition_key='acme', id='one')")

@@ -5,6 +5,7 @@ import pytest
 from tests import launcher
 from tests.execution.api_server import serve_api
 from tests.management.shop import Project
+from tests.migrated import migrated_database
 from tests.settings import SQLITE
 
 pytestmark = pytest.mark.extended
@@ -46,11 +47,10 @@ def test_ten_jobs_make_ten_requests(tmp_path, disposable_redis, api, command):
     project = Project(
         tmp_path,
         {"__init__": APP, "tasks": TASKS.format(api.url)},
-        DATABASES={"default": SQLITE | {"NAME": str(tmp_path / "db.sqlite3")}},
+        DATABASES={"default": SQLITE | {"NAME": migrated_database(tmp_path / "db.sqlite3")}},
         CELERY_BROKER_URL=disposable_redis.url(),
         VTRR={"QUEUES": {"default": {"CELERY_QUEUE": "celery"} if CELERY in command else {}}},
     )
-    project.manage("migrate")
     project.manage("shell", "-c", ENQUEUE)
     env = {"DJANGO_SETTINGS_MODULE": "shop.settings", "PYTHONPATH": tmp_path}
     with launcher.start(*command.split(), env=env, cwd=tmp_path) as worker:

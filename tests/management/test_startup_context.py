@@ -4,6 +4,7 @@ import pytest
 
 from tests import launcher
 from tests.management.shop import Project
+from tests.migrated import migrated_database
 from tests.settings import SQLITE
 
 pytestmark = pytest.mark.extended
@@ -104,12 +105,11 @@ def prepare(folder, modules=(), **settings):
     project = Project(
         folder,
         {"state": STATE, "apps": APPS, "tasks": TASKS, "urls": URLS, **dict(modules)},
-        DATABASES={"default": SQLITE | {"NAME": str(folder / "db.sqlite3")}},
+        DATABASES={"default": SQLITE | {"NAME": migrated_database(folder / "db.sqlite3")}},
         FORCE_SCRIPT_NAME="/docs",
         ROOT_URLCONF="shop.urls",
         **settings,
     )
-    project.manage("migrate")
     code = "from shop import state, tasks; tasks.enqueue(); state.report('shell')"
     expected = reports(project.manage("shell", "-c", code))["shell"]
     assert "/docs/invoices/7/" in expected

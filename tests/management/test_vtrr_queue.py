@@ -5,6 +5,7 @@ import json
 import pytest
 
 from tests.management.shop import Project
+from tests.migrated import migrated_database
 
 pytestmark = pytest.mark.extended
 
@@ -72,16 +73,16 @@ def server(own_redis):
 
 @pytest.fixture
 def make_project(tmp_path, server):
+    path = migrated_database(tmp_path / "db.sqlite3")
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": path}
+
     def make(name="uploads", tasks="", **settings):
         modules = {
             "queues": QUEUES.format(url=server.url()),
             "tasks": TASKS.format(name=name) + tasks,
             "urls": URLS,
         }
-        database = {"ENGINE": "django.db.backends.sqlite3", "NAME": str(tmp_path / "db.sqlite3")}
-        project = Project(tmp_path, modules, DATABASES={"default": database}, **ADMIN, **settings)
-        project.manage("migrate")
-        return project
+        return Project(tmp_path, modules, DATABASES={"default": database}, **ADMIN, **settings)
 
     return make
 

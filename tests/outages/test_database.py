@@ -2,12 +2,19 @@
 
 import pytest
 
+from tests.combinations import combinations
 from tests.logins import new_login
 from tests.relay import Link
 from vtrr_django.models import StoreSighting
 
 pytestmark = pytest.mark.stores("postgres", slow=["mariadb"])
 both_runners = pytest.mark.parametrize("runner", ["celery", "vtrr_worker"])
+both_databases_and_runners = combinations(
+    ("postgres", "celery"),
+    ("mariadb", "vtrr_worker"),
+    store=["postgres", "mariadb"],
+    runner=["celery", "vtrr_worker"],
+)
 
 WAITING = "Jobs need the database, so this worker waits for it."
 RETRY, NO_RETRIES = ({"RETRY": {"max_retries": count}} for count in (3, 0))
@@ -19,8 +26,7 @@ def let_workers_try(site):
     site.until(lambda: site.relay.connections >= before + 12)
 
 
-@pytest.mark.stores("postgres", "mariadb")
-@both_runners
+@both_databases_and_runners
 def test_the_backlog_waits_for_the_database(make_site, runner):
     site = make_site(runner, uploads=NO_RETRIES)
     site.enqueue("pass", range(-40, 0))  # After these, vtrr_worker leases many jobs at once.
@@ -101,8 +107,7 @@ def test_a_queue_without_queries_keeps_running(make_site, runner):
         assert site.queue.depth().ready == 4
 
 
-@pytest.mark.stores("postgres", "mariadb")
-@both_runners
+@both_databases_and_runners
 def test_one_tenants_errors_stop_nobody(make_site, store, runner):
     site = make_site(runner, uploads=NO_RETRIES)
     (own := site.new_relay()).go_down(Link.cut)

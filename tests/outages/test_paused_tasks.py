@@ -2,13 +2,18 @@
 
 import pytest
 
+from tests.combinations import combinations
 from tests.relay import Link
 
 pytestmark = pytest.mark.stores("postgres")
 
 
-@pytest.mark.parametrize("runner", ["celery", "vtrr_worker"])
-@pytest.mark.parametrize("outage", ["hangs", "is down"])
+@combinations(
+    ("hangs", "celery"),
+    ("is down", "vtrr_worker"),
+    outage=["hangs", "is down"],
+    runner=["celery", "vtrr_worker"],
+)
 def test_a_pause_holds_without_the_database(make_site, runner, outage):
     """With records, a pause or an enqueue would wait for a database that hangs."""
     site = make_site(runner, shared={"RELIABLE_ENQUEUE": outage == "is down"})

@@ -1,7 +1,7 @@
 """Freeze a worker process, as a job that is stuck in C code does."""
 
+import ctypes
 import math
-import re
 import sys
 import threading
 import time
@@ -9,7 +9,8 @@ import time
 
 def hold_the_gil():
     """Never return. First let store calls end, because a frozen one could keep SQLite locked."""
-    sys.setswitchinterval(3600)  # No thread may run between the last check and the match.
+    sys.setswitchinterval(3600)  # No thread may run between the last check and the call.
     while any(getattr(one, "busy_since", math.inf) < math.inf for one in threading.enumerate()):
         time.sleep(0.01)
-    re.match("(a+)+$", "a" * 100 + "b")
+    while True:
+        ctypes.PyDLL(None).sleep(3600)  # Unlike CDLL, this keeps the GIL. A signal interrupts it.

@@ -6,14 +6,11 @@ from collections import Counter
 
 import pytest
 
+from tests.combinations import combinations
 from tests.contract.jobs import outcome, put
+from tests.contract.stores import STORES
 from tests.starvation.simulation import SimulatedWorker
 from vtrr_django.domain.job import OutcomeKind
-
-pytestmark = [
-    pytest.mark.stores("sqlite", "postgres", "redis", slow=["mariadb"]),
-    pytest.mark.quick_stores("redis"),
-]
 
 JOBS = 700
 SHORTEST, LONGEST = 0.25, 1.0
@@ -131,15 +128,18 @@ class Load:
             assert now - one.unserved_since <= most, f"Queue {name} is starving."
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("cost", ["weight", "runtime"])
-@pytest.mark.parametrize(
-    ("queues", "slots"),
-    [
-        (3, 2),
-        *(pytest.param(*case, marks=pytest.mark.extended) for case in [(1, 1), (3, 1), (2, 5)]),
-    ],
+@combinations(
+    ("sqlite", (3, 1)),
+    ("postgres", (2, 5)),
+    ("redis", (1, 1)),
+    ("redis", (3, 2)),
+    store=STORES,
+    queues_and_slots=[(1, 1), (3, 1), (3, 2), (2, 5)],
 )
-def test_every_wait_is_bounded(make_queues, monkeypatch, cost, queues, slots):
+def test_every_wait_is_bounded(make_queues, monkeypatch, cost, queues_and_slots):
+    queues, slots = queues_and_slots
     dice = random.Random(f"{cost} {queues} {slots}")
     load = Load(monkeypatch, make_queues(*[{"COST": cost}] * queues), slots, dice)
     for _ in range(JOBS):

@@ -5,6 +5,7 @@ import shlex
 import shutil
 
 from tests.docs.project import shell
+from tests.migrated import migrated_database
 
 FILES = {
     "settings.py": """
@@ -84,15 +85,13 @@ def enqueue_all():
     return sum(queue.stats()["ready"] for queue in [*QUEUES, get_queue("held")])
 """,
     "seed.py": """
-from django.core.management import call_command
 from shop.tasks import upload
-call_command("migrate", verbosity=0)
 for _ in range(5):
     upload.enqueue(partition_key="real")
 """,
 }
 
-PYTEST = "-m pytest -p no:schemathesis -p no:randomly -p no:hypothesispytest"
+PYTEST = "-m pytest -p no:anyio -p no:schemathesis -p no:randomly -p no:hypothesispytest"
 
 
 class Site:
@@ -100,6 +99,7 @@ class Site:
         self.folder, self.server = folder, server
         (folder / "shop").mkdir()
         self.write(FILES)
+        migrated_database(folder / "site.db")
         self.run("-m django shell -c 'import seed'")
         assert self.jobs() == 5
 

@@ -8,6 +8,7 @@ import pytest
 from tests import launcher
 from tests.contrib.celery.test_shared_loop import APP
 from tests.management.shop import Project
+from tests.migrated import migrated_database
 from tests.settings import SQLITE
 
 pytestmark = pytest.mark.extended
@@ -62,18 +63,16 @@ def follow(result):
 
 @pytest.fixture
 def project(tmp_path, disposable_redis):
-    project = Project(
+    return Project(
         tmp_path,
         {"__init__": APP, "tasks": TASKS},
-        DATABASES={"default": SQLITE | {"NAME": str(tmp_path / "db.sqlite3")}},
+        DATABASES={"default": SQLITE | {"NAME": migrated_database(tmp_path / "db.sqlite3")}},
         CELERY_BROKER_URL=disposable_redis.url(),
         CELERY_TASK_DEFAULT_QUEUE="other",
         TASKS={"default": {"BACKEND": "vtrr_django.backend.FairBackend"}},
         # Reclaiming would send the triggers that the tests expect from the refusing worker.
         VTRR={"QUEUES": {"default": {"CELERY_QUEUE": "jobs", "RECLAIM_INTERVAL": 3600}}},
     )
-    project.manage("migrate")
-    return project
 
 
 def shell(project, code):

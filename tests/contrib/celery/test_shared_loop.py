@@ -4,6 +4,7 @@ import pytest
 
 from tests import launcher
 from tests.management.shop import Project
+from tests.migrated import migrated_database
 from tests.settings import SQLITE
 
 TASKS = """
@@ -36,11 +37,10 @@ def test_the_threads_pool_starts_a_new_loop_after_the_hard_limit(tmp_path, dispo
     project = Project(
         tmp_path,
         {"__init__": APP, "tasks": TASKS},
-        DATABASES={"default": SQLITE | {"NAME": str(tmp_path / "db.sqlite3")}},
+        DATABASES={"default": SQLITE | {"NAME": migrated_database(tmp_path / "db.sqlite3")}},
         CELERY_BROKER_URL=disposable_redis.url(),
         VTRR={"QUEUES": {"default": {"CELERY_QUEUE": "jobs"}}},
     )
-    project.manage("migrate")
     project.manage("shell", "-c", "from shop.tasks import wait; wait.enqueue(partition_key='b')")
     command = "-m celery -A shop worker -Q jobs -P threads -c 3 --without-mingle"
     env = {"DJANGO_SETTINGS_MODULE": "shop.settings", "PYTHONPATH": tmp_path}

@@ -7,7 +7,9 @@ from unittest import mock
 import pytest
 from django.db import transaction
 
+from tests.combinations import combinations
 from tests.contract.jobs import outcome
+from tests.contract.stores import STORES
 from tests.engine_calls import finish_and_lease
 from tests.queues.locks.helpers import put, take
 from tests.races.waiting import until
@@ -67,8 +69,8 @@ def play(queue, clock, seed, *, with_locks):
     return started + [job.args[0] for job in queue.lease(1000)]
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.extended) for n in (1, 2))]
+@combinations(
+    ("sqlite", 0), ("postgres", 1), ("mariadb", 2), ("redis", 0), store=STORES, seed=range(3)
 )
 def test_jobs_with_free_locks_run_in_the_same_order_as_without(make_queues, clock, seed):
     cases = lambda label: False, lambda label: True, lambda label: label % 2

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import multiprocessing
+import os
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -210,10 +210,15 @@ def test_a_slow_lease_postpones_the_soft_limit_but_leaves_time_to_clean_up(lease
 def test_reclaim_runs_in_a_process_that_was_forked_during_a_reclaim():
     queue = mock.Mock(source=MemorySource())
     queue.source.reclaim_and_dispatch, queue.source.measure = int, mock.Mock(side_effect=OSError)
-    child = multiprocessing.get_context("fork").Process(target=reclaim.run, args=[queue])
     reclaim.run(queue)
     with reclaim._steps[queue]["measure"].outage._lock:
-        child.start()
-    child.join(WAIT_TIMEOUT)
-    child.kill()
-    assert child.exitcode == 0
+        # With multiprocessing, kombu would shut down the pooled sockets that later tests use.
+        if not (child := os.fork()):
+            try:
+                signal.signal(signal.SIGALRM, signal.SIG_DFL)
+                signal.alarm(int(WAIT_TIMEOUT))
+                reclaim.run(queue)
+                os._exit(0)
+            finally:
+                os._exit(1)
+    assert os.waitpid(child, 0)[1] == 0
