@@ -119,7 +119,7 @@ step_smoke() {
     run_tests "${tests[@]}"
 }
 
-# -- Before a piece of work is finished --------------------------------------------------
+# -- In all ------------------------------------------------------------------------------
 
 step_selection() {
     use_environment newest

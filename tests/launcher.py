@@ -20,6 +20,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import types
 import warnings
 import weakref
@@ -68,7 +69,8 @@ def start(*command, env=None, cwd=ROOT, stdin=None, fresh=False, preload=None) -
         env: Changes to this process's environment. None removes a variable.
         cwd: The working directory.
         stdin: A file or socket to read from. By default, there is no input.
-        fresh: Start a new interpreter, for tests of imports, ``PYTHON*`` variables or ``/proc``.
+        fresh: Start a new interpreter, for tests of imports, finalizers, ``PYTHON*`` variables or
+            ``/proc``.
         preload: A module to import only once, in another server. It may set up Django, and sees
             the environment of the first call.
     """
@@ -238,7 +240,27 @@ def _serve(preload=None):
     os.environ.update(environment)
     sys.path[:1] = [str(ROOT), *filter(None, environment.get("PYTHONPATH", "").split(os.pathsep))]
     invalidate_caches()
-    pickle.loads(program)()  # noqa: S301 - sent by the test
+    try:
+        pickle.loads(program)()  # noqa: S301 - sent by the test
+    except SystemExit as error:
+        if error.code is None or isinstance(error.code, int):
+            _exit_early(error.code or 0)
+        raise
+    _exit_early(0)
+
+
+def _exit_early(status):
+    """Exit as ``multiprocessing`` does, because freeing all modules is a third of a short process.
+
+    With ``-W``, a test wants the warnings of finalizers, so that process ends in the usual way.
+    """
+    if sys.warnoptions:
+        return
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    for stream in (sys.stdout, sys.stderr):
+        stream.flush()
+    os._exit(status)
 
 
 def _fork_on_request() -> list[int]:

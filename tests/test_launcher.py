@@ -3,6 +3,8 @@
 import os
 import signal
 
+import pytest
+
 from tests import launcher
 
 
@@ -21,3 +23,23 @@ def serve_with_extra_signals(preload):
 
     os.waitpid = wait_and_signal
     launcher._serve(preload)
+
+
+ENDING = """
+import atexit, sys, threading
+class Finalized:
+    def __del__(self, write=sys.stdout.write): write("finalizer")
+kept = Finalized()
+atexit.register(print, "atexit")
+threading.Thread(target=lambda: (threading.main_thread().join(), print("thread"))).start()
+sys.exit(3)
+"""
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [([], ["thread", "atexit"]), (["-W", "error"], ["thread", "atexit", "finalizer"])],
+)
+def test_an_exit_only_skips_finalizers_and_only_without_warnings(options, expected):
+    ended = launcher.run(*options, "-c", ENDING)
+    assert (ended.status, ended.out.split()) == (3, expected)
