@@ -130,12 +130,10 @@ step_releases() {
     run_compat all
 }
 
-# These tests wait more than the others, so it takes more processes to keep the cores busy.
 step_extended() {
     local elsewhere='smoke or slow or beat or browser or documents or windows or liteworks'
     use_environment newest
-    run_tests -m "extended and not ($elsewhere)" --ignore tests/contract \
-        --numprocesses $((3 * $(nproc))) --maxprocesses 8
+    run_tests -m "extended and not ($elsewhere)" --ignore tests/contract
 }
 
 VERSIONS_MATTER='all_versions or admin_versions or oldest_celery or redis_py_versions'

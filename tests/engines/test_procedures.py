@@ -112,9 +112,13 @@ def test_a_role_needs_no_more_than_before(store, connection, caplog):
 
 
 @pytest.mark.extended
-def test_a_new_version_keeps_the_previous_one_and_the_latest_release(store, connection):
+def test_a_new_version_keeps_the_previous_one_and_the_latest_release(
+    store, connection, monkeypatch
+):
     versions = "SELECT DISTINCT left(proname, 14) FROM pg_proc WHERE proname ~ '^vtrr_'"
-    released, oldest, previous = source._LATEST_RELEASE, "vtrr_00000001_", "vtrr_00000000_"
+    released, oldest, previous = "vtrr_00000002_", "vtrr_00000001_", "vtrr_00000000_"
+    # Until the procedures change after a release, the real one has the current version's prefix.
+    monkeypatch.setattr(source, "_LATEST_RELEASE", released)
     with transaction.atomic(store.alias):
         run(connection, f"DROP PROCEDURE {prefix()}finish_and_lease")
         for version in (released, oldest, previous):
