@@ -1,11 +1,11 @@
 # The steps of .ci/run. Each is a function named step_NAME, which prepares everything that it needs.
 
 STEPS=(install lint docs wheel test contract smoke compat)
-ALL_STEPS=(selection releases extended oldest unsent)
+ALL_STEPS=(selection releases extended beat unsent)
 FULL_STEPS=(
     upgrade browser liteworks reliable-enqueue fresh all-stores standalone windows
     django-slack documents
-    django-5.2 django-6.0 python-3.12 python-3.13 python-3.15 celery-5.4 redis-py
+    oldest django-5.2 django-6.0 python-3.12 python-3.13 python-3.15 celery-5.4 redis-py
     psycopg2 server-side-binding pymysql
     mysql postgresql valkey
 )
@@ -44,6 +44,13 @@ run_tests() (
     fi
     "$python" "${PYTEST[@]}" "$@"
 )
+
+# quick_tests NAME: run "make test" in "oldest" or "newest".
+quick_tests() {
+    use_environment "$1"
+    prepare_tests
+    make_in "$1" test ARGS="${STOP_DEADLOCKS[*]}"
+}
 
 # marked_tests EXPRESSION ARGUMENT...: run the tests that match "MARKER" or "MARKER and ...".
 marked_tests() {
@@ -85,9 +92,7 @@ step_wheel() {
 }
 
 step_test() {
-    use_environment newest
-    prepare_tests
-    make_in newest test ARGS="${STOP_DEADLOCKS[*]}"
+    quick_tests newest
 }
 
 # run_compat RELEASES: run the checker, and leave out the checks that pass and the accepted breaks.
@@ -136,12 +141,9 @@ step_extended() {
     run_tests -m "extended and not ($elsewhere)" --ignore tests/contract
 }
 
-VERSIONS_MATTER='all_versions or admin_versions or oldest_celery or redis_py_versions'
-
-# The tests that need django-celery-beat, and the quick ones whose result can depend on a version.
-step_oldest() {
+step_beat() {
     use_environment oldest
-    run_tests -m "not slow and (beat or not extended and ($VERSIONS_MATTER))"
+    marked_tests 'beat and not slow' --numprocesses 2
 }
 
 step_unsent() {
@@ -233,11 +235,14 @@ step_documents() {
     marked_tests 'documents and not slow'
 }
 
-# -- Other versions and drivers ----------------------------------------------------------
+# -- Other versions and drivers. The step "oldest" runs the tests that are not extended. ---
+
+step_oldest() {
+    quick_tests oldest
+}
 
 step_django-5.2() {
     use_environment oldest
-    run_tests -m "not (slow or extended or $VERSIONS_MATTER)"
     marked_tests 'all_versions and extended and not slow'
     want_programs chromium chromedriver
     marked_tests 'admin_versions and extended and not slow' -k 'not postgres and not mariadb'
