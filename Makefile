@@ -40,8 +40,8 @@ test: $(DEV) ## run the quick tests; ARGS="-k lease -n 0" is passed to pytest
 	$(PYTEST) -m 'not slow and not extended' $(ARGS)
 
 # The longest tests take minutes if they share the cores with each other.
-test-all: $(DEV) ## run all tests, with more Hypothesis examples
-	HYPOTHESIS_PROFILE=long $(PYTEST) --timeout 1200 $(ARGS)
+test-all: $(DEV) ## run all tests, with more random examples
+	HYPOTHESIS_PROFILE=long VTRR_TEST_PROGRAMS=8 $(PYTEST) --timeout 1200 $(ARGS)
 
 chaos: $(DEV) ## kill workers and stores under load, and check that no job is lost
 	$(BIN)/python -m tests.chaos $(ARGS)

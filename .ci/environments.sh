@@ -154,7 +154,7 @@ use_conda_package() {
 }
 
 # together COMMAND COMMAND: run both at once, and print the second one's output last. This is for
-# commands that keep only one core busy, and in which nothing depends on timing.
+# commands that keep only about one core busy.
 together() {
     local first second status=0 log
     log=$(mktemp "$scratch/together.XXXXXX")

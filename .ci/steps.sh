@@ -1,7 +1,7 @@
 # The steps of .ci/run. Each is a function named step_NAME, which prepares everything that it needs.
 
 STEPS=(install lint docs wheel test contract smoke compat)
-ALL_STEPS=(selection releases extended beat unsent)
+ALL_STEPS=(releases extended beat unsent selection)
 FULL_STEPS=(
     upgrade browser liteworks reliable-enqueue fresh all-stores standalone windows
     django-slack documents

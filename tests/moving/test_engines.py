@@ -9,6 +9,8 @@ from django.core import checks
 from django.core.management import CommandError, call_command
 from django.utils import timezone
 
+from tests.combinations import combinations
+from tests.contract.stores import SQL_STORES
 from tests.moving.shop import Shop
 from vtrr_django import Snooze
 from vtrr_django.exceptions import ConfigurationError
@@ -27,9 +29,22 @@ from vtrr_django.testing import run_jobs
 
 pytestmark = [pytest.mark.stores("sqlite", slow=["postgres", "mariadb"]), pytest.mark.extended]
 
-every_database = pytest.mark.stores("sqlite", "postgres", "mariadb")
-every_move = pytest.mark.parametrize(
-    ("old", "new"), [("database", "redis"), ("redis", "database"), ("redis", "other redis")]
+MOVES = [("database", "redis"), ("redis", "database"), ("redis", "other redis")]
+
+every_move = pytest.mark.parametrize(("old", "new"), MOVES)
+every_move_and_database = combinations(
+    *(("sqlite", move) for move in MOVES),
+    ("postgres", ("database", "redis")),
+    ("mariadb", ("redis", "database")),
+    store=SQL_STORES,
+    move=MOVES,
+)
+every_target_and_database = combinations(
+    ("sqlite", "other redis"),
+    ("postgres", "database"),
+    ("mariadb", "other redis"),
+    store=SQL_STORES,
+    new=["database", "other redis"],
 )
 
 
@@ -91,10 +106,10 @@ def site(make_queue, settings, disposable_redis):
     return Site(make_queue(), settings, disposable_redis)
 
 
-@every_database
-@every_move
+@every_move_and_database
 @pytest.mark.parametrize("is_from_an_old_release", [False, True])
-def test_maintenance_leaves_the_jobs_of_another_store_alone(site, old, new, is_from_an_old_release):
+def test_maintenance_leaves_the_jobs_of_another_store_alone(site, move, is_from_an_old_release):
+    old, new = move
     site.begin(old)
     site.rows(JobProgress).update(updated_at=0)
     for model in (BatchMember, JobProgress, JobStep, LockRequest) if is_from_an_old_release else ():
@@ -110,9 +125,9 @@ def test_maintenance_leaves_the_jobs_of_another_store_alone(site, old, new, is_f
     assert not site.rows(LockRequest).exists()
 
 
-@every_database
-@every_move
-def test_a_requeue_takes_a_jobs_steps_and_batch_to_the_new_store(site, old, new):
+@every_move_and_database
+def test_a_requeue_takes_a_jobs_steps_and_batch_to_the_new_store(site, move):
+    old, new = move
     site.use(old)
     site.interruption = OSError
     with site.queue.batch(then=site.summary, partition_key="a"):
@@ -165,9 +180,9 @@ def test_a_redis_that_no_worker_has_used_is_named_without_its_password(site, dis
     assert f"orphaned jobs in Redis at 127.0.0.1:{disposable_redis.port}/1." in site.warning()
 
 
-@every_database
-@every_move
-def test_what_is_left_behind_is_named_until_it_is_copied_or_purged(site, old, new):
+@every_move_and_database
+def test_what_is_left_behind_is_named_until_it_is_copied_or_purged(site, move):
+    old, new = move
     site.begin(old)
     site.queue.set_partition("big", share=2.5, limit=3, rate="5/s")
     site.queue.pause("100%")
@@ -247,8 +262,7 @@ def test_a_holder_in_the_own_store_causes_no_such_hint(site, caplog):
     assert "--orphaned" not in caplog.text + command("vtrr_job", waiting)
 
 
-@every_database
-@pytest.mark.parametrize("new", ["database", "other redis"])
+@every_target_and_database
 def test_a_store_without_workers_for_a_day_loses_its_locks_and_keeps_the_rest(site, new):
     site.begin("redis")
     site.use(new)
@@ -265,8 +279,7 @@ def test_a_store_without_workers_for_a_day_loses_its_locks_and_keeps_the_rest(si
     assert sorted(site.work("redis")) == ["second", "ship first", "summary 2 0 0"]
 
 
-@every_database
-@pytest.mark.parametrize("new", ["database", "other redis"])
+@every_target_and_database
 @pytest.mark.parametrize("has_later_job", [False, True])
 def test_a_store_without_unfinished_jobs_is_ignored(site, new, has_later_job):
     site.begin("redis")

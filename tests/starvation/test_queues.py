@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from tests.combinations import combinations
 from tests.races.waiting import until
 from tests.starvation.workers import working
 from vtrr_django import StoreUnavailable, get_queue
@@ -40,10 +41,15 @@ def test_a_job_gets_the_next_free_slot_during_a_flood_in_another_queue(make_queu
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(
-    ("slots", "lengths"), [(4, [0.6, 0.1]), (1, [0.4, 0.1]), (2, [0.4, 0.1, 0.2])]
+@combinations(
+    ("sqlite", 1),
+    ("postgres", 2),
+    ("redis", 4),
+    store=["sqlite", "postgres", "redis"],
+    slots=[1, 2, 4],
 )
-def test_busy_queues_get_equal_parts_of_the_time(make_queues, slots, lengths):
+def test_busy_queues_get_equal_parts_of_the_time(make_queues, slots):
+    lengths = {1: [0.4, 0.1], 2: [0.4, 0.1, 0.2], 4: [0.6, 0.1]}[slots]
     queues = make_queues(*[{"COST": "runtime"}] * len(lengths))
     seconds = dict(zip(queues, lengths, strict=True))
     starts = []

@@ -16,7 +16,7 @@ from vtrr_django.testing import run_jobs
 
 pytestmark = [pytest.mark.extended, pytest.mark.stores("sqlite"), pytest.mark.all_versions]
 
-PROGRAMS = int(os.environ.get("VTRR_TEST_PROGRAMS", "8"))
+PROGRAMS = int(os.environ.get("VTRR_TEST_PROGRAMS", "4"))
 MAX_POINTS = 25
 
 REFUSALS = ("which a later run would lose", "was left without break", "directly to one for")

@@ -4,6 +4,7 @@ import contextlib
 import shlex
 import shutil
 
+from tests import launcher
 from tests.docs.project import shell
 from tests.migrated import migrated_database
 
@@ -100,8 +101,9 @@ class Site:
         (folder / "shop").mkdir()
         self.write(FILES)
         migrated_database(folder / "site.db")
-        self.run("-m django shell -c 'import seed'")
-        assert self.jobs() == 5
+        env = {"URL": server.url(), "MORE_SETTINGS": "", "DJANGO_SETTINGS_MODULE": "settings"}
+        seeded = launcher.run("-m", "django", "shell", "-c", "import seed", env=env, cwd=folder)
+        assert (seeded.status, self.jobs()) == (0, 5), seeded.err
 
     def write(self, files):
         for name, text in files.items():

@@ -59,7 +59,8 @@ def test_a_project(site):
 @pytest.mark.parametrize("package", ["fakeredis", "lupa"])
 def test_a_missing_package_is_named(site, package):
     site.write({"test_it.py": "def test_it(fakeredis_queues): ..."})
-    output = site.run(f"{PYTEST} || true", f"import sys; sys.modules[{package!r}] = None")
+    hide = f"import sys; sys.modules[{package!r}] = None"
+    output = site.run(f"{PYTEST} --no-migrations || true", hide)
     assert 'Run: pip install "fakeredis[lua]"' in output
 
 
