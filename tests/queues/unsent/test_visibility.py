@@ -13,6 +13,7 @@ from tests.admin.helpers import job_url, log_in, lookup_url, queue_url
 from tests.queues.unsent.helpers import (
     down,
     flush,
+    frozen,
     killed_after_the_push,
     killed_before_the_push,
     once,
@@ -111,6 +112,22 @@ def test_cancel_and_stop(queue, server, redis):
         assert queue.cancel(ids[3:]) == ids[3:]
     queue.reclaim()
     assert ready(queue) == ["E"]
+
+
+def test_a_job_that_redis_had_received_can_be_cancelled_during_an_outage(queue, server):
+    push = queue.engine.enqueue
+
+    def push_without_a_reply(*args, **kwargs):
+        push(*args, **kwargs)
+        raise StoreUnavailable("The connection was lost.")
+
+    with mock.patch.object(queue.engine, "enqueue", push_without_a_reply), transaction.atomic():
+        first, _ = put(queue, "AB")
+    assert queue.engine.depth().ready == 2
+    with frozen(server):
+        assert queue.cancel(first) == [first]
+    queue.reclaim()
+    assert (ready(queue), records()) == (["B"], 1)
 
 
 def test_cancelling_in_the_same_transaction(queue):
