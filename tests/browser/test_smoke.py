@@ -1,4 +1,4 @@
-"""The one browser test that CI runs."""
+"""A whole action in the admin, from logging in to its result."""
 
 from tests.admin.helpers import FAILED
 from tests.api.signing import staff_user
