@@ -70,7 +70,7 @@ class DataRejected(ValidationError):
 
 
 class DuplicateJobError(VTRRError):
-    """The specified job id already belongs to a different job."""
+    """The ``id`` belongs to a different job, or the ``msg_id`` to another task."""
 
 
 class QuotaExceeded(VTRRError):

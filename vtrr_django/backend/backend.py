@@ -25,21 +25,17 @@ from vtrr_django.conf import get_settings
 from vtrr_django.conf.task_backends import declared_queues, outdated_backport
 from vtrr_django.db.store import Store
 from vtrr_django.domain.context.current_tenant import new_job_tenant
-from vtrr_django.domain.job import MatchedId, NewJob
 from vtrr_django.domain.job.ids import new_job_id
-from vtrr_django.domain.job.msg_ids import with_stored_keys
 from vtrr_django.domain.job.status import JobStatus
 from vtrr_django.domain.payloads.payload import check_arguments, read_metadata
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.exceptions import (
     ConfigurationError,
-    DuplicateJobError,
     UnknownQueueError,
     ValidationError,
 )
 from vtrr_django.queues.enqueuing.enqueue import enqueue
 from vtrr_django.queues.enqueuing.insertion import Exempt
-from vtrr_django.queues.limits.unsent import known_ids
 from vtrr_django.queues.queue import Queue, get_queue
 
 _INSTALL_HINT = 'Add "vtrr_django" to INSTALLED_APPS and run "manage.py migrate".'
@@ -113,23 +109,16 @@ class FairBackend(DEFAULT.BaseTaskBackend):  # type: ignore[misc,name-defined]
         task = with_options(task, backend=self.alias, partition_key=key or None)
         result = new_result(task, fresh_id, args, kwargs, now)
         target, queue.has_django_tasks = DjangoTarget(queue, result), True
-        prepared: list[NewJob] = []
-
-        def prepare(job: NewJob) -> NewJob:
-            prepared.append(target.prepare(job._replace(id=fresh_id), now))
-            return prepared[-1]
-
         [job_id] = enqueue(
             queue,
             [target.item | {"partition_key": key}],
             runnable=target.runnable,
-            adjust=prepare,
+            adjust=lambda job: target.prepare(job._replace(id=fresh_id), now),
             exempt=Exempt.TASK_ENQUEUED,  # Django expects it before the commit, with this result.
         )
         if job_id != fresh_id:
             update(result, id=job_id)
             first = queue.find(job_id)  # It may be waiting for a commit, or have expired.
-            _check_same_task(queue, prepared[-1], first)
             return self._result(first) or result
         framework_of(task).signals.task_enqueued.send_robust(type(self), task_result=result)
         return result
@@ -169,20 +158,6 @@ def _declare_outdated_task(**fields: Any) -> FairTask:
     if "enqueue_on_commit" in fields:
         raise ImportError(outdated_backport())
     return FairTask(**fields)
-
-
-def _check_same_task(queue: Queue, job: NewJob, first: JobStatus | None) -> None:
-    """Refuse a job that was dropped because another task has its ``msg_id``."""
-    task_name = job.task_name if first is None else first.task_name
-    if first is None and job.msg_id is not None:  # A key outlives its job's history.
-        [match] = known_ids(queue.engine, with_stored_keys([job]))
-        if isinstance(match, MatchedId):
-            task_name = match.task_name
-    if task_name != job.task_name:
-        raise DuplicateJobError(
-            f"The msg_id {job.msg_id!r} belongs to another task on queue {queue.name!r}. Include "
-            "the task in the msg_id."
-        )
 
 
 def _check_call(task: Any, kwargs: Mapping[str, Any]) -> None:

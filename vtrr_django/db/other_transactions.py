@@ -55,6 +55,21 @@ def other_transactions(alias: str) -> list[BaseDatabaseWrapper]:
     ]
 
 
+def deciding_transactions(alias: str) -> list[BaseDatabaseWrapper]:
+    """Like :func:`other_transactions`, but return none if one on ``alias`` can hold new jobs."""
+    others = other_transactions(alias)
+    return [] if others and _is_open(connections[alias]) else others
+
+
+def after_every_commit(alias: str, action: Callable[[], object]) -> None:
+    """Call ``action`` once a transaction on ``alias``, and then all others, have committed."""
+    own = connections[alias]
+    if awaited := [own] if _is_open(own) else other_transactions(alias):
+        CommitWait(awaited, alias, partial(after_every_commit, alias, action))
+    else:
+        action()
+
+
 def _is_open(connection: Any) -> bool:
     """Return whether the caller has a transaction, as opposed to a test or a setting."""
     if not in_transaction(connection):
@@ -70,17 +85,17 @@ def _is_open(connection: Any) -> bool:
 
 
 class CommitWait:
-    """Calls ``action``, in the current context, once all ``awaited`` transactions have committed.
+    """Calls ``action``, in the current context, once an ``awaited`` transaction has committed.
 
-    It is dropped if one of them rolls back, if only to an earlier savepoint. The same goes for a
-    transaction on ``alias``, but that need not have ended, because ``action`` can join it.
+    It is dropped if one of them rolls back first, if only to an earlier savepoint. The same goes
+    for a transaction on ``alias``.
     """
 
     def __init__(
         self, awaited: Sequence[BaseDatabaseWrapper], alias: str, action: Callable[[], object]
     ) -> None:
         self._action: Callable[[], object] = partial(copy_context().run, action)
-        self._has_run = self._is_dropped = False
+        self._has_run = self._is_dropped = self._has_committed = False
         self._awaited = set(map(_watch, awaited))
         self._watches = _watches_of(awaited, alias)
         for watch in self._watches:
@@ -106,13 +121,13 @@ class CommitWait:
         return not (self._has_run or self.is_rolled_back)
 
     def drop(self) -> None:
-        self._is_dropped = True
+        self._is_dropped = not self._has_committed
 
     def committed(self, watch: _Watch) -> None:
-        self._awaited.discard(watch)
+        self._has_committed |= watch in self._awaited
 
     def run_if_ready(self) -> None:
-        if not self._awaited and self.is_waiting:
+        if self._has_committed and self.is_waiting:
             self._has_run = True
             self._action()
 
@@ -215,7 +230,7 @@ def _watch(connection: BaseDatabaseWrapper) -> _Watch:
 
 def _watches_of(awaited: Sequence[BaseDatabaseWrapper], alias: str) -> list[_Watch]:
     own = connections[alias]
-    return list(map(_watch, [*awaited, own] if _is_open(own) else awaited))
+    return list(map(_watch, [*awaited, own] if _is_open(own) and own not in awaited else awaited))
 
 
 def separate_transaction(connection: BaseDatabaseWrapper) -> AbstractContextManager[None]:

@@ -8,6 +8,7 @@ from typing import TypeVar
 from vtrr_django.exceptions import ValidationError
 
 T = TypeVar("T")
+E = TypeVar("E", bound=Exception)
 
 MAX_ITEMS = 1_000_000
 """The maximum number of jobs, ids or tenants in one call."""
@@ -58,3 +59,21 @@ def chunked_by_size(
         total += item_size
     if chunk:
         yield chunk
+
+
+def accepted(
+    items: Sequence[T],
+    work: Callable[[Sequence[T]], object],
+    errors: type[E] | tuple[type[E], ...],
+    reject: Callable[[T, E], object],
+) -> list[T]:
+    """Call ``work``, and halve the items to find those that it refuses. Return the others."""
+    try:
+        work(items)
+    except errors as error:
+        if len(items) == 1:
+            reject(items[0], error)
+            return []
+        halves = items[: len(items) // 2], items[len(items) // 2 :]
+        return [item for half in halves for item in accepted(half, work, errors, reject)]
+    return list(items)

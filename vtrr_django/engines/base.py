@@ -156,8 +156,7 @@ class Engine(ABC):
 
         A job is skipped, and the existing id returned, if a live or finished job of its partition
         has its ``msg_id``, or has its ``given_id`` and the same task and payload. If a different
-        job has the id, this raises ``DuplicateJobError``. Return a match by ``msg_id`` from
-        ``MatchedId.of()``, so that the queue can warn if it belongs to another task.
+        job has the id, or another task the ``msg_id``, this raises ``DuplicateJobError``.
 
         With ``rerun_finished_ids``, the id of a finished job can be used again. The history keeps
         the earlier run until the new one finishes and replaces it.

@@ -111,6 +111,7 @@ class Queue(ControlMixin, FinishMixin):
             QuotaExceeded: A tenant's jobs were skipped. Those of all tenants within their limits
                 were stored, and the exception's ``done`` is their number.
             ConfigurationError: The same, because a function in the settings failed for a tenant.
+            DuplicateJobError: The same, because a different job has an ``id`` or ``msg_id``.
             StoreUnavailable: The database or Redis is unavailable. Earlier chunks were stored.
         """
         named = [{**item, "task": name, "partition_key": key} for key, item in items]

@@ -128,7 +128,7 @@ class TaskRegistry(ABC):
 
         Raises:
             ValidationError: An item is invalid. Nothing was stored.
-            DuplicateJobError: An ``id`` belongs to a different job.
+            DuplicateJobError: An ``id`` or ``msg_id`` belongs to a different job.
             StoreUnavailable: The database or Redis is unavailable.
         """
         return self.put(None, items, "", path=path, on_commit=on_commit)

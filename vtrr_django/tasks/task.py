@@ -260,7 +260,7 @@ class Task(BaseTask, Generic[P, R]):
         Raises:
             ValidationError: An argument is invalid, or the task could also take a keyword that is
                 an option. Nothing was stored.
-            DuplicateJobError: ``id`` belongs to a different job.
+            DuplicateJobError: ``id`` belongs to a different job, or ``msg_id`` to another task.
             QuotaExceeded: The tenant has reached its ``PARTITION_BACKLOG``.
             StoreUnavailable: The database or Redis is unavailable.
         """
@@ -290,7 +290,7 @@ class Task(BaseTask, Generic[P, R]):
         Raises:
             ValidationError: An item is invalid, or there are more than 1,000,000 items or 512 MiB
                 of arguments. Nothing was stored.
-            DuplicateJobError: An ``id`` belongs to a different job. Nothing was stored.
+            DuplicateJobError: A different job has an ``id`` or ``msg_id``. Nothing was stored.
             QuotaExceeded: The jobs would exceed ``PARTITION_BACKLOG``. Nothing was stored.
             StoreUnavailable: The database or Redis is unavailable.
         """

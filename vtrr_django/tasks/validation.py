@@ -12,13 +12,18 @@ from vtrr_django.domain.chunks import check_total_size
 from vtrr_django.domain.job import NewJob, expiry_time
 from vtrr_django.domain.job.ids import new_job_ids
 from vtrr_django.domain.job.unique_keys import PREFIX, ClientKey, is_unique
-from vtrr_django.domain.payloads.payload import change_options, dump_payload, pack_context
+from vtrr_django.domain.payloads.payload import (
+    change_options,
+    dump_payload,
+    pack_context,
+    read_metadata,
+)
 from vtrr_django.domain.values import Key
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.job_options import CHECKS, Trait, options_with
 from vtrr_django.tasks.locks import lock_options
-from vtrr_django.tasks.task import BaseTask, Task
+from vtrr_django.tasks.task import BaseTask, Handler, Task
 from vtrr_django.tasks.unique import with_unique_key
 
 _UNIQUE = frozenset(options_with(Trait.UNIQUE))
@@ -77,8 +82,17 @@ def new_jobs(
         if (runnable and runnable.has_lock) or not _LOCK.isdisjoint(options):
             lock = lock_options(runnable, args, kwargs, options, prefix)
             job = job._replace(payload=change_options(job.payload, lock))
-        jobs.append(job)
+        jobs.append(job if job.msg_id is None else with_task_names(job, runnable))
     return jobs
+
+
+def with_task_names(job: NewJob, runnable: BaseTask | None) -> NewJob:
+    """Limit a job's duplicates to its own task. Messages without a tenant share their msg_ids."""
+    is_task = not isinstance(runnable, Handler | None) or read_metadata(job.payload)
+    if job.msg_id is None or is_unique(job.msg_id) or not (is_task or job.partition_key):
+        return job
+    names = (job.task_name,) if runnable is None else (runnable.name, *runnable.aliases)
+    return job._replace(task_names=names)
 
 
 def _shared_options(context: Mapping[str, Any], count: int, path: str) -> dict[str, Any]:

@@ -74,23 +74,20 @@ class TestTransactions:
             bill.enqueue(8)
         assert (orders(queue), queue.batches()) == ([8], [])
 
-    @pytest.mark.parametrize(
-        ("outer", "inner"), [("default", SALES), (SALES, "default"), (SALES, CRM), (CRM, SALES)]
-    )
-    def test_all_nested_transactions_must_commit(self, queue, bill, outer, inner):
-        with rolled_back(outer), transaction.atomic(using=inner):
-            bill.enqueue(1)
-        with transaction.atomic(using=outer):
-            with rolled_back(inner):
+    @pytest.mark.stores("sqlite", "redis")
+    def test_a_rollback_before_any_commit_drops_the_job(self, queue, bill):
+        with transaction.atomic(using=CRM):
+            with rolled_back(SALES):
+                bill.enqueue(1)
+            with transaction.atomic(using=SALES):
                 bill.enqueue(2)
-            with transaction.atomic(using=inner):
-                bill.enqueue(3)
-                with rolled_back(outer):
+                with rolled_back(CRM):
+                    bill.enqueue(3)
+                with rolled_back("default"):
                     bill.enqueue(4)
-                with rolled_back(inner):
-                    bill.enqueue(5)
-                bill.enqueue(6)
-        assert orders(queue) == [3, 6]
+        with rolled_back("default"), transaction.atomic(using=SALES):
+            bill.enqueue(5)
+        assert (orders(queue), queue.depth().scheduled) == ([2], 0)
 
     @pytest.mark.parametrize("alias", ["default", SALES])
     def test_a_manual_savepoint(self, queue, bill, alias):
@@ -176,15 +173,11 @@ class TestTransactions:
         assert orders(queue) == [1]
 
     def test_a_call_that_fails_after_the_commit_loses_no_other_job(self, queue, bill):
-        def sell():
-            with transaction.atomic(using=SALES):
-                bill.using(id="taken").enqueue(1)
-                bill.enqueue(2)
-                bill.using(id="taken", on_commit=False).enqueue(3)
-
-        with pytest.raises(DuplicateJobError):
-            sell()
+        with transaction.atomic(using=SALES):
+            bill.queue([{"args": [1], "id": "taken"}, {"args": [2]}])
+            bill.using(id="taken", on_commit=False).enqueue(3)
         assert orders(queue) == [3, 2]
+        assert [queue.find(job_id).args for job_id in queue.engine.failed_job_ids("a")] == [[1]]
 
     def test_receivers_see_the_tenant_of_the_enqueue(self, queue, bill):
         tenants = []
@@ -241,13 +234,15 @@ class TestTransactions:
             bill.using(msg_id=2).enqueue(6)
         assert orders(queue) == [3, 6]
 
+    @pytest.mark.stores("sqlite", "redis")
     def test_a_batch_omits_the_members_that_were_rolled_back(self, queue, bill):
         with transaction.atomic(using=SALES), queue.batch(partition_key="a") as batch:
             bill.enqueue(1)
-            with rolled_back(SALES), transaction.atomic():
+            with rolled_back(SALES):
                 bill.enqueue(2)
         assert (queue.find_batch(batch.id).total, orders(queue)) == (1, [1])
 
+    @pytest.mark.stores("sqlite", "redis")
     @pytest.mark.parametrize("alias", ["default", SALES])
     def test_each_member_follows_its_own_transaction(self, queue, bill, alias):
         with transaction.atomic(using=CRM), queue.batch(partition_key="a"):
@@ -333,13 +328,16 @@ class TestInATestCase:
             assert_enqueued(bill, 1)
             with transaction.atomic(using=SALES, savepoint=False):
                 bill.enqueue(2)
-            with transaction.atomic(using=SALES), transaction.atomic():
+            with transaction.atomic(using=SALES):
                 bill.enqueue(3)
                 with pytest.raises(AssertionError, match="transaction on another database"):
                     assert_enqueued(bill, 3)
             with rolled_back(SALES), transaction.atomic(using=SALES):
                 bill.enqueue(4)
-        assert (orders(queue), callbacks) == ([1, 2, 3], [])
+            with transaction.atomic(using=SALES), transaction.atomic():
+                bill.enqueue(5)
+                assert_enqueued(bill, 5)
+        assert (orders(queue), callbacks) == ([1, 2, 3, 5], [])
 
     def test_a_failed_query_in_a_job_loses_no_member(self, queue):
         billed = []

@@ -37,6 +37,7 @@ class NewJob(NamedTuple):
         delivery_count: The attempts that an imported job has already used.
         receipt: The token of its record in the database, if it has one. See ``receipts``.
         enqueued_at: When a job that is sent from its record was first enqueued.
+        task_names: The task names that a duplicate by ``msg_id`` may have. Empty allows any.
     """
 
     id: str
@@ -53,20 +54,13 @@ class NewJob(NamedTuple):
     delivery_count: int = 0
     receipt: str = ""
     enqueued_at: datetime | None = None
+    task_names: tuple[str, ...] = ()
 
 
 class MatchedId(str):
-    """The id of the tenant's existing job with the same ``msg_id``, and that job's task."""
+    """The id of an existing job that a new one repeats."""
 
-    __slots__ = ("task_name",)
-
-    task_name: str
-
-    @classmethod
-    def of(cls, job_id: str, task_name: str) -> MatchedId:
-        matched = cls(job_id)
-        matched.task_name = task_name
-        return matched
+    __slots__ = ()
 
 
 def check_same_job(job: NewJob, partition_key: str, task_name: str, payload: str) -> None:

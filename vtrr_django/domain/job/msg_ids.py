@@ -13,10 +13,11 @@ import hashlib
 from collections.abc import Container, Sequence
 from typing import Final
 
-from vtrr_django.domain.job import NewJob
+from vtrr_django.domain.job import MatchedId, NewJob
 from vtrr_django.domain.job.own_ids import with_own_id_marked
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import change_options, load_options
+from vtrr_django.exceptions import DuplicateJobError
 
 _MARK: Final = "/vtrr-tenant/"
 _HASH_LENGTH: Final = 32
@@ -67,6 +68,17 @@ def duplicate_keys(job: NewJob) -> list[str]:
     if is_unique(key):
         return [key]
     return [identity(job.partition_key, key), str(given_msg_id(key, job.payload))]
+
+
+def checked_match(job: NewJob, job_id: str, task_name: str) -> MatchedId:
+    """Return the id of the job that has ``job``'s key, or raise if that is of another task."""
+    if job.task_names and task_name not in job.task_names:
+        raise DuplicateJobError(
+            f"The msg_id {given_msg_id(job.msg_id, job.payload)!r} belongs to another task "
+            f"({task_name}, job {job_id}), so {job.task_name} was not enqueued. A tenant's tasks "
+            "share their msg_ids, so include the task in each."
+        )
+    return MatchedId(job_id)
 
 
 def key_range(text: str) -> tuple[str, str]:

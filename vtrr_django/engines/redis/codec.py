@@ -13,14 +13,13 @@ from vtrr_django.domain.attempts import encode_error, read_attempts
 from vtrr_django.domain.chunks import chunked, chunked_by_size
 from vtrr_django.domain.job import (
     LeasedJob,
-    MatchedId,
     NewJob,
     Outcome,
     OutcomeKind,
     Reclaimed,
     check_same_job,
 )
-from vtrr_django.domain.job.msg_ids import given_msg_id
+from vtrr_django.domain.job.msg_ids import checked_match, given_msg_id
 from vtrr_django.domain.job.postponement import encode_postponement
 from vtrr_django.domain.leasing.request import LeaseRequest, assign_slots
 from vtrr_django.domain.payloads.payload import load_payload
@@ -386,10 +385,10 @@ class Match(NamedTuple):
     value: str
 
     def checked_id(self, job: NewJob) -> str:
-        """Return the live job's id. Raise DuplicateJobError if ``job`` has that id but differs."""
+        """Return the live job's id. Raise DuplicateJobError if ``job`` differs from that job."""
         name, payload = split_task(self.value)
         if not (job.given_id and self.job_id == job.id):
-            return MatchedId.of(self.job_id, name)
+            return checked_match(job, self.job_id, name)
         if payload != job.payload and load_payload(payload) == load_payload(job.payload):
             payload = job.payload
         check_same_job(job, self.partition_key, name, payload)

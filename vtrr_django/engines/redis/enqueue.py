@@ -173,8 +173,8 @@ class Enqueuer:
 
 def _matched(known: str | None, job: NewJob) -> str:
     """Return a job's id or its duplicate's. If those are equal, the type tells them apart."""
-    if known == job.id and job.receipt and not isinstance(known, MatchedId):
-        return MatchedId.of(job.id, job.task_name)
+    if known == job.id and job.receipt:
+        return MatchedId(job.id)
     return known or job.id
 
 

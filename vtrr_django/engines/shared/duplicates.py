@@ -7,8 +7,8 @@ from operator import itemgetter
 from typing import Any
 
 from vtrr_django.db.cursor import Cursor
-from vtrr_django.domain.job import MatchedId, NewJob, check_same_call, check_same_job
-from vtrr_django.domain.job.msg_ids import duplicate_keys, identity
+from vtrr_django.domain.job import NewJob, check_same_call, check_same_job
+from vtrr_django.domain.job.msg_ids import checked_match, duplicate_keys, identity
 from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import hash_arguments
 from vtrr_django.engines.shared.lookups import Lookup, rows_of_all
@@ -27,7 +27,7 @@ class ExistingJobs:
 
     def __init__(self) -> None:
         self._by_id: dict[str, tuple[str, str, str, bool]] = {}
-        self._by_msg_id: dict[str, str] = {}
+        self._by_msg_id: dict[str, tuple[str, str]] = {}
         self.keys: set[str] = set()
 
     def add(
@@ -42,15 +42,14 @@ class ExistingJobs:
                 self._by_id.setdefault(job_id, (partition_key, task_name, payload, hashed))
             if msg_id is not None:
                 self.keys.add(msg_id)
-                matched = MatchedId.of(job_id, task_name)
-                self._by_msg_id.setdefault(identity(partition_key, msg_id), matched)
+                self._by_msg_id.setdefault(identity(partition_key, msg_id), (job_id, task_name))
 
     def has_any(self, jobs: Iterable[NewJob]) -> bool:
         """Return whether one of the jobs has an existing job's id or msg_id."""
         return any(job.id in self._by_id or self._match_msg_id(job) for job in jobs)
 
     def match(self, job: NewJob) -> str | None:
-        """Return the matching job's id. Raise DuplicateJobError if a different job has the id."""
+        """Return the matching job's id. Raise DuplicateJobError if a different job has its key."""
         if job.id not in self._by_id:
             return self._match_msg_id(job)
         key, task_name, payload, hashed = self._by_id[job.id]
@@ -63,7 +62,8 @@ class ExistingJobs:
     def _match_msg_id(self, job: NewJob) -> str | None:
         if job.msg_id is None:
             return None
-        return self._by_msg_id.get(identity(job.partition_key, job.msg_id))
+        found = self._by_msg_id.get(identity(job.partition_key, job.msg_id))
+        return None if found is None else checked_match(job, *found)
 
 
 def find_existing(

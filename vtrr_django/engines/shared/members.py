@@ -140,13 +140,13 @@ class Members:
         """Replace batch members that were deleted as duplicates with the jobs that absorb them."""
         self.replace(cursor, _absorbed_members(changes))
 
-    def replace(self, cursor: Cursor, targets: Mapping[str, str | None]) -> None:
-        """Replace members with other jobs, given by their ids. None removes a member."""
+    def replace(self, cursor: Cursor, targets: Mapping[str, str]) -> None:
+        """Replace members with other jobs, given by their ids."""
         rows = self._lock(cursor, targets)
-        present = set(self.batches_of(cursor, filter(None, targets.values())))
+        present = set(self.batches_of(cursor, targets.values()))
         moved, repeated = [], []
         for pk, job_id, batch, state in rows:
-            if targets[job_id] and (targets[job_id], batch) not in present:
+            if (targets[job_id], batch) not in present:
                 present.add((targets[job_id], batch))
                 moved.append((targets[job_id], pk))
             elif state == PENDING:

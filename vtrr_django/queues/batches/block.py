@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, Self
@@ -11,7 +11,7 @@ from typing import Any, Self
 from asgiref.sync import sync_to_async
 from django.db import DEFAULT_DB_ALIAS
 
-from vtrr_django.db.other_transactions import CommitWait, other_transactions, unless_rolled_back
+from vtrr_django.db.other_transactions import CommitWait, deciding_transactions, unless_rolled_back
 from vtrr_django.domain import chunks
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import current_job
@@ -20,7 +20,6 @@ from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.job.steps import STEPS_OPTION
 from vtrr_django.domain.payloads.payload import load_payload
-from vtrr_django.engines.base import Engine
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.queues.batches.additions import EarlierCalls, call_hashes
 from vtrr_django.queues.batches.callback import callback_kwargs, check_supported
@@ -32,8 +31,8 @@ from vtrr_django.queues.batches.other_backends import (
     watch_other_backends,
 )
 from vtrr_django.queues.enqueuing.base import BaseQueue
-from vtrr_django.queues.enqueuing.enqueue import must_wait, waiter_for
-from vtrr_django.queues.enqueuing.insertion import Exempt, Insertion, unknown
+from vtrr_django.queues.enqueuing.enqueue import has_other_transactions, must_wait, waiter_for
+from vtrr_django.queues.enqueuing.insertion import Exempt, Insertion, failing_duplicates, unknown
 from vtrr_django.queues.limits.backlog import check_backlog
 from vtrr_django.queues.limits.pending import JobIndex
 from vtrr_django.queues.limits.unsent import job_records, known_ids
@@ -182,7 +181,7 @@ class BatchBlock:
             queue.engine.lock_for_writing()
             known = known_ids(queue.engine, jobs)
             ids = list(map(str, map(self._indexes[queue].get_or_add, jobs, known)))
-        others = other_transactions(DEFAULT_DB_ALIAS)
+        others = deciding_transactions(DEFAULT_DB_ALIAS)
         commit = self._calls[-1][2] if self._calls else None  # A block can have a million calls.
         if commit is None or not commit.is_current(others, DEFAULT_DB_ALIAS):
             commit = CommitWait(others, DEFAULT_DB_ALIAS, lambda: None)
@@ -246,13 +245,16 @@ class BatchBlock:
             work = partial(
                 saving.create, self._queue, self.id, self._fields, insertions, self._outcomes
             )
-        engines = {self._queue.engine, *(one.engine for one in insertions)}
+        submit = partial(self._submit, work, insertions)
         if wait_for := waiter_for(self._queue.engine):
-            wait_for(partial(self._submit, work, engines))
+            wait_for(partial(failing_duplicates, insertions, submit))
         else:
-            self._submit(work, engines)
+            submit()
 
-    def _submit(self, work: Callable[..., object], engines: Collection[Engine]) -> None:
+    def _submit(self, work: Callable[..., object], insertions: Sequence[Insertion]) -> None:
+        engines = {self._queue.engine, *(one.engine for one in insertions)}
+        for one in insertions:
+            one.is_delayed = has_other_transactions(one.engine)
         waits = any(must_wait(engine, True) for engine in engines)
         if any(
             one.is_reliable and job_records(one).store.alias == DEFAULT_DB_ALIAS for one in engines
@@ -260,7 +262,7 @@ class BatchBlock:
             work(unsent=True)
             unless_rolled_back(partial(self._store, lambda: None))
         elif waits:
-            unless_rolled_back(partial(self._store, work))
+            unless_rolled_back(partial(self._store, partial(failing_duplicates, insertions, work)))
         else:
             self._store(work)
 

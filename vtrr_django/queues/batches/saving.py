@@ -20,7 +20,7 @@ from vtrr_django.db.store import Store
 from vtrr_django.db.timeouts import slow
 from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.chunks import chunked
-from vtrr_django.domain.job import LeasedJob, MatchedId, NewJob
+from vtrr_django.domain.job import LeasedJob, NewJob
 from vtrr_django.domain.job.batch_status import BatchStatus, owner_options, owners
 from vtrr_django.domain.job.receipts import with_receipts
 from vtrr_django.domain.job.stores import UNSENT_STORE
@@ -276,8 +276,6 @@ class _Addition:
         jobs = {}
         self.repeats.clear()
         for job, job_id in zip(self.insertion.jobs, self.insertion.stored_ids, strict=True):
-            if isinstance(job_id, MatchedId) and job_id.task_name != job.task_name:
-                continue  # The call was dropped with a warning.
             jobs[str(job_id)] = job
             if job_id in self._existing or not (job_id in self._new or is_unique(job.msg_id)):
                 self.repeats[job_id].append(job._replace(msg_id=None))

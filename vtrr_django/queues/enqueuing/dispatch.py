@@ -76,7 +76,7 @@ class PendingDispatch:
 
     def add(self, jobs: Iterable[NewJob]) -> None:
         for job in jobs:
-            delay = _delay_of(job)
+            delay = delay_of(job)
             if delay <= 0:
                 self.ready += 1
             elif delay <= MAX_WAKE_DELAY:
@@ -98,9 +98,10 @@ def dispatch_on_commit(dispatcher: Dispatcher, jobs: Iterable[NewJob], alias: st
     after_commit(alias, pending)
 
 
-def _delay_of(job: NewJob) -> float:
+def delay_of(job: NewJob, now: datetime | None = None) -> float:
+    """Return the seconds until a new job is due."""
     if job.delay is not None:
         return job.delay
     if job.due_at is not None:
-        return (job.due_at - datetime.now(UTC)).total_seconds()
+        return (job.due_at - (now or datetime.now(UTC))).total_seconds()
     return 0.0

@@ -15,24 +15,25 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from vtrr_django.conf import get_settings
-from vtrr_django.db.other_transactions import CommitWait, other_transactions
+from vtrr_django.db.other_transactions import CommitWait, deciding_transactions, other_transactions
 from vtrr_django.db.store import in_transaction, is_manual
-from vtrr_django.domain.chunks import chunked
+from vtrr_django.domain.chunks import accepted, chunked
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.msg_ids import with_stored_keys
 from vtrr_django.engines.base import Engine
-from vtrr_django.exceptions import VTRRError
+from vtrr_django.exceptions import DuplicateJobError, VTRRError
 from vtrr_django.execution.enqueued import ENQUEUED, refused
 from vtrr_django.queues.enqueuing.base import BaseQueue, require_database
-from vtrr_django.queues.enqueuing.insertion import Exempt, Insertion, unknown, warn_of_conflicts
+from vtrr_django.queues.enqueuing.insertion import Exempt, Insertion, unknown
 from vtrr_django.queues.limits.backlog import (
     check_backlog,
     compare_backlogs,
     read_limits,
     record_uncommitted,
 )
+from vtrr_django.queues.limits.pending import JobIndex
 from vtrr_django.queues.limits.plans import Declared, read_declared
 from vtrr_django.queues.limits.settings import read_each
 from vtrr_django.queues.limits.unsent import has_key, job_records, known_ids
@@ -102,7 +103,6 @@ def store(
     engine.lock_for_writing()
     known = engine.known(jobs)
     new_ids = iter(_submit(queue, unknown(jobs, known), on_commit, exempt))
-    warn_of_conflicts(queue, jobs, known)
     return [str(job_id or next(new_ids)) for job_id in known]
 
 
@@ -112,13 +112,20 @@ def store_each(queue: BaseQueue, jobs: Sequence[NewJob]) -> list[str]:
         return []
     jobs = with_stored_keys(jobs)
     settings, errors = _check_tenants(queue, jobs)
-    accepted = [job for job in jobs if job.partition_key not in errors]
+    jobs = [job for job in jobs if job.partition_key not in errors]
     if queue.config.partition_backlog is not None:
-        record_uncommitted(queue.engine, accepted)
+        record_uncommitted(queue.engine, jobs)
     ids: list[str] = []
-    for chunk in chunked(accepted, CHUNK):
+
+    def submit_chunk(chunk: Sequence[NewJob]) -> None:
         declared = Declared.union([settings[job.partition_key] for job in chunk])
-        ids += _submit(queue, chunk, declared=declared)
+        ids.extend(_submit(queue, chunk, declared=declared))
+
+    def skip(job: NewJob, error: DuplicateJobError) -> None:
+        errors[job.partition_key] = error
+
+    for chunk in chunked(jobs, CHUNK):
+        accepted(chunk, submit_chunk, DuplicateJobError, skip)
     if error := next(iter(errors.values()), None):
         error.done = len(ids)
         error.add_note(f"Skipped tenants: {len(errors):,}. Enqueued jobs: {len(ids):,}.")
@@ -153,6 +160,8 @@ def _submit(
     """Insert accepted jobs when ``with batch()`` ends, after the caller's commits, or now."""
     if not jobs:
         return []
+    if len(jobs) > 1:
+        _refuse_shared_msg_ids(jobs)
     engine, batch = queue.engine, OPEN_BATCH.get()
     on_commit = engine.config.enqueue_on_commit if on_commit is None else on_commit
     if batch is not None and batch.is_open:
@@ -162,9 +171,17 @@ def _submit(
     if (enqueued := ENQUEUED.get()) is not None:
         alias, commit = _joined_alias(engine) if on_commit else engine.transaction_alias, None
         if alias and _has_backlog_limits(engine):  # Otherwise, the caller's connections are spared.
-            commit = enqueued.transaction(other_transactions(alias) if on_commit else [], alias)
+            commit = enqueued.transaction(deciding_transactions(alias) if on_commit else [], alias)
         enqueued.add(jobs, ids, commit, batch, reruns_ids=engine.config.rerun_finished_ids)
     return ids
+
+
+def _refuse_shared_msg_ids(jobs: Sequence[NewJob]) -> None:
+    """Raise DuplicateJobError if one call has the same ``msg_id`` for two tasks."""
+    index = JobIndex()
+    for job in jobs:
+        if job.task_names:
+            index.get_or_add(job, None)
 
 
 def _has_backlog_limits(engine: Engine) -> bool:
@@ -180,9 +197,8 @@ def _insert(insertion: Insertion, on_commit: bool) -> list[str]:
     if any(map(has_key, jobs)):
         engine.lock_for_writing()
         known = known_ids(engine, jobs)
-    return waiting_jobs(queue.name).add(
-        jobs, known, wait_for, lambda rest: submit(insertion.only(rest), on_commit=True)
-    )
+    store_later = partial(insertion.store_later, store=partial(submit, on_commit=True))
+    return waiting_jobs(queue.name).add(jobs, known, wait_for, store_later)
 
 
 def submit(insertion: Insertion, on_commit: bool | None = None) -> list[str]:
@@ -192,6 +208,7 @@ def submit(insertion: Insertion, on_commit: bool | None = None) -> list[str]:
     if not on_commit and engine.config.engine != insertion.queue.config.engine:
         insertion.triggers_after = None  # A test's database stands in for Redis, which can't wait.
     waits = must_wait(engine, on_commit)
+    insertion.is_delayed = on_commit and has_other_transactions(engine)
     if not engine.is_reliable:
         return insertion.run_after_commit() if waits else insertion.run()
     from vtrr_django.queues.enqueuing.unsent import saving  # noqa: PLC0415 - it imports models
@@ -215,17 +232,25 @@ def must_wait(engine: Engine, on_commit: bool) -> bool:
 
 
 def waiter_for(engine: Engine) -> Callable[[Callable[[], object]], CommitWait] | None:
-    """Return what defers a function until the transactions that :func:`submit` ignores commit.
+    """Return what defers a function until one of the caller's transactions has committed.
 
-    Return None if there are no such transactions.
+    Return None without any on other databases, or if one can hold the jobs or their records.
     """
     alias = _joined_alias(engine)
     if not (others := other_transactions(alias)):
         return None
-    must_wait(engine, True)  # Raise its error while the caller can still roll back.
+    waits = must_wait(engine, True)  # Raise its error while the caller can still roll back.
     for connection in others:
         _refuse_manual(engine, connection)
-    return partial(CommitWait, others, alias)
+    if deciding_transactions(alias):
+        return partial(CommitWait, others, alias)
+    is_held = engine.is_reliable or not waits
+    return None if is_held else partial(CommitWait, [connections[alias]], alias)
+
+
+def has_other_transactions(engine: Engine) -> bool:
+    """Return whether the caller has transactions besides the one that :func:`submit` follows."""
+    return bool(other_transactions(_joined_alias(engine)))
 
 
 def _joined_alias(engine: Engine) -> str:

@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from copy import copy
 from enum import Flag, auto
+from functools import partial
 from typing import TYPE_CHECKING
 
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from vtrr_django.db.other_transactions import unless_rolled_back
+from vtrr_django.db.other_transactions import after_every_commit, unless_rolled_back
 from vtrr_django.db.transactions import after_commit
-from vtrr_django.domain.job import MatchedId, NewJob
+from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.locks import stored_lock
-from vtrr_django.domain.job.msg_ids import given_msg_id
 from vtrr_django.domain.job.unique_keys import is_unique
-from vtrr_django.execution.logs import job_label
+from vtrr_django.exceptions import DuplicateJobError
 from vtrr_django.queues.enqueuing import events
-from vtrr_django.queues.enqueuing.base import BaseQueue, logger
+from vtrr_django.queues.enqueuing.base import BaseQueue
+from vtrr_django.queues.enqueuing.commit_delay import DelayedJobs, with_delay
 from vtrr_django.queues.enqueuing.dispatch import dispatch_on_commit
 from vtrr_django.queues.limits.pending import PendingEnqueue
 from vtrr_django.queues.limits.plans import Declared, read_declared
@@ -64,6 +65,7 @@ class Insertion:
     job's duplicate that is stored until the commit, and only merged then, appears with its own id.
 
     With ``never_rerun``, :meth:`write` drops the jobs that ``RERUN_FINISHED_IDS`` would run again.
+    With ``is_delayed``, the jobs can't start until the caller's transactions have all committed.
     """
 
     def __init__(
@@ -97,6 +99,8 @@ class Insertion:
         self.ids: list[str] = []
         self.stored_ids: list[str] = []
         self.without_signals: Collection[str] = ()  # The ids of jobs that were only restored.
+        self.is_delayed = False
+        self._delayed: list[NewJob] = []
 
     @property
     def new_jobs(self) -> list[NewJob]:
@@ -111,11 +115,18 @@ class Insertion:
         """Store the jobs once the default database has committed, but return their ids now."""
         name, commit = self.queue.name, CommittedRequests.of(connections[DEFAULT_DB_ALIAS])
         pending = PendingEnqueue(
-            name, self.jobs, lambda: self._run_for(commit.unhandled(name, self.jobs))
+            name, self.jobs, lambda: self.store_later(commit.unhandled(name, self.jobs))
         )
         ids = pending.ids(duplicates(self.engine, self.jobs))
         unless_rolled_back(pending)  # It isn't robust, so the caller learns of a failure.
         return list(map(str, ids))
+
+    def store_later(
+        self, jobs: Sequence[NewJob], store: Callable[[Insertion], object] = run
+    ) -> None:
+        """Store some of the jobs, now that their caller has committed."""
+        some = self.only([job._replace(receipt="") for job in jobs])
+        failing_duplicates([some], partial(store, some))
 
     def only(self, jobs: Sequence[NewJob]) -> Insertion:
         """Return an insertion of some of the jobs."""
@@ -133,8 +144,13 @@ class Insertion:
         self.jobs, self.ids = jobs, [duplicates.get(job) or next(ids) for job in jobs]
         return self.announce()
 
-    def _run_for(self, jobs: Sequence[NewJob]) -> None:
-        self.only([job._replace(receipt="") for job in jobs]).run()
+    def as_stored(self, jobs: Sequence[NewJob]) -> Sequence[NewJob]:
+        return list(map(with_delay, jobs)) if self.is_delayed else jobs
+
+    def release_later(self, jobs: Sequence[NewJob]) -> None:
+        """End the delays that :meth:`as_stored` has added, once the caller has committed."""
+        delayed = DelayedJobs(self.queue, jobs, self.store_later)
+        after_every_commit(self.engine.transaction_alias or DEFAULT_DB_ALIAS, delayed.release)
 
     def write(self, *, has_requests: bool = False) -> None:
         """Insert the jobs. A transaction that is retried calls this again.
@@ -155,10 +171,17 @@ class Insertion:
                 self.ids = self.stored_ids = engine.enqueue(jobs, shares) if jobs else []
             return self.stored_ids
 
-        if any(stored_lock(job.payload) for job in self.jobs):
-            self._lock_requests = self.queue.locks.write(self.jobs, insert, saved=has_requests)
+        # A repeated id is returned like a new one, but its job must keep its delay.
+        given = [job for job in self.jobs if job.given_id] if self.is_delayed else []
+        existing = set(engine.duplicates(given)) if given else ()
+        jobs = self.as_stored(self.jobs)
+        if any(stored_lock(job.payload) for job in jobs):
+            self._lock_requests = self.queue.locks.write(jobs, insert, saved=has_requests)
         else:
-            insert(self.jobs)
+            insert(jobs)
+        if self.is_delayed:
+            stored = set(self.stored_ids).difference(existing)
+            self._delayed = [job for job in self.jobs if job.id in stored]
 
     def announce(self) -> list[str]:
         """Send the signals and Celery triggers, and return the job ids."""
@@ -168,8 +191,7 @@ class Insertion:
         if (requests := self._lock_requests) is not None:
             queue.locks.after_commit(requests.submit)
         if self._has_msg_ids:
-            repeat_after_commit(self.engine, jobs, ids, self._run_for)
-            warn_of_conflicts(queue, jobs, ids)
+            repeat_after_commit(self.engine, jobs, ids, self.store_later)
         ids = list(map(str, ids))
         if not self.without_signals:
             events.enqueued(queue, jobs, ids, alias)
@@ -177,39 +199,21 @@ class Insertion:
             events.enqueued(queue, [jobs[at] for at in new], [ids[at] for at in new], alias)
         if Exempt.TASK_ENQUEUED not in self._exempt:
             events.django_tasks_enqueued(queue, self.new_jobs)
-        if self._dispatcher is not None:
+        if self.is_delayed:
+            self.release_later(self._delayed)
+        elif self._dispatcher is not None:
             not_held = jobs if requests is None else requests.not_held
             dispatch_on_commit(self._dispatcher, not_held, self.triggers_after)
         return ids
 
 
-def warn_of_conflicts(queue: BaseQueue, jobs: Sequence[NewJob], ids: Sequence[str | None]) -> None:
-    """Log one warning for the jobs dropped because another task has their ``msg_id``.
+def failing_duplicates(insertions: Sequence[Insertion], store: Callable[[], object]) -> None:
+    """Call ``store`` after a commit. A job whose key another one has taken since then fails."""
+    try:
+        store()
+    except DuplicateJobError:
+        from vtrr_django.queues.enqueuing.unsent.failing import fail_duplicates  # noqa: PLC0415
 
-    A Python warning would be shown only once, and with ``-W error`` it would fail the enqueue.
-    """
-    task_names: dict[str, str] = {}
-    conflicts = []
-    for job, job_id in zip(jobs, ids, strict=True):
-        if isinstance(job_id, MatchedId):
-            task_names[job_id] = job_id.task_name
-        elif job_id == job.id:
-            task_names[job_id] = job.task_name
-        if job_id is None or job.msg_id is None or is_unique(job.msg_id):
-            continue
-        if task_names.get(job_id, job.task_name) != job.task_name:
-            conflicts.append((job, job_id))
-    if not conflicts:
-        return
-    job, job_id = conflicts[0]
-    logger.warning(
-        "A job of task %s for tenant %r was not enqueued, because its msg_id %r belongs to job %s. "
-        "A tenant's tasks on queue %s share their msg_ids, so include the task in each.%s",
-        job.task_name,
-        job.partition_key,
-        given_msg_id(job.msg_id, job.payload),
-        job_label(job_id, task_names[job_id], job.partition_key),
-        queue.name,
-        f" This call dropped {len(conflicts):,} jobs for that reason." if conflicts[1:] else "",
-        extra={"queue": queue.name, "task_name": job.task_name, "partition_key": job.partition_key},
-    )
+        for one in insertions:
+            one.jobs = fail_duplicates(one.queue, one.jobs)
+        store()

@@ -9,7 +9,7 @@ from typing import Final
 
 from django.db import DEFAULT_DB_ALIAS
 
-from vtrr_django.db.other_transactions import other_transactions
+from vtrr_django.db.other_transactions import deciding_transactions
 from vtrr_django.domain.context.current_batch import OPEN_BATCH
 from vtrr_django.domain.context.current_job import current_job
 from vtrr_django.domain.job import LeasedJob, NewJob
@@ -50,7 +50,7 @@ def record_uncommitted(engine: Engine, jobs: Sequence[NewJob]) -> None:
     """Record the room that a running job uses in a transaction, which a refusal would roll back."""
     if (enqueued := ENQUEUED.get()) is None:
         return
-    if commit := enqueued.transaction(other_transactions(DEFAULT_DB_ALIAS), DEFAULT_DB_ALIAS):
+    if commit := enqueued.transaction(deciding_transactions(DEFAULT_DB_ALIAS), DEFAULT_DB_ALIAS):
         new = Counter(job.partition_key for job in jobs)
         if any(map(has_key, jobs)):
             new = _count_new(engine, jobs, JobIndex())

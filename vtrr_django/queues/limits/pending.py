@@ -9,6 +9,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 
 from vtrr_django.db.transactions import pending_callbacks
 from vtrr_django.domain.job import NewJob, check_same_job
+from vtrr_django.domain.job.msg_ids import checked_match
 
 
 class PendingEnqueue:
@@ -75,7 +76,7 @@ class JobIndex:
     def __init__(self) -> None:
         self.tenants: Counter[str] = Counter()
         self._by_id: dict[str, NewJob] = {}
-        self._by_msg_id: dict[str, str] = {}
+        self._by_msg_id: dict[str, NewJob] = {}
         self.jobs: list[NewJob] = []
 
     def __len__(self) -> int:
@@ -99,8 +100,8 @@ class JobIndex:
         if other is not None:
             check_same_job(job, other.partition_key, other.task_name, other.payload)
             return job.id
-        if stored is None and job.msg_id is not None:
-            stored = self._by_msg_id.get(job.msg_id)
+        if stored is None and job.msg_id is not None and (other := self._by_msg_id.get(job.msg_id)):
+            stored = str(checked_match(job, other.id, other.task_name))
         if stored is None:
             self.add(job)
         return stored or job.id
@@ -109,5 +110,5 @@ class JobIndex:
         self.tenants[job.partition_key] += 1
         self._by_id[job.id] = job
         if job.msg_id is not None:
-            self._by_msg_id[job.msg_id] = job.id
+            self._by_msg_id[job.msg_id] = job
         self.jobs.append(job)

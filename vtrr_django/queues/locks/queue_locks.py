@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -105,6 +105,20 @@ class QueueLocks:
         """
         own = self._granter.call(rows.of_own_jobs, self._queue.engine, [job_id])
         self._granter.call(rows.make_due, own)
+
+    def change_delays(self, ids: Collection[str], delay: float) -> None:
+        """Let delayed jobs ask for their locks in ``delay`` seconds. With 0, grant free ones."""
+
+        def write(cursor: Cursor) -> list[str]:
+            own = rows.of_own_jobs(cursor, self._queue.engine, ids)
+            delayed = [one for one in own if one.stage == Stage.DELAYED]
+            if delay:
+                rows.make_due(cursor, delayed, delay)
+                return []
+            rows.start_waiting(cursor, delayed)
+            return [one.digest for one in delayed]
+
+        self._granter.grant(self._granter.store.transact(write, timeouts=slow(len(ids))), new=ids)
 
     def acquire(self, job: LeasedJob, lock: Lock) -> bool:
         """Return whether a leased job may start. Otherwise, the caller must hold it."""

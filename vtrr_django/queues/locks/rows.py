@@ -16,6 +16,7 @@ from vtrr_django.db.cursor import MAX_KEYS, MAX_UNION, Cursor, placeholders
 from vtrr_django.db.store import Conflict
 from vtrr_django.domain.chunks import chunked
 from vtrr_django.domain.job.locks import NEAREST_LENDERS, Request, Stage, permit_name
+from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.engines.base import Engine
 from vtrr_django.engines.shared import lock_requests
 from vtrr_django.engines.shared.lock_requests import NewRequest
@@ -40,8 +41,9 @@ class _Expression(NamedTuple):
     params: Sequence[Any] = ()
 
 
-def _now(cursor: Cursor) -> _Expression:
-    return _Expression(cursor.dialect.clock, cursor.dialect.clock_params())
+def _now(cursor: Cursor, delay: float = 0.0) -> _Expression:
+    dialect = cursor.dialect
+    return _Expression(f"{dialect.clock} + {round(delay * SECOND):d}", dialect.clock_params())
 
 
 def add(cursor: Cursor, engine: Engine, requests: Sequence[NewRequest]) -> None:
@@ -60,7 +62,11 @@ def end_delays(cursor: Cursor, last: Request) -> None:
         f"ORDER BY due_at, seq LIMIT {PAGE_SIZE}",
         [last.digest, last.due_at],
     )
-    due = list(map(Request._make, rows))
+    start_waiting(cursor, list(map(Request._make, rows)))
+
+
+def start_waiting(cursor: Cursor, due: Sequence[Request]) -> None:
+    """Put delayed requests behind those that are waiting for their locks."""
     if delete(cursor, due) != len(due):
         raise Conflict("Another worker has moved the same requests for a lock.")
     stage, now = int(Stage.WAITING), cursor.now()
@@ -68,9 +74,9 @@ def end_delays(cursor: Cursor, last: Request) -> None:
     insert_rows(cursor, [_TABLE], list(map(attrgetter(*_TABLE.columns), waiting)))
 
 
-def make_due(cursor: Cursor, requests: Collection[Request]) -> None:
-    """Move the due time of delayed requests to now."""
-    move(cursor, requests, Stage.DELAYED, Stage.DELAYED, due_at=_now(cursor))
+def make_due(cursor: Cursor, requests: Collection[Request], delay: float = 0.0) -> None:
+    """Make delayed requests due in ``delay`` seconds."""
+    move(cursor, requests, Stage.DELAYED, Stage.DELAYED, due_at=_now(cursor, delay))
 
 
 def of_jobs(cursor: Cursor, queue: str, ids: Iterable[str]) -> list[Request]:

@@ -35,13 +35,13 @@ from vtrr_django.queues.unique.drafts import needs_drafts
 
 PAGE_SIZE: Final = 100
 
-_PAUSES: Final = (0.0, 0.0, 0.002, 0.01, 0.05)
+PAUSES: Final = (0.0, 0.0, 0.002, 0.01, 0.05)
 """The seconds before each attempt to change jobs."""
 
 
 def apply(engine: Engine, plan: Callable[[], list[Change]]) -> bool:
     """Apply the changes that ``plan()`` returns, retrying on conflict. Return whether it worked."""
-    for pause in _PAUSES:
+    for pause in PAUSES:
         if pause:
             time.sleep(pause)
         done = engine.change_jobs(changes) if (changes := plan()) else []

@@ -36,7 +36,7 @@ def complete(sent: Insertion, records: Sequence[Record], *, were_returned: bool 
     """
     queue, engine = sent.queue, sent.engine
     pairs = list(zip(sent.jobs, sent.stored_ids, strict=True))
-    replacements = {job.id: _replacement(job, at) for job, at in pairs if at != job.id}
+    replacements = {job.id: str(at) for job, at in pairs if at != job.id}
     if replacements and were_returned:
         _record_merges(engine, records, replacements)
     members = [one.job for one in records if BATCH_MARK in one.job.payload]
@@ -66,14 +66,8 @@ def already_stored(engine: Engine, ids: Sequence[str]) -> set[str]:
     return found.union(job_id for (job_id,) in Store(engine.config.database).call(read))
 
 
-def _replacement(job: NewJob, stored_id: str) -> str | None:
-    """Return the id of the job that does a duplicate's work, or None if it is another task's."""
-    is_foreign = isinstance(stored_id, MatchedId) and stored_id.task_name != job.task_name
-    return None if is_foreign else str(stored_id)
-
-
 def _record_merges(
-    engine: Engine, records: Sequence[Record], replacements: Mapping[str, str | None]
+    engine: Engine, records: Sequence[Record], replacements: Mapping[str, str]
 ) -> None:
     """Let ``find()`` follow the ids that callers have, if their jobs were duplicates."""
     merges = [
@@ -84,7 +78,7 @@ def _record_merges(
 
 
 def _join_batches(
-    sent: Insertion, members: Sequence[NewJob], replacements: Mapping[str, str | None]
+    sent: Insertion, members: Sequence[NewJob], replacements: Mapping[str, str]
 ) -> None:
     """Add their batches to the jobs that had these members' ids or ``msg_id`` values already."""
     requests = defaultdict(list)
@@ -92,7 +86,7 @@ def _join_batches(
         if job.given_id or job.id in replacements:
             sent.engine.changed_batches.update(batches_of(job.payload))  # That job may have ended.
             target = replacements.get(job.id, job.id)
-            if target == job.id or (target and not is_unique(job.msg_id)):
+            if target == job.id or not is_unique(job.msg_id):
                 requests[target].append(job._replace(msg_id=None))
     join(sent.engine, requests)
 
@@ -101,7 +95,7 @@ def _hand_over(
     engine: Engine,
     locked: Collection[str],
     members: Collection[str],
-    moved: Mapping[str, str | None],
+    moved: Mapping[str, str],
     cursor: Cursor,
 ) -> None:
     """Assign these jobs' lock requests and batch memberships to the engine's store."""

@@ -18,7 +18,7 @@ from vtrr_django.exceptions import DataRejected
 from vtrr_django.models import UnsentJob
 from vtrr_django.models.records import LEFT, UNCONFIRMED
 from vtrr_django.queues.enqueuing.base import BaseQueue
-from vtrr_django.queues.enqueuing.unsent.failing import fail
+from vtrr_django.queues.enqueuing.unsent.failing import fail_record
 from vtrr_django.queues.limits.unsent import job_records
 
 _CHUNK: Final = 100
@@ -52,7 +52,7 @@ def import_unsent(
             try:
                 [job] = with_receipts([_row(one).load().job])
             except DataRejected as error:
-                fail(queue, _row(one), error)
+                fail_record(queue, _row(one), error)
             else:
                 loaded.append(Record(one.id, job))
         records.insert(cursor, loaded, sender=LEFT, beside=True)

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from datetime import datetime
+from functools import partial
 
 from django.db.models import Exists, OuterRef
 
 from vtrr_django.db.fields import from_microseconds
 from vtrr_django.db.store import Store
+from vtrr_django.domain.chunks import accepted
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.batch_status import BATCH_MARK, owners
 from vtrr_django.domain.job.locks import stored_lock
@@ -25,24 +27,19 @@ from vtrr_django.models.records import LOST, NEW
 from vtrr_django.queues.enqueuing.base import BaseQueue
 from vtrr_django.queues.enqueuing.insertion import Exempt, Insertion
 from vtrr_django.queues.enqueuing.unsent.completing import already_stored, complete
-from vtrr_django.queues.enqueuing.unsent.failing import fail
+from vtrr_django.queues.enqueuing.unsent.failing import fail_record
 from vtrr_django.queues.enqueuing.unsent.other_database import save_batches
 from vtrr_django.queues.limits.unsent import job_records
+from vtrr_django.tasks.validation import with_task_names
 
 
 def push(queue: BaseQueue, rows: Sequence[Row], *, is_rebuild: bool) -> None:
     """Store the rows' jobs, or fail those that never can be."""
-    try:
-        _push(queue, rows, is_rebuild)
-    except (DuplicateJobError, DataRejected) as error:
-        if len(rows) == 1:
-            fail(queue, rows[0], error)
-            return
-        for half in (rows[: len(rows) // 2], rows[len(rows) // 2 :]):
-            push(queue, half, is_rebuild=is_rebuild)
+    errors = DuplicateJobError, DataRejected
+    accepted(rows, partial(_push, queue, is_rebuild), errors, partial(fail_record, queue))
 
 
-def _push(queue: BaseQueue, rows: Sequence[Row], is_rebuild: bool) -> None:
+def _push(queue: BaseQueue, is_rebuild: bool, rows: Sequence[Row]) -> None:
     engine, records = queue.engine, [row.load() for row in rows]
     now = from_microseconds(job_records(engine).store.now())
     lost = {row.id for row in rows if row.sender == LOST or (is_rebuild and row.sender == NEW)}
@@ -51,7 +48,7 @@ def _push(queue: BaseQueue, rows: Sequence[Row], is_rebuild: bool) -> None:
     records = _with_cancellations(engine, records, now)
     save_batches(queue, [one for one, row in zip(records, rows, strict=True) if row.sender == NEW])
 
-    jobs = [one.job for one in records]
+    jobs = [with_task_names(one.job, queue.resolve(one.job.task_name)) for one in records]
     insertion = Insertion(queue, jobs, exempt=Exempt.SETTINGS | Exempt.TASK_ENQUEUED)
     # The engine checks the ids that callers have chosen, but it trusts generated ones.
     ids = already_stored(engine, [job.id for job in jobs if not job.given_id])

@@ -28,7 +28,7 @@ from vtrr_django.engines.shared.record_format import Record
 from vtrr_django.engines.shared.record_grants import explaining_refusals, is_denied
 from vtrr_django.exceptions import DuplicateJobError, StoreUnavailable, VTRRError
 from vtrr_django.models.records import LEFT
-from vtrr_django.queues.enqueuing.insertion import Insertion, warn_of_conflicts
+from vtrr_django.queues.enqueuing.insertion import Insertion
 from vtrr_django.queues.enqueuing.unsent.completing import complete
 from vtrr_django.queues.limits.availability import guard, log_unrecorded, log_unsent
 from vtrr_django.queues.limits.pending import JobIndex, PendingEnqueue
@@ -135,7 +135,8 @@ class SavedCall:
             if not (dropped and job in dropped)
         ]
         self._has_requests = insertion.engine.config.database == self._rows.store.alias
-        _, requests = lock_requests.hold([one.job for one in self._records], HOLD_SECONDS)
+        jobs = insertion.as_stored([one.job for one in self._records])
+        _, requests = lock_requests.hold(jobs, HOLD_SECONDS)
         self._requests = list(requests.values()) if self._has_requests else []
 
     def describe_batch(self, first: Mapping[str, Any], others: Mapping[str, Any]) -> None:
@@ -245,7 +246,8 @@ class SavedCall:
         insertion = self._insertion
         if cause is not None:
             log_unsent(insertion.engine, cause)
-        warn_of_conflicts(insertion.queue, insertion.jobs, self.ids)
+        if insertion.is_delayed and (ids := {one.id for one in self._requests}):
+            insertion.release_later([job for job in insertion.jobs if job.id in ids])
         try:
             self._rows.update_named([one.name for one in self._records], sender=LEFT)
         except (StoreUnavailable, Error) as error:  # Maintenance then waits a few seconds longer.
