@@ -16,7 +16,6 @@ from concurrent.futures import Executor
 from contextlib import contextmanager
 from contextvars import Context
 from typing import Any, Final, NoReturn
-from weakref import WeakKeyDictionary
 
 from asgiref.sync import AsyncToSync, SyncToAsync
 
@@ -25,6 +24,7 @@ from vtrr_django.domain.forks import at_fork, fork_safe_lock
 from vtrr_django.domain.job import LeasedJob
 from vtrr_django.exceptions import Snooze
 from vtrr_django.execution import coroutines
+from vtrr_django.execution.leftover_tasks import JobTask
 from vtrr_django.execution.logs import label, logger
 from vtrr_django.execution.loop_timeouts import Stall, extend_timeouts
 
@@ -71,7 +71,6 @@ class _SharedLoop:
         self.running: dict[str, Stall] = {}
         extend_timeouts(self.loop, self._own_stall)
         self.has_new_job = threading.Event()
-        self._owners: WeakKeyDictionary[asyncio.Task[Any], LeasedJob | None] = WeakKeyDictionary()
         self._logged_at: dict[str, float] = {}
         self.thread = threading.Thread(target=self._run, name="vtrr-event-loop", daemon=True)
         self.thread.start()
@@ -80,9 +79,7 @@ class _SharedLoop:
         self.is_usable.wait()  # Older versions of asgiref ignore a loop that is not running yet.
 
     def _create_task(self, loop: Any, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
-        task = asyncio.Task(coroutine, loop=loop, **options)
-        self._owners[task] = CURRENT_JOB.get()  # Python 3.11 cannot read a task's context.
-        return task
+        return JobTask(coroutine, loop=loop, **options)
 
     def _own_stall(self) -> Stall | None:
         return None if (job := CURRENT_JOB.get()) is None else self.running.get(job.token)
@@ -115,7 +112,7 @@ class _SharedLoop:
             now, task = time.monotonic(), asyncio.current_task(self.loop)
             # Unlike the clock, this count doesn't advance while the whole process is frozen.
             checks = checks + 1 if task is previous else 0
-            self.blocker = job = None if task is None else self._owners.get(task)
+            self.blocker = job = task.job if isinstance(task, JobTask) else None
             if job is not None and checks * CHECK_INTERVAL >= BLOCKED_SECONDS:
                 self._log(job, now)
             for token, stall in self.running.copy().items():

@@ -28,6 +28,7 @@ from vtrr_django.execution import coroutines, shared_loop
 from vtrr_django.execution.connections.hooks import clean_up, in_worker_job
 from vtrr_django.execution.connections.multitenant import tenant_in_coroutines, with_current_tenant
 from vtrr_django.execution.connections.pools import queue_for_pools, return_pooled_connections
+from vtrr_django.execution.leftover_tasks import end_leftovers
 
 T = TypeVar("T")
 
@@ -140,6 +141,10 @@ def run_on_shared_loop(
         executor_token = _job_executor.set(executor)
         try:
             return await function(*args, **kwargs)
+        except BaseException as error:
+            if not isinstance(error, GeneratorExit):  # A coroutine that is closed cannot await.
+                await end_leftovers(error, asyncio.current_task())
+            raise
         finally:
             executor.has_job_ended = True
             _job_executor.reset(executor_token)
