@@ -7,7 +7,7 @@ from vtrr_django.testing import run_jobs
 
 def enqueue(queue, function, tenant="a", **options):
     queue.runnables.pop(function.__name__, None)  # A test may run several versions in turn.
-    task = queue.task(name=function.__name__, store_result=True, **options)(function)
+    task = queue.task(name=function.__name__, store_result=True, bind=True, **options)(function)
     return task.enqueue(partition_key=tenant)
 
 

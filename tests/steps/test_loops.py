@@ -81,8 +81,9 @@ def test_other_keys_and_a_default_ordering(queue, kind, monkeypatch):
             editor.create_model(table)
     try:
         manager = tables[-1].objects
-        rows = sorted((manager.create(number=n) for n in range(5)), key=lambda row: row.pk)
-        assert collect(queue, manager.all) == rows
+        rows = [manager.create(number=n) for n in range(5)]
+        assert collect(queue, manager.all) == rows[::-1]
+        rows.sort(key=lambda row: row.pk)
         keys = manager.order_by(name).values_list(name, flat=True)
         assert collect(queue, keys.all) == [row.pk for row in rows]
     finally:

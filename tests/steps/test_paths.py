@@ -212,16 +212,6 @@ def test_a_yield_that_an_outage_prevents_does_not_fail_the_job(
     assert (run(queue, task, interrupt=False).reason, seen, outages) == ("", [0, 1], [])
 
 
-def test_a_retry_that_bypasses_saved_steps_logs_a_warning(queue, caplog):
-    def task(self):
-        if not self.request.retries:
-            self.step("mark", int)
-            raise OSError
-
-    assert not run(queue, task, interrupt=False).reason
-    assert "did not reach 'mark'" in caplog.text
-
-
 def test_an_unsaved_part_of_an_exception_is_never_made_up(store, queue):
     fail, crash = fails(error=OSError(SimpleNamespace(text="x"))), fails(error=SystemExit)
 

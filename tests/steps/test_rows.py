@@ -205,9 +205,7 @@ def test_a_steps_change_does_not_replace_a_newer_value(queue, users):
 
 
 @pytest.mark.parametrize("is_pending", [False, True])
-def test_a_step_that_gets_another_row_in_a_later_run_logs_a_warning(
-    queue, users, caplog, is_pending
-):
+def test_a_step_that_gets_another_row_in_a_later_run_fails(queue, users, is_pending):
     def pay(user, log):
         users.filter(pk=user.pk).update(is_active=False)
 
@@ -216,5 +214,6 @@ def test_a_step_that_gets_another_row_in_a_later_run_logs_a_warning(
         for number, user in enumerate(users.filter(is_active=True) if is_pending else users.all()):
             self.step(f"pay {number}", pay, user, log)
 
-    assert not run(queue, task).reason
-    assert ("to step 'pay 0', but gets the result" in caplog.text) == is_pending
+    job = run(queue, task)
+    assert job.status == ("failed" if is_pending else "completed")
+    assert ("step 'pay 0': An earlier run has finished it for" in job.reason) == is_pending

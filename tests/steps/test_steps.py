@@ -327,7 +327,7 @@ def test_the_steps_of_an_item_share_the_size_limit_until_it_ends(make_queue):
             for number in range(count):
                 self.step(f"{count} {number}", str, "x" * 99)
 
-    job = run(make_queue(MAX_RESULT_BYTES=1000), task)
+    job = run(make_queue(MAX_RESULT_BYTES=1020), task)
     assert "step '20 9': The job's saved steps would exceed" in job.reason
 
 

@@ -211,7 +211,7 @@ def test_a_failed_job_resumes_once_all_of_its_variables_are_renamed(
     job = run(queue, load(tmp_path, source.format("cache", "total"), **names), interrupt=False)
     assert "rename it to '_" in job.reason
     del queue.runnables["task"]
-    queue.task(name="task")(load(tmp_path, source.format(cache, total), **names))
+    queue.task(name="task", bind=True)(load(tmp_path, source.format(cache, total), **names))
     queue.requeue(job.id)
     run_jobs(queue)
     assert queue.find(job.id).status == status

@@ -24,6 +24,7 @@ from vtrr_django.domain.job.unique_keys import is_unique
 from vtrr_django.domain.payloads.payload import dump_result
 from vtrr_django.exceptions import (
     JobStopped,
+    Snooze,
     SoftTimeLimitExceeded,
     ValidationError,
     is_yield,
@@ -199,7 +200,10 @@ class Runner:
             if lease.steps is not None:
                 error = None if _is_interruption(sys.exception()) else sys.exception()
                 failure = error and (context.pending_retry or error)
-                lease.steps.close(has_returned=outcome is not None, failure=failure)
+                is_request = failure is context.pending_retry or isinstance(failure, Snooze)
+                lease.steps.close(
+                    has_returned=outcome is not None, failure=failure, is_request=is_request
+                )
         return outcome
 
     def run_to_completion(self, lease: Lease, context: TaskContext) -> Outcome | None:

@@ -56,7 +56,7 @@ def open_steps(lease: Lease, runnable: Runnable) -> Steps:
 
 
 def check_path(lease: Lease, runnable: Runnable) -> None:
-    """Raise ValidationError if a resumed job has returned before the place where it yielded."""
+    """Raise ValidationError if a resumed job has returned before the place where it stopped."""
     if not (runnable.options.atomic or lease.in_transaction) and lease.tracker.monitor.slices:
         steps = open_steps(lease, runnable)
         steps.check_reached(steps.state)
@@ -178,7 +178,8 @@ class Slice(StepHooks):
         if obstacle not in self._obstacles:
             self._obstacles.add(obstacle)
             self._run.steps.state.put(KEPT_SLOT, Saved(details={"problem": obstacle}))
-            self.warn(f"keeps its slot, because resuming could change its result. {obstacle}")
+            message = "Job %s keeps its slot, because resuming could change its result. %s"
+            logger.warning(message, label(self._job), obstacle, extra=self._lease.log_extra)
 
     def before_work(self, point: Checkpoint) -> None:
         if self._monitor.report(self._job, None):
@@ -272,9 +273,6 @@ class Slice(StepHooks):
     def _yield(self, reason: str) -> NoReturn:
         self._reason = self._reason or reason
         raise JobYielded(self._reason)
-
-    def warn(self, problem: str) -> None:
-        logger.warning("Job %s %s", label(self._job), problem, extra=self._lease.log_extra)
 
     def close(self, *, has_returned: bool) -> None:
         """Save the final state, unless the job completed before any state was saved."""

@@ -10,7 +10,7 @@ from typing import Any, Final, NoReturn
 
 from vtrr_django.domain.values import simplify
 from vtrr_django.steps.codec import StepCodec, Unsupported
-from vtrr_django.steps.records import Saved, Snapshots, refuse
+from vtrr_django.steps.records import FURTHEST, Saved, Snapshots, refuse
 
 MAX_LENGTH: Final = 100_000
 
@@ -184,7 +184,8 @@ def for_retry(saved: Saved) -> Saved:
     if saved.finished or (saved.error and saved.error.finished):
         return saved
     inner = {name: for_retry(one) for name, one in saved.inner.items()}
-    inner = {name: one for name, one in inner.items() if one.has_progress}
+    inner = {name: one for name, one in inner.items() if one.has_progress or name == FURTHEST}
+    inner = {} if inner.keys() == {FURTHEST} else inner
     dropped = ("changes", "begun") if saved.details.get("until_retry") else ("changes",)
     details = {name: one for name, one in saved.details.items() if name not in dropped}
     if (saved.error, inner, details) == (None, saved.inner, saved.details):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Mapping
 from types import CodeType
 from typing import NamedTuple
@@ -73,10 +72,6 @@ class StepHooks:
 
     def report(self, done: int, total: int | None, name: str) -> None:
         """Report a loop's progress."""
-
-    def warn(self, problem: str) -> None:
-        """Log that the job may get another result than its author expects."""
-        logging.getLogger("vtrr_django.worker").warning("A directly called task %s", problem)
 
     def close(self, *, has_returned: bool) -> None:
         """Save any unsaved steps at the end of the run."""

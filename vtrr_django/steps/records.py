@@ -21,6 +21,7 @@ CALL_PREFIX: Final = f"{INTERNAL}call "
 BATCH_PREFIX: Final = f"{INTERNAL}batch "
 KEYS_PREFIX: Final = f"{INTERNAL}keys "
 YIELDED_AT: Final = f"{INTERNAL}yielded at"
+FURTHEST: Final = f"{INTERNAL}furthest"
 KEPT_SLOT: Final = f"{INTERNAL}kept slot"
 
 

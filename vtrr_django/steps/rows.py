@@ -36,7 +36,7 @@ def is_evaluated(queryset: Any) -> bool:
 
 
 class Rows:
-    """A queryset, and what its shape allows.
+    """A queryset, and what its shape allows. Only ``order_by()`` counts without ``uses_meta``.
 
     Attributes:
         direction: "pk" or "-pk" if it is read in the order of its key, or else "".
@@ -44,8 +44,8 @@ class Rows:
         key_of: Returns a row's key, or is None if the rows don't include it.
     """
 
-    def __init__(self, queryset: Any) -> None:
-        self._queryset = queryset.all()
+    def __init__(self, queryset: Any, *, uses_meta: bool = True) -> None:
+        self._queryset, self.uses_meta = queryset.all(), uses_meta
         self._query = query = self._queryset.query
         meta = queryset.model._meta
         key = meta.pk
@@ -56,9 +56,13 @@ class Rows:
         self.table: str = meta.db_table
         self.has_serial_keys = isinstance(key, AutoField)
         self.is_limited = bool(query.is_sliced or query.distinct_fields)
-        first = str((query.extra_order_by or query.order_by or ["pk"])[0])
+        default = meta.ordering if uses_meta and queryset.ordered else ()
+        first = str((query.extra_order_by or query.order_by or default or ["pk"])[0])
+        name, target = first.removeprefix("-"), meta.pk.related_model
+        # A relation's name stands for the ordering of its model.
+        is_related = uses_meta and name == meta.pk.name and target and target._meta.ordering
         self.direction = ""
-        if first.removeprefix("-") in names and not self.is_limited:
+        if name in names and not (self.is_limited or is_related):
             # reverse() inverts any ordering.
             self.direction = "-pk" if first.startswith("-") == query.standard_ordering else "pk"
         self.key_of = self._key_getter(names)

@@ -55,6 +55,7 @@ class Steps:
         self.loops: list[BegunLoop] = []
         self._final: dict[Scope, list[Caught]] = {}
         self._budget = Budget()
+        self._resumed: list[Scope] = [state]
 
     @contextmanager
     def refusing(self) -> Iterator[None]:
@@ -142,6 +143,8 @@ class Steps:
     def enter(self, scope: Scope, loop: BegunLoop | None, *, is_adopted: bool) -> None:
         """Start a step or loop item. ``is_adopted``: its thread lacks the job's contextvars."""
         scope.is_adopted = scope.is_concurrent = is_adopted
+        if scope.is_behind:
+            self._resumed.append(scope)
         for other in self.scopes_in(scope.outer[0]) if self.open_scopes else ():
             scope.is_concurrent = other.is_concurrent = True
         self.open_scopes[scope], scope.entered_from = loop, entered_scope()
@@ -238,23 +241,27 @@ class Steps:
         return marked
 
     def check_reached(self, scope: Scope) -> None:
-        """Fail if an item or the job ends before the place of its yield. Log other skipped work."""
+        """Fail if an item or the job ends before the place where an earlier run has stopped."""
         if name := scope.yielded_at:
             scope.forget_yield()
-            refuse(
-                name,
-                "The job yielded here, but its next run took another path, and may have skipped "
-                "work. Claim a row or decide a condition in a step, loop with iterate(), and "
-                "restart the job. If the work is no longer needed, requeue or discard it.",
-            )
-        if names := scope.unreached():
-            self.hooks.warn(
-                f"did not reach {names[0]!r}, unlike an earlier run, so it may have skipped work. "
-                "If a condition around a step or a loop can change, decide it in a step."
-            )
+            event = "yielded"
+        elif scope.is_behind and (names := scope.unreached()):
+            name, event = names[-1], "has already got"
+        else:
+            return
+        self.state.set_furthest("")
+        refuse(
+            name,
+            f"The job {event} here, but its next run took another path, and may have skipped "
+            "work. Claim a row or decide a condition in a step, loop with iterate(), and "
+            "restart the job. If the work is no longer needed, requeue or discard it.",
+        )
 
-    def close(self, *, has_returned: bool, failure: BaseException | None) -> None:
-        """End the run, before its outcome is saved. The steps behind a ``failure`` run again."""
+    def close(self, *, has_returned: bool, failure: BaseException | None, is_request: bool) -> None:
+        """End the run, before its outcome is saved. The steps behind a ``failure`` run again.
+
+        ``is_request`` is whether that is a snooze or a retry. Without an error, the job is polling.
+        """
         for loop in reversed(self.loops.copy()):
             loop.close()
         if failure is not None:
@@ -265,6 +272,10 @@ class Steps:
             for scope, key, raised in self.raised:
                 if any(raised.error is cause for cause in causes):
                     scope.set_final(key, False)
+            has_error = causes[1:] or failure.__context__ or self.raised
+            is_behind = any(one.is_behind and not one.is_finished for one in self._resumed)
+            if is_request and not (has_error or is_behind):
+                self.state.set_furthest("")
             self.state.prepare_retry()
         self.left_loops, self.raised, self.caught, self._final = [], [], [], {}
         self.hooks.close(has_returned=has_returned)

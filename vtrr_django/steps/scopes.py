@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import replace
@@ -11,6 +12,7 @@ from vtrr_django.domain.payloads.payload import encode_result
 from vtrr_django.exceptions import ValidationError
 from vtrr_django.steps.errors import for_retry
 from vtrr_django.steps.records import (
+    FURTHEST,
     INTERNAL,
     YIELDED_AT,
     Records,
@@ -53,11 +55,13 @@ class Scope:
         was_left: Its loop was left in the middle of the item.
         obstacle: Why a later run might take another path, so that the job must not yield.
         loss: What a later run would lose, so that the job must not even yield at its time limit.
+        may_differ: The last run has waited, or was refused, so this one may take another path.
+        is_behind: This run has yet to get as far as the earlier ones.
         uncommitted: The number of its steps and loops that await a commit, or were rolled back.
     """
 
     entered_from: Scope | None = None
-    step_name = obstacle = loss = ""
+    step_name = obstacle = loss = _last_name = ""
     place: object = None
     callers: Sequence[Caller] = ()
     older_threads: Collection[object] = ()
@@ -78,6 +82,8 @@ class Scope:
         self.failures: dict[str, list[Any]] = {}
         self.variables: dict[str, StateVariable] = {}
         self._on_change = on_change
+        self.may_differ: bool = self._furthest == "" if parent is None else parent.may_differ
+        self.is_behind = bool(saved) and not self.may_differ
 
     @property
     def chain(self) -> tuple[Scope, ...]:
@@ -96,6 +102,15 @@ class Scope:
     def forget_yield(self) -> None:
         """Let later runs end without reaching :attr:`yielded_at`."""
         self.put(YIELDED_AT, Saved())
+
+    @property
+    def _furthest(self) -> str | None:
+        return self.saved[FURTHEST].details["name"] if FURTHEST in self.saved else None
+
+    def set_furthest(self, name: str) -> None:
+        """Record the last step or loop that has begun. With "", the next run may take any path."""
+        if name != self._furthest and self.saved:
+            self.put(FURTHEST, Saved(details={"name": name}))
 
     def claim(self, name: str, *, is_loop: bool, is_adopted: bool) -> Saved | None:
         """Reserve a step's or loop's name, and return the record that an earlier run saved.
@@ -116,6 +131,13 @@ class Scope:
         self.names.add(name)
         if self.yielded_at == name:
             self.forget_yield()
+        has_work = saved is None or not saved.finished
+        if self.is_behind and (name == self._furthest or (has_work and not self.unreached())):
+            self.is_behind = False
+        if has_work and not self.is_behind:
+            # A retry need not get back to an except block.
+            self._last_name = (sys.exception() and self._last_name) or name
+            self.set_furthest(self._last_name)
         return saved
 
     def _take_legacy(self, name: str, is_adopted: bool) -> Saved | None:

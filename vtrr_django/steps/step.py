@@ -108,9 +108,10 @@ class Step:
         if self._owner and details.get("owner", self._owner) != self._owner:
             refuse(self._name, f"Another item or step has used this name. {THREAD_HINT}")
         if keys and set(keys).isdisjoint(earlier := details.get("rows", keys)):
-            self._steps.hooks.warn(
-                f"has passed {keys[0]} to step {self._name!r}, but gets the result that an earlier "
-                f"run saved for {earlier[0]}. Loop with iterate(), or choose the row in a step."
+            refuse(
+                self._name,
+                f"An earlier run has finished it for {earlier[0]}, so it would be skipped for "
+                f"{keys[0]}. Loop with iterate() or choose the row in a step, and restart the job.",
             )
         self._scope.restore_states(self._saved.states)
         self._arguments.apply(details.get("changes", {}))

@@ -103,6 +103,7 @@ class Elements(ItemReader):
 
     def finish(self) -> None:
         details = {"kind": "iterable", "checksum": self._checksum, "first_total": self._first_total}
+        details |= {name: one for name, one in self.position.details.items() if name == "uses_meta"}
         total = len(self._items) if self._is_sized else None
         self.position = Saved(done=self._done(), total=total, details=details)
 

@@ -46,7 +46,9 @@ def queryset_reader(call: LoopCall, queryset: Any) -> ItemReader:
             "changes. Add .all() to read them again, also after a prefetched relation's .all(), "
             "and change each row inside the loop. Then requeue the job.",
         )
-    rows, saved = Rows(queryset), call.saved
+    saved = call.saved
+    # Up to 0.7.0, a loop ignored Meta.ordering. Only a cursor or a list of keys has its own order.
+    rows = Rows(queryset, uses_meta=saved.details.get("uses_meta", not saved.has_progress))
     if not rows.is_divisible():
         return _WholeRows(call, rows)
     if "index" not in saved.details and (saved.end or (rows.direction and rows.has_serial_keys)):
@@ -272,6 +274,7 @@ class _WholeRows(Elements):
     def __init__(self, call: LoopCall, rows: Rows) -> None:
         super().__init__(call, ())
         self._rows, self._key_of = rows, rows.key_of
+        self.position = self._with_details(uses_meta=rows.uses_meta)
 
     def start(self) -> Awaiting[None]:
         self._items = self._rows.read_all()
