@@ -1,6 +1,7 @@
 """One site keeps its Redis queue through the changes that make it look like another."""
 
 import os
+import re
 import secrets
 from dataclasses import replace
 
@@ -9,7 +10,13 @@ from django.db import connections
 
 from tests import services
 from tests.relay import Relay
-from tests.two_sites.test_refusals import REFUSAL, WITHOUT_RECORDS
+from tests.two_sites.test_refusals import ANSWER, ASK, OWNER, REFUSAL, UNDECIDED, WITHOUT_RECORDS
+from vtrr_django.engines.redis.ownership import ANSWER_SECONDS
+
+SHORT_WAITS = """
+from vtrr_django.engines.redis import ownership
+ownership.ANSWER_SECONDS, ownership.site.REUSE_SECONDS = 5, 0.5
+"""
 
 
 @pytest.fixture(params=["postgres", "mariadb"])
@@ -66,12 +73,43 @@ def test_a_flushed_database_still_keeps_other_sites_out(production, staging):
     assert production.work() == "ab"
 
 
-def test_a_backup_that_is_restored_at_another_address(production, tmp_path):
+def test_a_backup_that_is_restored_at_another_address(production, tmp_path, redis):
     production.enqueue("a")
     restored = production.copy_to(tmp_path / "restored")
     production.enqueue("b")
     production.manage("vtrr_reclaim")
-    assert restored.work() == "ab"
+    with restored.start("-m", "django", "vtrr_worker", "--burst") as worker:
+        worker.wait_for(UNDECIDED)
+        assert UNDECIDED in restored.enqueue("c")
+        [arrival] = [name for name in redis.hkeys(OWNER) if name.startswith(b"?")]
+        for name in (arrival, "read"):
+            redis.hincrby(OWNER, name, -ANSWER_SECONDS * 1_000_000)
+        ended = worker.end()
+    assert (ended.status, re.findall(r"parsed (\w)", ended.out)[:2]) == (0, ["a", "b"])
+
+
+def test_a_failover_while_the_old_processes_still_run(production, tmp_path, redis):
+    with production.start_code(ANSWER) as old:
+        old.wait_for("ready")
+        promoted = production.copy_to(tmp_path / "promoted")
+        os.rename(path := production.database["NAME"], f"{path}.gone")
+        os.mkdir(path)
+        with promoted.start_code(SHORT_WAITS + ASK) as new:
+            assert new.end().status == 0
+        old.wait_for("refused")
+    promoted.enqueue("a")
+    assert promoted.work() == "a"
+
+
+def test_a_second_server_of_the_same_database(production, tmp_path, redis):
+    link = tmp_path / "link"
+    link.symlink_to(production.database["NAME"])
+    with production.start_code(ANSWER) as first:
+        first.wait_for("ready")
+        other_host = "import socket; socket.gethostname = lambda: 'other'\n"
+        production.on_sqlite(link).shell(other_host + ASK)
+        production.enqueue("a")
+    assert sum(name.startswith(b"@") for name in redis.hkeys(OWNER)) == 2
 
 
 def test_a_prefix_that_changes_with_each_release(production, redis):

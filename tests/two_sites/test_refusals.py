@@ -4,11 +4,45 @@ from dataclasses import replace
 
 import pytest
 
+from tests.races.waiting import until
 from vtrr_django.engines.redis.ownership import SILENCE_SECONDS
 
 REFUSAL = "belongs to another site's database"
 SILENCE = SILENCE_SECONDS * 1_000_000
+UNDECIDED = "unless this one is a copy"
 WITHOUT_RECORDS = {"RELIABLE_ENQUEUE": False}
+OWNER = "vtrr:default:owner"
+
+ANSWER = """
+import time
+from vtrr_django import StoreUnavailable
+from vtrr_django.engines.shared import site
+
+site.REUSE_SECONDS = 0.5
+while True:
+    try:
+        queue.engine.depth()
+        print("ready", flush=True)
+    except StoreUnavailable:
+        print("refused", flush=True)
+    time.sleep(0.1)
+"""
+"""A process that keeps using the queue, without running its jobs."""
+
+ASK = f"""
+import time
+from vtrr_django import StoreUnavailable
+
+while True:
+    try:
+        queue.engine.depth()
+        break
+    except StoreUnavailable as error:
+        if {UNDECIDED!r} not in str(error):
+            raise
+    time.sleep(0.1)
+"""
+"""A process that ends once its site has been accepted or refused."""
 
 
 def contents(redis):
@@ -44,6 +78,46 @@ def test_a_copy_with_its_own_prefix_is_refused(production, tmp_path):
     production.enqueue("a")
     copy = production.copy_to(tmp_path / "copy", prefix="staging")
     assert REFUSAL in copy.shell("queue.lease()", status=1)
+
+
+@pytest.mark.parametrize("queue", [{}, WITHOUT_RECORDS], ids=["records", "no records"])
+def test_a_copy_with_the_same_settings_is_refused_while_the_original_is_in_use(
+    production, tmp_path, redis, queue
+):
+    production = replace(production, queue=queue, prefix="")
+    production.enqueue("abcde")
+    with production.start_code(ANSWER) as original:
+        original.wait_for("ready")
+        copy = production.copy_to(tmp_path / "copy")
+        output = copy.manage("vtrr_worker", "--burst", status=1)
+        assert (REFUSAL in output, "parsed" in output) == (True, False)
+        assert REFUSAL in copy.enqueue("x", status=1 if queue else 0)
+    assert production.work() == "abcde"
+    redis.hincrby(OWNER, "read", -SILENCE)
+    copy.enqueue("y")
+    assert "y" in copy.work()
+
+
+def test_an_original_without_workers_is_asked_again(production, tmp_path, redis):
+    with production.start_code(ANSWER) as original:
+        original.wait_for("ready")
+        copy = production.copy_to(tmp_path / "copy")
+        assert REFUSAL in copy.shell(ASK, status=1)
+        for name in redis.hkeys(OWNER):
+            if name in (b"read", b"asked") or name.startswith(b"?"):
+                redis.hincrby(OWNER, name, -SILENCE * 3 // 4)
+        before = int(redis.hget(OWNER, "read"))
+        assert REFUSAL in copy.shell(ASK, status=1)
+        until(lambda: int(redis.hget(OWNER, "read")) > before + SILENCE // 2, "the answer")
+
+
+@pytest.mark.parametrize("options", [(), ("--single-process",), ("--processes", "2")], ids=str)
+def test_a_refused_burst_runs_its_other_queues_and_fails(production, staging, options):
+    production.enqueue("a")
+    staging = replace(staging, others=("own",))
+    staging.shell("own.enqueue('x', partition_key='acme')")
+    output = staging.manage("vtrr_worker", "--burst", *options, status=1)
+    assert (REFUSAL in output, "parsed x" in output) == (True, True)
 
 
 def test_a_site_without_its_database_is_refused(production, staging, tmp_path):

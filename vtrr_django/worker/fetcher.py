@@ -24,7 +24,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 
 from vtrr_django.domain.leasing.request import Wait
-from vtrr_django.exceptions import StoreUnavailable
+from vtrr_django.exceptions import QueueTaken, StoreUnavailable
 from vtrr_django.execution.database_wait import DatabaseDown
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.worker.poll_state import ExecutorState, PollState, Turn
@@ -122,7 +122,7 @@ class Fetcher:
         queue = turn.queue
         with self._changed:
             queue.outage.recovered()
-            queue.is_down = False
+            queue.is_down, queue.refusal = False, None
             if turn.is_poll:
                 queue.polling = False
             self._budget += turn.count - found + released
@@ -149,6 +149,9 @@ class Fetcher:
             if isinstance(exc, StoreUnavailable) and not isinstance(exc, DatabaseDown):
                 for other in queue.fails_with:
                     other.is_down = True
+            if self.burst and isinstance(exc, QueueTaken):
+                queue.refusal = exc
+                self._changed.notify()
             # A late call, or one that only saved outcomes, doesn't lengthen the backoff.
             is_new = turn.conclusive or not queue.outage.failures
             if is_new and queue.version == turn.version:
@@ -424,7 +427,7 @@ class Fetcher:
 
     def _is_empty(self, queue: PollState) -> bool:
         has_more = queue.active or queue.tracker.has_pending or queue.is_in_roll_call
-        return not has_more and queue.empty_epoch == self._epoch
+        return queue.refusal is not None or (not has_more and queue.empty_epoch == self._epoch)
 
     def _wait(self, now: float) -> None:
         due = min((queue.due_at for queue in self.queues if queue.needs_executor), default=math.inf)

@@ -29,6 +29,7 @@ class PollState:
         wants_slot: The last poll by ``BusyPoller`` found a job that could start.
         may_back_off: Polls may become less frequent while it is empty.
         is_down: Its store was unavailable, so only ``BusyPoller`` polls it.
+        refusal: It belongs to another site, so a burst ends without it, and then raises this.
         fails_with: The queues that are down if this one is. It is empty if the worker has no other
             store, or if ``BusyPoller`` cannot poll this engine.
         polls_with: The queues that one query can check for work, including this one, or none.
@@ -55,6 +56,7 @@ class PollState:
     wants_slot: bool = False
     may_back_off: bool = True
     is_down: bool = False
+    refusal: Exception | None = None
     fails_with: Sequence[PollState] = ()
     polls_with: Sequence[PollState] = ()
     in_shared_poll: bool = False

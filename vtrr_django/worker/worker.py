@@ -120,6 +120,7 @@ class Worker:
 
         Raises:
             WorkerError: The worker is already running or had an internal error.
+            StoreUnavailable: A queue of a burst belongs to another site.
             KeyboardInterrupt: Ctrl-C stopped a worker that has no signal handlers.
         """
         return self._run(self.burst)
@@ -239,6 +240,8 @@ class Worker:
         if replace is not None:
             logger.warning("Worker %s is restarting.", worker_id, extra=extra)
             replace()
+        if refusal := next(filter(None, (queue.refusal for queue in fetcher.queues)), None):
+            raise refusal
         return summary
 
 

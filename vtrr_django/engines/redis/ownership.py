@@ -1,8 +1,10 @@
 """Keep a Redis queue for one site's database. ``claim.lua`` has the rules.
 
-A copy of a database has its id too, so a site must also share the owner's address or cache prefix.
-Either alone changes in healthy deployments. A refusal is stored in the refused site's database,
-because its own ``cache.clear()`` erases the owner.
+A copy of a database has its id too, and so does one that has moved. A new address therefore records
+itself in its database, and waits for the owner. If that finds the record, both use one database. If
+it doesn't, the new one is a copy. If it never answers, the database has moved.
+
+A refusal is stored in the refused site's database, because its ``cache.clear()`` erases the owner.
 """
 
 from __future__ import annotations
@@ -21,13 +23,16 @@ from vtrr_django.engines.redis.codec import text
 from vtrr_django.engines.shared import site
 from vtrr_django.exceptions import QueueTaken, StoreUnavailable
 
-NO_OWNER: Final = "-"
+NO_OWNER, _UNDECIDED = "-", "?"
 
 SILENCE_SECONDS: Final = 300
 """How long an owner keeps an empty queue without a sign of life. Maintenance gives one a minute.
 
 After a flush, a site that was refused leaves the queue to its previous owner for as long.
 """
+
+ANSWER_SECONDS: Final = 30
+"""How long a new address waits for the owner, which may need two reclaim intervals to answer."""
 
 RECHECK_SECONDS: Final = 60.0
 """How long a process relies on a decision that was made without the database."""
@@ -51,20 +56,14 @@ class Ownership:
         self._name = _digest(f"{queue} {address}")
 
     def token(self) -> str:
-        """Return the token, or raise QueueTaken. Only the first call waits for the database."""
+        """Return the token, or raise QueueTaken. Most calls need neither store."""
         if time.monotonic() >= self._expires:
-            # A refusal may be due to a database that has changed since this process last read it.
-            known = site.last_identity()
-            self._check(known if known and self._name not in known.refusals else site.identity())
+            self.renew()
         return self._token
 
     def forget(self) -> None:
         """Check again before the next command, because Redis has rejected the token."""
         self._expires = -math.inf
-
-    def renew(self) -> None:
-        """Tell Redis that the site still uses the queue."""
-        self._check(site.identity())
 
     def take(self, run: Callable[..., Any]) -> None:
         """Make this site the owner, whichever was. ``run`` runs ``claim.lua`` for that."""
@@ -74,18 +73,27 @@ class Ownership:
         site.set_refused(self._name, False)
         self.forget()
 
-    def _check(self, identity: site.Identity | Exception) -> None:
-        mode, now = self._mode, time.monotonic()
+    def renew(self) -> None:
+        """Tell Redis that the site uses the queue, and get its token."""
+        identity, mode, now = site.identity(), self._mode, time.monotonic()
         known = None if isinstance(identity, Exception) else identity
         if known and mode == "claim" and self._name in known.refusals:
             mode = "defer"
-        reply, jobs = self._run(*self._arguments(mode, identity))
-        token = text(reply)
+        reply, jobs, must_answer = self._run(*self._arguments(mode, identity))
+        if (token := text(reply)) == _UNDECIDED:
+            self.forget()
+            site.set_refused(_digest(site.address()), True)
+            raise StoreUnavailable(
+                f"Queue {self._queue!r} was last used with another address of this site's "
+                f"database. It opens within {ANSWER_SECONDS} seconds, unless this one is a copy."
+            )
         if known and mode != "read":
             site.set_refused(self._name, not token)
         if token:
             self._token = token
             self._expires = math.inf if known and token != NO_OWNER else now + RECHECK_SECONDS
+            if int(must_answer):
+                self._expires = now + site.REUSE_SECONDS
             return
         self.forget()
         if isinstance(identity, Exception):
@@ -93,9 +101,10 @@ class Ownership:
         raise QueueTaken(self._queue, self._address, int(jobs))
 
     def _arguments(self, mode: Mode, identity: site.Identity | Exception) -> list[object]:
-        own = ("", "") if isinstance(identity, Exception) else (identity.id, identity.instance)
-        parts = map(_digest, (own[1], site.address(), self._prefix))
-        return [mode, own[0], *parts, secrets.token_hex(8), SILENCE_SECONDS]
+        own = site.Identity("", "", frozenset(), 0) if isinstance(identity, Exception) else identity
+        parts = map(_digest, (own.instance, site.address(), self._prefix))
+        times = SILENCE_SECONDS, ANSWER_SECONDS, time.monotonic() - own.read_at
+        return [mode, own.id, *parts, secrets.token_hex(8), *times, *own.refusals]
 
 
 def _digest(value: str) -> str:

@@ -48,12 +48,13 @@ class Identity(NamedTuple):
     """``id`` is in every copy of the database. ``instance`` is the same if it is recreated.
 
     That names a running server and a database on it, so it also changes with a restart.
-    ``refusals`` has the names that were given to :func:`set_refused`.
+    ``refusals`` has the names that were given to :func:`set_refused`, at the monotonic ``read_at``.
     """
 
     id: str
     instance: str
     refusals: frozenset[str]
+    read_at: float
 
 
 @dataclass
@@ -74,11 +75,6 @@ def address() -> str:
     return " ".join(str(part or "") for part in parts)
 
 
-def last_identity() -> Identity | None:
-    """Return the identity if this process has ever read it."""
-    return _state.known
-
-
 def identity() -> Identity | Exception:
     """Return the current identity, or else the last known one, or else why there is none."""
     reader = _state.reader
@@ -95,7 +91,7 @@ def identity() -> Identity | Exception:
 
 
 def set_refused(name: str, refused: bool) -> None:
-    """Tell the site's later processes whether a queue was last found to be another site's."""
+    """Tell the database's other users whether Redis has refused a queue or an address."""
     known = _state.known
     if known is None or (name in known.refusals) == refused:
         return
@@ -137,7 +133,7 @@ def _read(store: Store) -> Identity | None:
         return None
     site_id, server = rows.pop(_ID)
     server = server or _file_instance(connection.settings_dict["NAME"])
-    return Identity(site_id, server, frozenset(rows))
+    return Identity(site_id, server, frozenset(rows), _state.read_at)
 
 
 def _file_instance(path: str) -> str:
