@@ -123,8 +123,8 @@ def test_an_invalid_no_proxy_can_be_ignored(server, monkeypatch):
 
 
 @pytest.fixture
-def tls_server(api, tmp_path):
-    """The URL of a server whose certificate is ``tmp_path / "trusted" / "server.pem"``."""
+def context(tmp_path):
+    """The TLS settings of a server whose certificate is ``tmp_path / "trusted" / "server.pem"``."""
     services.need_program("openssl")
     (tmp_path / "trusted").mkdir()
     create = (
@@ -136,6 +136,11 @@ def tls_server(api, tmp_path):
         subprocess.run(command, cwd=tmp_path, check=True, capture_output=True)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "trusted/server.pem", tmp_path / "key.pem")
+    return context
+
+
+@pytest.fixture
+def tls_server(api, context):
     with proxy_before(api, context) as url:
         yield url
 
@@ -148,6 +153,16 @@ def test_trust_env_applies_to_certificates(tls_server, tmp_path, monkeypatch, na
     assert lease(tls_server) == []
     with pytest.raises(StoreUnavailable, match="CERTIFICATE_VERIFY_FAILED"):
         lease(tls_server, trust_env=False)
+
+
+@pytest.mark.filterwarnings("ignore:`(verify|cert)=.*is deprecated:DeprecationWarning")
+@pytest.mark.parametrize("path", ["trusted/server.pem", "trusted"])
+def test_a_client_certificate_with_a_path_to_verify(tls_server, context, tmp_path, path):
+    cert = str(tmp_path / "trusted/server.pem"), str(tmp_path / "key.pem")
+    assert lease(tls_server, verify=str(tmp_path / path)) == []
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.load_verify_locations(cert[0])
+    assert lease(tls_server, verify=str(tmp_path / path), cert=cert) == []
 
 
 def test_unreadable_certificates_are_a_configuration_error(tls_server, tmp_path, monkeypatch):

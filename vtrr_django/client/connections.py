@@ -106,10 +106,12 @@ class Connections:
     def _create(self, client_class: type[T]) -> T:
         options = self._options
         try:
-            if options.get("verify", True) is True and options.get("transport") is None:
-                # All clients share this context, because it takes 0.1 seconds to load.
+            verify = options.get("verify", True)
+            if isinstance(verify, str) or (verify is True and options.get("transport") is None):
+                # All clients share this context, because it takes 0.1 seconds to load. If httpx
+                # got a path instead, it would ignore the cert option.
                 trust_env = options.get("trust_env", True) and self._base_url.startswith("https:")
-                options["verify"] = httpx.create_ssl_context(trust_env=trust_env)
+                options["verify"] = httpx.create_ssl_context(verify=verify, trust_env=trust_env)
             return client_class(**options)
         except ImportError as error:
             problem = str(error)

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import fakeredis
 import pytest
 import redis
+from django.core.cache import caches
 from django.test import override_settings
 from django_redis import get_redis_connection
 from redis.credentials import UsernamePasswordCredentialProvider
@@ -154,9 +155,14 @@ def test_the_projects_client_is_unchanged(disposable_redis):
     assert theirs.connection_pool.connection_kwargs == options
 
 
-def test_a_client_with_a_timeout_is_shared():
-    theirs = redis.Redis.from_url("redis://redis.invalid", socket_timeout=60)
-    assert router_of(theirs).client is theirs
+@pytest.mark.parametrize("timeout", [None, 60], ids=str)
+def test_closing_the_cache_leaves_our_connections_open(disposable_redis, timeout):
+    options = {"connection_pool_kwargs": {"socket_timeout": timeout}, "close_connection": True}
+    with given(url=disposable_redis.url(), **options):
+        ours = Router("q", {"CACHE": "jobs"}).client
+        before = ours.client_id()
+        caches["jobs"].close()
+        assert ours.client_id() == before
 
 
 def test_custom_classes_and_credentials_are_kept(own_redis):

@@ -136,8 +136,6 @@ def connect_cluster(client: Client) -> redis.RedisCluster:
     if not isinstance(client, redis.RedisCluster):
         return _cluster_of(client)
     cluster: Any = client
-    if cluster.get_connection_kwargs().get("socket_timeout"):
-        return client
     nodes = cluster.get_nodes()
     return _cluster_of(
         cluster.get_redis_connection(nodes[0]),

@@ -32,7 +32,7 @@ _copies: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()
 
 
 def with_timeouts(client: T, seconds: float = SOCKET_TIMEOUT) -> T:
-    """Return the client if it has timeouts, or else a copy with its own connections.
+    """Return a copy with timeouts and its own connections, which the project cannot close.
 
     This doesn't connect, so it leaves a cluster client to ``connect_cluster()``.
     """
@@ -41,9 +41,7 @@ def with_timeouts(client: T, seconds: float = SOCKET_TIMEOUT) -> T:
         return client
     shared = client.connection_pool
     if (pool := _copies.get(shared)) is None:
-        if (pool := _pool_with_timeouts(shared, seconds)) is shared:
-            return client
-        pool = _copies.setdefault(shared, pool)
+        pool = _copies.setdefault(shared, _pool_with_timeouts(shared, seconds))
     own: Any = copy.copy(client)
     own.connection_pool, own.connection, own.auto_close_connection_pool = pool, None, False
     return own  # type: ignore[no-any-return]
@@ -66,10 +64,6 @@ def _pool_with_timeouts(shared: Any, seconds: float) -> Any:
     manager = getattr(shared, "sentinel_manager", None)
     # A Sentinel that has a password doesn't inherit the master's timeouts.
     seconds = shared.connection_kwargs.get("socket_timeout") or seconds
-    before = list(manager.sentinels) if manager else []
-    sentinels = [with_timeouts(one, seconds) for one in before]
-    if not missing and sentinels == before:
-        return shared
     pool = copy.copy(shared)  # A subclass's constructor may take other arguments.
     pool.connection_kwargs = missing | {
         name: value
@@ -79,7 +73,7 @@ def _pool_with_timeouts(shared: Any, seconds: float) -> Any:
     pool._maint_notifications_pool_handler = pool._oss_cluster_maint_notifications_handler = None
     if manager:
         pool.sentinel_manager = copy.copy(manager)
-        pool.sentinel_manager.sentinels = sentinels
+        pool.sentinel_manager.sentinels = [with_timeouts(one, seconds) for one in manager.sentinels]
         pool.proxy = pool.connection_kwargs["connection_pool"] = SentinelConnectionPoolProxy(  # type: ignore[no-untyped-call]
             pool, pool.is_master, pool.check_connection, pool.service_name, pool.sentinel_manager
         )
