@@ -47,13 +47,6 @@ def test_a_null_tenant_changes_nothing(api, queue, verb, body):
     assert limits() != before
 
 
-@pytest.mark.parametrize(("version", "status"), [("0.6.0", 200), ("0.7.0", 400), ("0.10.0", 400)])
-def test_an_older_worker_can_still_throttle_its_queue(api, queue, version, status):
-    body, agent = b'{"seconds":60,"partition_key":null}', f"vtrr-django/{version}"
-    assert api.send("POST", f"/{queue.name}/throttle", body, HTTP_USER_AGENT=agent).status == status
-    assert bool(queue.depth().throttled_until) == (status == 200)
-
-
 @pytest.mark.parametrize(
     ("verb", "body", "done"),
     [

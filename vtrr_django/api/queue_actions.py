@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from datetime import datetime
 from typing import Any, Final
 
@@ -40,9 +39,6 @@ _HEADERS: Final = {
         ),
     },
 }
-
-_SENDS_NULL: Final = re.compile(r"vtrr-django/0\.6\.")
-"""0.6.0's clients send null for an omitted tenant. Their jobs must not fail during a deployment."""
 
 
 @route(
@@ -159,8 +155,6 @@ def throttle(call: ApiCall) -> dict[str, Any]:
     earlier throttle. To end one, use the resume route.
     """
     key = call.data.get("partition_key", ALL_TENANTS)
-    if key is None and _SENDS_NULL.match(call.request.headers.get("User-Agent", "")):
-        key = ALL_TENANTS
     call.queue.throttle(call.data["seconds"], key)
     return {"done": True}
 

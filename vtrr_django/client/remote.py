@@ -209,7 +209,7 @@ class RemoteQueue(RemoteLeases):
                 error.done = len(ids)
                 if not is_successor(current_job(), [job.id for job in jobs]):
                     raise refused(error) from None
-                body = yield from self._send_again(chunk[0], {"successor": True}, error)
+                body = yield from self._send_again(chunk[0], {"successor": True})
             except ValidationError as error:
                 match = _JOB_PATH.match(error.path)
                 if match is None or not path:
@@ -226,21 +226,17 @@ class RemoteQueue(RemoteLeases):
     def _send_chunk(self, content: bytes, **options: Any) -> Flow[Any]:
         try:
             return (yield from self._transport.request("jobs", content, **options))
-        except QuotaExceeded as error:
+        except QuotaExceeded:
             if (lock := waiter_lock(current_job())) is None:
                 raise
-            waited = {"waited": {"lock": lock}}
-            return (yield from self._send_again(content, waited, error, **options))
+            return (yield from self._send_again(content, {"waited": {"lock": lock}}, **options))
 
     def _send_again(
-        self, content: bytes, fields: Mapping[str, object], refusal: QuotaExceeded, **options: Any
+        self, content: bytes, fields: Mapping[str, object], **options: Any
     ) -> Flow[Any]:
         """Repeat a refused request with more fields."""
         content = content[:-1] + b"," + dump(fields)[1:]
-        try:
-            return (yield from self._transport.request("jobs", content, **options))
-        except ValidationError:
-            raise refusal from None  # A 0.6.0 server doesn't know the field "waited".
+        return (yield from self._transport.request("jobs", content, **options))
 
     def throttle(self, seconds: Duration | str, partition_key: Key = ALL_TENANTS) -> None:
         """Start no jobs for a while. See :meth:`Queue.throttle`."""

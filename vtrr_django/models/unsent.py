@@ -9,11 +9,7 @@ from vtrr_django.domain import values
 
 
 class UnsentJob(models.Model):
-    """A job that was accepted, and that Redis may not have yet.
-
-    ``claimed_until`` is null while the process that enqueued the job is expected to send it. After
-    that, another process may claim the row once this time has passed.
-    """
+    """A job that was accepted, and that Redis may not have yet."""
 
     seq = models.BigAutoField(primary_key=True)
     queue = KeyField(max_length=values.MAX_QUEUE_NAME_LENGTH)

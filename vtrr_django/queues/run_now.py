@@ -82,16 +82,9 @@ def _end_delays(queue: InspectMixin, jobs: Mapping[str, JobInfo]) -> list[str]:
 
 
 def tokens_of_retry_messages(queue: InspectMixin, ids: Sequence[str]) -> dict[str, str]:
-    """Return the tokens of those jobs that only keep their leases for delayed Celery messages.
-
-    A token is read before its job, because the message replaces it when it starts the job.
-    """
-    snapshot, tokens = Snapshot(queue), queue.engine.lease_tokens(ids)
-    waiting = {job_id for job_id, token in tokens.items() if token.endswith(RETRY_MARK)}
-    # A retry that 0.6.0 has sent only shows in the statistics.
-    others = queue.engine.jobs_by_id([job_id for job_id in tokens if job_id not in waiting])
-    waiting |= {job.id for job in others.values() if has_delay(job_reasons.lease(snapshot, job))}
-    return {job_id: token for job_id, token in tokens.items() if job_id in waiting}
+    """Return the tokens of those jobs that only keep their leases for delayed Celery messages."""
+    tokens = queue.engine.lease_tokens(ids)
+    return {job_id: token for job_id, token in tokens.items() if token.endswith(RETRY_MARK)}
 
 
 def end_retry_messages(queue: InspectMixin, tokens: Mapping[str, str], delay: float = 0.0) -> bool:

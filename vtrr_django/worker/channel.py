@@ -42,7 +42,6 @@ class Assignment:
         job: A pickled job to run alone, instead of leasing jobs.
         stopped: The process runs no jobs, and only works on the leases of dead or frozen ones.
         on_hold: The process leases no jobs until it receives "begin".
-        may_count_stops: The parent accepts "stopped" among the counts of jobs. 0.6.0 doesn't.
         max_jobs: What is left of ``--max-jobs``, if the process replaces a tainted one.
         exclusive: ``job`` waits until the worker's other jobs have ended.
         place: The id of its ``ProcessSeat``, for the worker's id. Older parents use this name.
@@ -55,7 +54,6 @@ class Assignment:
     job: bytes | None = None
     stopped: bool = False
     on_hold: bool = False
-    may_count_stops: bool = False
     max_jobs: int | None = None
     exclusive: bool = False
     place: str = ""

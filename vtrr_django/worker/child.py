@@ -239,8 +239,6 @@ class ParentLink:
     def _counts(self) -> dict[str, int]:
         counts = asdict(summarize(self._trackers))
         del counts["aborted"]
-        if not self.assignment.may_count_stops:
-            counts["failed"] += counts.pop("stopped")
         return counts
 
     def _listen(self) -> None:

@@ -161,7 +161,6 @@ class Parent:
         assignment = Assignment(
             **{"prefix": new_prefix(), "on_hold": self._on_hold, **details},
             is_only=len(self._seats) == 1,
-            may_count_stops=True,
         )
         try:
             process = WatchedProcess(assignment, self._options.concurrency, self._launch)

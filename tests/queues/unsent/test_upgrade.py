@@ -81,7 +81,7 @@ def test_a_job_that_ignores_the_commit_is_covered_after_a_rollback(tasks, server
     assert drain(tasks.queue) == ["A"]
 
 
-def test_unsent_jobs_are_imported(queue, clock):
+def test_unsent_jobs_are_imported(queue):
     def save(label, details="{}", **more):
         job = {"id": label, "job_id": label, "task_name": "work", "partition_key": "a"}
         job |= {"payload": json.dumps({"args": [label], "kwargs": {}}), "details": details}
@@ -95,9 +95,7 @@ def test_unsent_jobs_are_imported(queue, clock):
     for row in UnsentJob.objects.all():
         UnsentJob.objects.filter(pk=row.pk).update(payload=payload.replace('"A"', f'"{row.id}"'))
     queue.reclaim()
-    assert (ready(queue), queue.find("corrupt").status) == (["A", "B"], "failed")
-    clock.advance(31)
-    queue.reclaim()
+    assert queue.find("corrupt").status == "failed"
     assert (drain(queue), UnsentJob.objects.count()) == (list("ABC"), 0)
 
 

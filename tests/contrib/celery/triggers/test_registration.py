@@ -467,12 +467,10 @@ def test_vtrr_queue(app, client):
 
     ids = job.queue(partition_key="a", tasks=[{"args": [1], "kwargs": {"flag": True}, "id": "x"}])
     assert ids == ["x"]
-    task_name, args, kwargs, task_id, token, timeouts = vtrr._dequeue() or pytest.fail("empty")
-    assert (task_name, args, kwargs, task_id) == (job.name, [1], {"flag": True}, "x")
-    assert timeouts == 0
-    assert vtrr._dequeue() is None
+    [leased] = vtrr.queue.lease(2)
+    assert (leased.task_name, leased.args, leased.kwargs) == (job.name, [1], {"flag": True})
     assert not vtrr.ack("x", "another token")
-    assert vtrr.ack("x", token)
+    assert vtrr.ack("x", leased.token)
     assert vtrr.reclaim() == vtrr.reclaim_and_dispatch() == 0
     [(entry_name, entry)] = vtrr.reclaim_beat_schedule().items()
     assert entry_name == f"vtrr_queue.reclaim.{name}"

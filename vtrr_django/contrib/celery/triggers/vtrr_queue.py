@@ -146,9 +146,3 @@ class VTRRQueue:
         Without ``reclaim_interval``, the interval is 10 seconds.
         """
         return beat_schedule(self.queue)
-
-    def _dequeue(self) -> tuple[str, list[Any], dict[str, Any], str, str, int] | None:
-        """Lease one job: ``(task_name, args, kwargs, task_id, token, timeouts)`` or None."""
-        for job in self.queue.lease():
-            return job.task_name, job.args, job.kwargs, job.id, job.token, job.timeouts
-        return None

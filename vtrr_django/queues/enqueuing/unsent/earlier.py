@@ -7,12 +7,10 @@ import time
 from typing import Final
 
 from django.db import DEFAULT_DB_ALIAS
-from django.db.models import Q
 
 from vtrr_django.db.cursor import Cursor
 from vtrr_django.db.fields import to_microseconds
 from vtrr_django.domain.job.receipts import with_receipts
-from vtrr_django.domain.settings.rates import SECOND
 from vtrr_django.engines.shared.record_format import Record, Row
 from vtrr_django.exceptions import DataRejected
 from vtrr_django.models import UnsentJob
@@ -25,15 +23,9 @@ _CHUNK: Final = 100
 
 
 def import_unsent(
-    queue: BaseQueue,
-    grace: float = 0.0,
-    partition_key: str | None = None,
-    deadline: float = math.inf,
+    queue: BaseQueue, partition_key: str | None = None, deadline: float = math.inf
 ) -> bool:
-    """Import the rows that no older process is sending, or has saved in the last ``grace``.
-
-    Return whether the monotonic ``deadline`` has interrupted that.
-    """
+    """Import the rows, or a tenant's. Return whether the monotonic ``deadline`` came first."""
     if queue.config.database != DEFAULT_DB_ALIAS:
         return False
     records = job_records(queue.engine)
@@ -42,12 +34,10 @@ def import_unsent(
         rows = rows.filter(partition_key=partition_key)
     if not store.with_retries(rows.exists):
         return False
-    now = store.now()
-    is_old = Q(claimed_until=None, created_at__lte=now - round(grace * SECOND))
-    free = rows.filter(is_old | Q(claimed_until__lte=now)).order_by("partition_key", "seq")
+    free = rows.order_by("partition_key", "seq").select_for_update(skip_locked=True)
 
     def move(cursor: Cursor) -> int:
-        found, loaded = list(free.select_for_update(skip_locked=True)[:_CHUNK]), []
+        found, loaded = list(free[:_CHUNK]), []
         for one in found:
             try:
                 [job] = with_receipts([_row(one).load().job])

@@ -86,7 +86,7 @@ class Sender:
             if one.in_transaction and not (even_in_tests and in_test_case(one.connection)):
                 return 0, math.inf
         try:
-            has_more = import_unsent(queue, grace, deadline=deadline)
+            has_more = import_unsent(queue, deadline=deadline)
             if (records := redis_records(engine)) is None:
                 return _send_to_database(queue, deadline)
             turn = _Turn(self, queue, records, deadline, grace)
