@@ -34,7 +34,8 @@ NOT_STARTED = {
 
 def full_job():
     new = job("acme", weight=3, priority=-7, msg_id="m", parent_id="parent", delivery_count=2)
-    when = {"delay", "due_at", "given_id", "receipt", "enqueued_at"}  # They say how to store it.
+    # These say how to store it.
+    when = {"delay", "due_at", "given_id", "receipt", "enqueued_at", "task_names"}
     unset = {name for name, value in new._field_defaults.items() if getattr(new, name) == value}
     assert unset == when, "Give the job's new field a value."
     return new

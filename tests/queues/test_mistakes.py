@@ -188,11 +188,12 @@ def test_wrong_arguments(task, args, kwargs, ending):
     assert problem("args", task.enqueue, *args, partition_key="a", **kwargs).endswith(ending)
 
 
-def test_a_forgotten_self_is_still_mentioned(queue):
-    with pytest.warns(UserWarning, match="receives the task's self"):
-        enqueue = partial(queue.task(lambda filename: None).enqueue, partition_key="a")
-    assert "first parameter is self" in problem("args", enqueue, "a.pdf")
-    assert "first parameter is self" in problem("args", enqueue, filename="a.pdf")
+def test_a_tenant_passed_to_queue_after_using(task):
+    urgent, items = task.using(priority=1), [{"args": ["a.pdf"]}]
+    for call in (urgent.queue, async_to_sync(urgent.aqueue)):
+        with pytest.raises(TypeError, match=r"using\(partition_key="):
+            call("acme", items)
+    assert len(urgent.using(partition_key="acme").queue(items)) == 1
 
 
 def test_queue_used_for_one_job(task):

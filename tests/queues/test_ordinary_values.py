@@ -62,7 +62,9 @@ def delays(queue, listen):
 def test_keys_and_ids_are_used_as_their_text(queue, task):
     for value, text in [(0, "0"), (UUID(TEXT), TEXT), (Plan.PRO, "pro"), (Level.HIGH, "3")]:
         assert task.enqueue(partition_key=value, id=value, msg_id=value, parent_id=value) == text
-        assert queue.publish(Note(), partition_key=value, msg_id=text) == text
+        assert queue.put_all([{"task": task.name, "partition_key": value, "msg_id": text}]) == [
+            text
+        ]
         [job] = queue.lease(worker_id=value)
         assert (job.partition_key, job.msg_id, job.parent_id) == (text, text, text)
         assert queue.job(value).worker_id == text

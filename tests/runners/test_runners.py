@@ -99,6 +99,7 @@ def test_an_exception_fails_the_job(runner, key):
 def test_an_exception_is_retried_by_the_queues_policy(runner, key, kind):
     job = runner.run(key, FAIL, kind=kind)
     assert (job.status, seen(runner, key, "retries")) == ("completed", [0, 1])
+    assert seen(runner, key, "own_id") == [job.id] * 2
 
 
 def test_an_exception_is_retried_by_default_except_with_make_fair(runner, key):

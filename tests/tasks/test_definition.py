@@ -44,21 +44,30 @@ def test_an_unbound_task_receives_only_its_arguments(queue):
     assert "self" not in caught.value.problem
 
 
-def test_a_first_parameter_that_does_not_look_like_self_warns_at_the_function(queue):
+def test_a_first_parameter_that_does_not_look_like_self_is_refused(queue):
     def remind(order_id, language="en"): ...
 
-    with pytest.warns(UserWarning, match="'order_id'.*bind=False") as caught:
-        queue.task(remind)
-    assert (caught[0].filename, caught[0].lineno) == (__file__, remind.__code__.co_firstlineno)
+    for function in (remind, partial(remind, language="de")):
+        with pytest.raises(TypeError, match=r"'order_id'.*bind=False"):
+            queue.task(function, name="remind")
+    assert not queue.runnables
 
     def annotated(job: TaskContext): ...
 
-    # Warnings are errors in these tests.
     queue.task(remind, bind=True)
     for index, function in enumerate([annotated, lambda _: 1, lambda task: 1, lambda *args: 1]):
         queue.task(function, name=f"quiet.{index}")
     with pytest.raises(TypeError, match=r"self.*bind=False"):
         queue.task(lambda: None)
+
+
+def test_a_partial_needs_a_name(queue):
+    def remind(self, language): ...
+
+    for decorator in (queue.task, queue.handler):
+        with pytest.raises(TypeError, match=r"partial.*has no name"):
+            decorator(partial(remind, language="de"))
+    assert queue.task(partial(remind, language="de"), name="remind").name == "remind"
 
 
 def test_jobs_of_a_former_name_run_and_new_jobs_get_the_current_one(queue):

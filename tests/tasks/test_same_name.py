@@ -11,7 +11,7 @@ import pytest
 
 from tests.backend import tasks as django_tasks
 from tests.races.roles import Note
-from vtrr_django import ValidationError
+from vtrr_django import RetryPolicy, ValidationError
 
 pytestmark = pytest.mark.stores("sqlite")
 
@@ -124,6 +124,23 @@ def test_the_same_function_can_be_registered_again(queue):
     assert list(queue.runnables.values()) == tasks
 
 
+def test_the_same_function_with_other_options_is_refused(queue):
+    def notify(message: Note): ...
+
+    task = queue.task(send_invoice, max_retries=0)
+    queue.handler(notify, policy=RetryPolicy(max_retries=0))
+    for register in (
+        lambda: queue.task(send_invoice),
+        lambda: queue.task(send_invoice, name="other", aliases=[task.name]),
+        lambda: queue.handler(notify),
+    ):
+        with pytest.raises(ValueError, match="options differ"):
+            register()
+    assert queue.resolve(task.name) is task
+    assert queue.task(send_invoice, max_retries=0) is queue.resolve(task.name)
+    assert queue.task(send_invoice, name="other").max_retries == 3
+
+
 def test_each_test_can_declare_its_own_function(queue):
     class Case(unittest.TestCase):
         def test(self):
@@ -184,6 +201,14 @@ def test_a_module_can_be_edited_and_reloaded(queue, load):
         load("billing_tasks", f"{source}\nqueue.task(logged(close_account))")
     with pytest.raises(ValueError, match="already registered"):
         load("account_tasks", "queue.task(logged(close_account))")
+
+
+def test_a_reload_can_change_the_options_of_an_imported_function(queue, load):
+    for limit in (1, 2):
+        name = load(
+            "billing_tasks", f"task = queue.task(send_invoice, max_retries={limit})"
+        ).task.name
+        assert queue.resolve(name).max_retries == limit
 
 
 def test_django_tasks_with_one_path(queue, load, settings):

@@ -61,7 +61,7 @@ class TaskRun(BaseTask):
         self._result = results.new_result(task, job.id, job.args, job.kwargs, enqueued_at)
         self._value = None
 
-    def policy(self, exc: BaseException) -> RetryPolicy | None:
+    def policy(self) -> RetryPolicy | None:
         """The task's ``max_retries`` also applies if the queue has no ``RETRY``."""
         policy = self.owner.config.retry
         if "max_retries" not in self._own:

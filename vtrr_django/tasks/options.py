@@ -46,7 +46,8 @@ class TaskOptions:
             explicit number also limits the queue's ``RETRY`` policy.
         default_retry_delay: The delay of ``self.retry()``, and of ``autoretry_for`` without
             backoff.
-        autoretry_for: The exceptions that are retried automatically.
+        autoretry_for: The exceptions that are retried automatically. Any other fails the job.
+        dont_autoretry_for: The exceptions that are never retried automatically.
         retry_backoff: The first delay of an exponential backoff, in whole seconds. True means 1.
         retry_backoff_max: The longest delay of that backoff.
         retry_jitter: Whether to randomize that backoff.
@@ -74,6 +75,7 @@ class TaskOptions:
     max_retries: int | None = DEFAULT_MAX_RETRIES
     default_retry_delay: float = DEFAULT_RETRY_DELAY
     autoretry_for: tuple[type[BaseException], ...] = ()
+    dont_autoretry_for: tuple[type[BaseException], ...] = ()
     retry_backoff: bool | float = False
     retry_backoff_max: float = 600
     retry_jitter: bool = True
@@ -141,13 +143,13 @@ class TaskOptions:
 
     def _check_retries(self) -> None:
         """Reject values that Celery would only notice when a job fails."""
-        if not all(
-            inspect.isclass(value) and issubclass(value, BaseException)
-            for value in self.autoretry_for
-        ):
-            raise ValidationError(
-                "autoretry_for", f"Must contain only exception classes, not {self.autoretry_for!r}."
-            )
+        for name in ("autoretry_for", "dont_autoretry_for"):
+            classes = _as_tuple(getattr(self, name))
+            if not all(inspect.isclass(one) and issubclass(one, BaseException) for one in classes):
+                raise ValidationError(
+                    name, f"Must contain only exception classes, not {classes!r}."
+                )
+            object.__setattr__(self, name, classes)
         _check_max_retries(self.max_retries, "max_retries")
         delay = self.default_retry_delay
         # Celery treats None as no delay.
@@ -173,8 +175,6 @@ class TaskOptions:
                 f"Tasks do not support {', '.join(unknown)}. The supported options are "
                 f"{', '.join(allowed)}.{hints}"
             )
-        if "autoretry_for" in given:
-            given = {**given, "autoretry_for": _as_tuple(given["autoretry_for"])}
         return cls(**given, given=frozenset(given))
 
     def explicit_max_retries(self) -> int | None:
@@ -185,6 +185,11 @@ class TaskOptions:
             if "max_retries" in vars(base) and not base.__module__.startswith("celery."):
                 return cast("int | None", base.max_retries)
         return None
+
+    def may_retry(self, exc: BaseException) -> bool:
+        """Return whether ``autoretry_for`` and ``dont_autoretry_for`` allow an automatic retry."""
+        is_listed = isinstance(exc, self.autoretry_for or BaseException)
+        return is_listed and not isinstance(exc, self.dont_autoretry_for)
 
     def autoretry_policy(self) -> RetryPolicy:
         """Return Celery's automatic retry as a policy."""

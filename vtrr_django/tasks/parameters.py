@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import warnings
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
@@ -42,20 +41,15 @@ def task_signature(function: Callable[..., Any], name: str, *, bind: bool) -> in
     return signature.replace(parameters=parameters[1:])
 
 
-def warn_unless_self(function: Callable[..., Any], name: str) -> None:
-    """Warn if a task's first parameter seems to be meant for one of the job's arguments."""
+def require_self(function: Callable[..., Any], name: str) -> None:
+    """Raise TypeError if a task's first parameter seems to be meant for a job's argument."""
     first = next(iter(inspect.signature(function).parameters.values()))
     annotated = str(first.annotation).strip("'>").endswith(("Task", "TaskContext"))
     if first.kind in _POSITIONAL and not (annotated or first.name.strip("_") in _SELF_NAMES):
-        code = getattr(inspect.unwrap(function), "__code__", None)
-        warnings.warn_explicit(
-            f"The first parameter of task {name}, {first.name!r}, receives the task's self rather "
-            "than a job's argument. Use @queue.task(bind=False) if the function doesn't take "
-            "self, or bind=True if it does.",
-            UserWarning,
-            code.co_filename if code else name,
-            code.co_firstlineno if code else 0,
-            module=function.__module__,
+        raise TypeError(
+            f"The first parameter of task {name}, {first.name!r}, would receive the task's self "
+            "instead of a job's argument. Add a self parameter, or use @queue.task(bind=False). If "
+            "it is meant for self, use bind=True."
         )
 
 
@@ -84,18 +78,12 @@ def option_hints(unknown: Iterable[object], valid: Collection[str]) -> str:
 class Parameters:
     """Checks a job's arguments against ``signature``, which omits the task's ``self``.
 
-    ``name`` is the task's name, and ``self_name`` is what its function calls ``self``, if it takes
-    that. ``options`` are the names that ``enqueue()`` uses itself and doesn't pass to the task.
+    ``name`` is the task's name. ``options`` are the names that ``enqueue()`` uses itself.
     """
 
     def __init__(
-        self,
-        name: str,
-        signature: inspect.Signature,
-        options: Collection[str] = (),
-        self_name: str | None = None,
+        self, name: str, signature: inspect.Signature, options: Collection[str] = ()
     ) -> None:
-        self._self_name = self_name
         self._options = options
         self._name = name
         self._signature = signature
@@ -139,10 +127,6 @@ class Parameters:
             for param in self._without_value(args, kwargs)
             if param.default is param.empty
         ]
-        is_one_too_many = len(args) == 1 + sum(p.kind in _POSITIONAL for p in parameters.values())
-        may_lack_self = self._self_name not in (None, "self")
-        if may_lack_self and (is_one_too_many or self._self_name in unknown):
-            hints.append(" The function's first parameter is self, which is passed automatically.")
         return f"{problem[:_MAX_PROBLEM]}.{''.join(hints)}"
 
     def _keyword_hint(self, name: str) -> str:

@@ -20,10 +20,10 @@ _TEST_VARIABLES: Final = {
 
 
 class Registration:
-    """A task's function, and the import, shell statement or test that has registered it."""
+    """A task's function and options, and the import, shell statement or test that gave them."""
 
-    def __init__(self, function: Any) -> None:
-        self.function = function
+    def __init__(self, function: Any, options: object = None) -> None:
+        self.function, self.options = function, options
         self._source: object = None
         self._run: object = None
         for frame, _ in traceback.walk_stack(sys._getframe()):
@@ -41,10 +41,10 @@ class Registration:
                 break
 
     def replaces(self, earlier: Registration) -> bool:
-        """Return whether this has the same function, or a later run of its source has made it."""
+        """Return whether this is the same task, or a later run of its source has made it."""
         if self._source == earlier._source and self._run is not earlier._run:
             return True
-        return is_same(self.function, earlier.function, set())
+        return self.options == earlier.options and is_same(self.function, earlier.function, set())
 
 
 def _defined_name(code: CodeType, function: Any) -> str | None:

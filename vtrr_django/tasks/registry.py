@@ -20,13 +20,13 @@ from vtrr_django.tasks.items import Items
 from vtrr_django.tasks.job_options import JobOptions
 from vtrr_django.tasks.messages import message_item, message_items
 from vtrr_django.tasks.options import TaskOptions
-from vtrr_django.tasks.parameters import warn_unless_self
+from vtrr_django.tasks.parameters import require_self
 from vtrr_django.tasks.registration import Registration
 from vtrr_django.tasks.task import BaseTask, Handler, Task
 from vtrr_django.tasks.using import P, R
 from vtrr_django.tasks.validation import new_jobs
 
-_ADVICE = "Rename one of them or use another queue."
+_ADVICE = "If their functions or options differ, give each its own name or use another queue."
 _CREATED_ADVICE = (
     "If a decorator has created both functions, add @functools.wraps to its wrapper. Otherwise, "
     "give each task its own name, as in @queue.task(name=...)."
@@ -210,7 +210,7 @@ class TaskRegistry(ABC):
         def decorate(function: Callable[..., Any]) -> Task:
             task: Task = Task(self, function, checked)
             if "bind" not in checked.given:
-                warn_unless_self(function, task.name)
+                require_self(function, task.name)
             self._register(task)
             return task
 
@@ -263,7 +263,8 @@ class TaskRegistry(ABC):
         return decorate if function is None else decorate(function)
 
     def _register(self, runnable: BaseTask) -> None:
-        registration, names = Registration(runnable.function), (runnable.name, *runnable.aliases)
+        registration = Registration(runnable.function, (runnable.options, runnable.own_policy))
+        names = runnable.name, *runnable.aliases
         for name in names:
             if self.resolve(name) and not registration.replaces(self._registrations[name]):
                 raise ValueError(

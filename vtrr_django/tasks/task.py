@@ -14,7 +14,7 @@ from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.domain.job import LeasedJob, Outcome
 from vtrr_django.domain.settings.config import QueueConfig
 from vtrr_django.domain.settings.retry import RetryPolicy
-from vtrr_django.domain.values import Duration, Key, Timestamp
+from vtrr_django.domain.values import Duration, Key, Timestamp, describe_kind
 from vtrr_django.exceptions import ConfigurationError
 from vtrr_django.execution.connections.async_jobs import run_on_own_loop, run_on_shared_loop
 from vtrr_django.execution.context import TaskContext
@@ -77,6 +77,7 @@ class BaseTask:
     call_signature: inspect.Signature | None = None
     function: Any = None
     has_own_limits = False
+    own_policy: RetryPolicy | None = None
     store_result = property(attrgetter("options.store_result"))
     atomic = property(attrgetter("options.atomic"))
 
@@ -107,27 +108,22 @@ class BaseTask:
     def ended(self, lease: Lease, outcome: Outcome) -> None:
         """React to the outcome of an attempt. Workers call this."""
 
-    def policy(self, exc: BaseException) -> RetryPolicy | None:
-        """Return the retry policy for an exception, or None if it is not retried.
+    def policy(self) -> RetryPolicy | None:
+        """Return the retry policy, or None if errors are not retried.
 
-        ``autoretry_for`` takes precedence over the queue's ``RETRY`` setting. If the task or its
-        base class sets ``max_retries`` to a number, that number also replaces the limit in
-        ``RETRY``.
+        ``autoretry_for`` replaces the queue's ``RETRY`` setting. If the task or its base class sets
+        ``max_retries`` to a number, that number also replaces the limit in ``RETRY``.
         """
         options, policy = self.options, self.owner.config.retry
-        if options.autoretry_for and isinstance(exc, options.autoretry_for):
+        if options.autoretry_for:
             return options.autoretry_policy()
-        if policy is None or isinstance(
-            exc, tuple(getattr(options.base, "dont_autoretry_for", ()))
-        ):
-            return None
         limit = options.explicit_max_retries()
-        return policy if limit is None else replace(policy, max_retries=limit)
+        return policy if policy is None or limit is None else replace(policy, max_retries=limit)
 
     def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
         """Return the number of seconds until the next retry, or None if the job should fail."""
-        policy = self.policy(exc)
-        if policy is None or not policy.allows(job.delivery_count):
+        policy = self.own_policy or self.policy()
+        if not (policy and policy.allows(job.delivery_count) and self.options.may_retry(exc)):
             return None
         return policy.delay(job.delivery_count)
 
@@ -158,7 +154,7 @@ class Task(BaseTask, Generic[P, R]):
     call_signature: inspect.Signature
 
     def __init__(self, queue: Owner, function: Callable[..., Any], options: TaskOptions) -> None:
-        name = options.name or f"{function.__module__}.{function.__qualname__}"
+        name = options.name or path_of(function)
         super().__init__(queue, name, options)
         self.function = function
         self._call = synchronous(function, self.name, queue)
@@ -166,10 +162,7 @@ class Task(BaseTask, Generic[P, R]):
         check_unique_on(options.unique_on or (), "unique_on", self.call_signature)
         check_template(options.lock, self.call_signature)
         self.parameters = Parameters(
-            self.name,
-            self.call_signature,
-            ("partition_key", "on_commit", *ENQUEUE_KEYWORDS),
-            next(iter(inspect.signature(function).parameters)) if options.bind else None,
+            self.name, self.call_signature, ("partition_key", "on_commit", *ENQUEUE_KEYWORDS)
         )
         functools.update_wrapper(self, function)
 
@@ -345,7 +338,7 @@ class Handler(BaseTask):
         super().__init__(queue, check_message(self.message_type), options)
         self.function = function
         self._call = synchronous(function, self.name, queue)
-        self._policy = policy
+        self.own_policy = policy
         check_unique_on(options.unique_on or (), "unique_on", self.lock_signature)
         check_template(options.lock, self.lock_signature)
         functools.update_wrapper(self, function)
@@ -364,9 +357,15 @@ class Handler(BaseTask):
         """Decode the job's message and call the function with it."""
         return reject_awaitable(self._call(decode(self.message_type, job.kwargs)), self.name)
 
-    def policy(self, exc: BaseException) -> RetryPolicy | None:
-        """Return the handler's own policy, or the queue's."""
-        return self._policy if self._policy is not None else super().policy(exc)
+
+def path_of(function: Callable[..., Any]) -> str:
+    """Return a function's dotted path, or raise TypeError for an object that has none."""
+    if not hasattr(function, "__qualname__"):
+        raise TypeError(
+            f"Cannot register {describe_kind(function)}, because it has no name. Define a function "
+            "that calls it, and register that."
+        )
+    return f"{function.__module__}.{function.__qualname__}"
 
 
 def synchronous(function: Callable[..., Any], name: str, queue: Owner) -> Callable[..., Any]:
@@ -404,7 +403,7 @@ def unqueued_job(task: BaseTask, args: Sequence[Any], kwargs: Mapping[str, Any])
 
 def message_type_of(function: Callable[..., Any]) -> type:
     """Return the dataclass that annotates a handler's argument, or raise TypeError."""
-    name = f"{function.__module__}.{function.__qualname__}"
+    name = path_of(function)
     parameters = list(inspect.signature(function).parameters.values())
     hints = get_type_hints(function)
     found = hints.get(parameters[0].name) if parameters else None

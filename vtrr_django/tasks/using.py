@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Generic, Unpack
+from typing import TYPE_CHECKING, Any, Generic, Never, Unpack
 
 from vtrr_django.domain.context.current_tenant import CURRENT, task_tenant
 from vtrr_django.tasks.items import achecked_items, atask_tenant, checked_items
@@ -22,6 +22,7 @@ else:
 
 _NAMES = tuple(UsingOptions.__annotations__)
 _HINT = " Pass it to using(), because the enqueue() after that takes only the task's arguments."
+_ONLY_TASKS = "After using(), queue() takes only the tasks. Pass using(partition_key=...) instead."
 
 
 class TaskWithOptions(Generic[P]):
@@ -57,14 +58,18 @@ class TaskWithOptions(Generic[P]):
         """Asynchronous version of :meth:`enqueue`."""
         return (await self._aput([{"args": args, "kwargs": kwargs}], ""))[0]
 
-    def queue(self, tasks: Iterable[Mapping[str, Any]]) -> list[str]:
+    def queue(self, tasks: Iterable[Mapping[str, Any]], *more: Never) -> list[str]:
         """Enqueue many jobs as :meth:`Task.queue` does. An item's own options take precedence."""
+        if more:
+            raise TypeError(_ONLY_TASKS)
         items = checked_items(tasks, self.task.owner.config.max_payload_bytes)
         self.task.parameters.refuse_bare_items(items)
         return self._put(items, "tasks")
 
-    async def aqueue(self, tasks: Iterable[Mapping[str, Any]]) -> list[str]:
+    async def aqueue(self, tasks: Iterable[Mapping[str, Any]], *more: Never) -> list[str]:
         """Asynchronous version of :meth:`queue`."""
+        if more:
+            raise TypeError(_ONLY_TASKS)
         items = await achecked_items(tasks, self.task.owner.config.max_payload_bytes)
         self.task.parameters.refuse_bare_items(items)
         return await self._aput(items, "tasks")

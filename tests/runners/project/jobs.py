@@ -140,6 +140,7 @@ def act(self, label, *steps, **returned):
     job = current_job()
     seen = {
         "id": job.id,
+        "own_id": self.request.id,
         "tenant": current_tenant(),
         "retries": self.request.retries,
         "timeouts": job.timeouts,

@@ -52,7 +52,7 @@ _NEVER_AUTORETRIED = (
 )
 _LIMITS = ("time_limit", "soft_time_limit")
 _CELERY_OPTIONS = (
-    *("max_retries", "default_retry_delay", "autoretry_for", "retry_kwargs"),
+    *("max_retries", "default_retry_delay", "autoretry_for", "dont_autoretry_for", "retry_kwargs"),
     *("retry_backoff", "retry_backoff_max", "retry_jitter", *_LIMITS),
 )
 
@@ -196,13 +196,15 @@ def register(app: Any, queue: Queue, runnable: BaseTask) -> None:
     options["retry_kwargs"] = RetryKwargs(
         options.get("retry_kwargs") or getattr(base, "retry_kwargs", None) or {}
     )
+    excluded = options.pop("dont_autoretry_for", getattr(base, "dont_autoretry_for", ()))
     app.task(
         make_run_method(queue, runnable),
         name=runnable.name,
         base=base,
         # Celery doesn't log these as errors.
         throws=(*getattr(base, "throws", ()), Discard, JobExpired, JobStopped),
-        dont_autoretry_for=(*getattr(base, "dont_autoretry_for", ()), *_NEVER_AUTORETRIED),
+        dont_autoretry_for=(*excluded, *_NEVER_AUTORETRIED),
+        vtrr_excluded=tuple(excluded),
         bind=True,
         shared=False,
         vtrr_queue=queue,

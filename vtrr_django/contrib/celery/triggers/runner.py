@@ -109,11 +109,20 @@ class CeleryRunnable:
     def run(self, context: TaskContext, job: LeasedJob) -> object:
         if job.metadata is not None:  # Django's tasks have no Celery task of their own.
             return self.runnable.run(context, job)
-        return self.task.call_function(job)
+        # Celery's hooks, signals and retry messages must get the id with which it began.
+        request = cast("CeleryAttempt", context).celery_request
+        message_id, request.id = request.id, job.id
+        try:
+            return self.task.call_function(job)
+        finally:
+            request.id = message_id
 
     def retry_delay(self, exc: BaseException, job: LeasedJob) -> float | None:
+        autoretry_for = tuple(getattr(self.task, "autoretry_for", ()))  # It may be its base's.
+        is_unlisted = not isinstance(exc, autoretry_for or BaseException)
+        if job.metadata is None and (is_unlisted or isinstance(exc, self.task.vtrr_excluded)):
+            return None
         delay = self.runnable.retry_delay(exc, job)
-        autoretry_for = tuple(getattr(self.task, "autoretry_for", ()))
         if isinstance(exc, QuotaExceeded) and isinstance(exc, autoretry_for):
             # Celery has let it through, because the job might have waited for room instead.
             names = [name for name in _AUTORETRY_OPTIONS if hasattr(self.task, name)]
