@@ -31,8 +31,13 @@ from vtrr_django.queues.batches.other_backends import (
     watch_other_backends,
 )
 from vtrr_django.queues.enqueuing.base import BaseQueue
-from vtrr_django.queues.enqueuing.enqueue import has_other_transactions, must_wait, waiter_for
-from vtrr_django.queues.enqueuing.insertion import Exempt, Insertion, failing_duplicates, unknown
+from vtrr_django.queues.enqueuing.enqueue import (
+    failing_duplicates,
+    has_other_transactions,
+    must_wait,
+    waiter_for,
+)
+from vtrr_django.queues.enqueuing.insertion import Exempt, Insertion, unknown
 from vtrr_django.queues.limits.backlog import check_backlog
 from vtrr_django.queues.limits.pending import JobIndex
 from vtrr_django.queues.limits.unsent import job_records, known_ids

@@ -197,8 +197,25 @@ def _insert(insertion: Insertion, on_commit: bool) -> list[str]:
     if any(map(has_key, jobs)):
         engine.lock_for_writing()
         known = known_ids(engine, jobs)
-    store_later = partial(insertion.store_later, store=partial(submit, on_commit=True))
-    return waiting_jobs(queue.name).add(jobs, known, wait_for, store_later)
+    later = partial(_store_later, insertion, partial(submit, on_commit=True))
+    return waiting_jobs(queue.name).add(jobs, known, wait_for, later)
+
+
+def _store_later(call: Insertion, store: Callable[..., object], jobs: Sequence[NewJob]) -> None:
+    some = call.only(jobs)
+    failing_duplicates([some], partial(store, some))
+
+
+def failing_duplicates(insertions: Sequence[Insertion], store: Callable[[], object]) -> None:
+    """Call ``store`` after a commit. A job whose key another one has taken since then fails."""
+    try:
+        store()
+    except DuplicateJobError:
+        from vtrr_django.queues.enqueuing.unsent.failing import fail_duplicates  # noqa: PLC0415
+
+        for one in insertions:
+            one.jobs = fail_duplicates(one.queue, one.jobs)
+        store()
 
 
 def submit(insertion: Insertion, on_commit: bool | None = None) -> list[str]:
@@ -207,17 +224,17 @@ def submit(insertion: Insertion, on_commit: bool | None = None) -> list[str]:
     on_commit = engine.config.enqueue_on_commit if on_commit is None else on_commit
     if not on_commit and engine.config.engine != insertion.queue.config.engine:
         insertion.triggers_after = None  # A test's database stands in for Redis, which can't wait.
-    waits = must_wait(engine, on_commit)
+    waits, later = must_wait(engine, on_commit), partial(_store_later, insertion, Insertion.run)
     insertion.is_delayed = on_commit and has_other_transactions(engine)
     if not engine.is_reliable:
-        return insertion.run_after_commit() if waits else insertion.run()
+        return insertion.run_after_commit(later) if waits else insertion.run()
     from vtrr_django.queues.enqueuing.unsent import saving  # noqa: PLC0415 - it imports models
 
     if not waits:
         return saving.save_and_push(insertion)
     if job_records(engine).store.alias == DEFAULT_DB_ALIAS:
         return saving.save_until_commit(insertion)
-    return insertion.run_after_commit()
+    return insertion.run_after_commit(later)
 
 
 def must_wait(engine: Engine, on_commit: bool) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from copy import copy
 from enum import Flag, auto
-from functools import partial
 from typing import TYPE_CHECKING
 
 from django.db import DEFAULT_DB_ALIAS, connections
@@ -15,7 +14,6 @@ from vtrr_django.db.transactions import after_commit
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.locks import stored_lock
 from vtrr_django.domain.job.unique_keys import is_unique
-from vtrr_django.exceptions import DuplicateJobError
 from vtrr_django.queues.enqueuing import events
 from vtrr_django.queues.enqueuing.base import BaseQueue
 from vtrr_django.queues.enqueuing.commit_delay import DelayedJobs, with_delay
@@ -111,22 +109,13 @@ class Insertion:
         self.write()
         return self.announce()
 
-    def run_after_commit(self) -> list[str]:
-        """Store the jobs once the default database has committed, but return their ids now."""
+    def run_after_commit(self, store: Callable[[Sequence[NewJob]], object]) -> list[str]:
+        """Call ``store`` once the default database has committed, but return the jobs' ids now."""
         name, commit = self.queue.name, CommittedRequests.of(connections[DEFAULT_DB_ALIAS])
-        pending = PendingEnqueue(
-            name, self.jobs, lambda: self.store_later(commit.unhandled(name, self.jobs))
-        )
+        pending = PendingEnqueue(name, self.jobs, lambda: store(commit.unhandled(name, self.jobs)))
         ids = pending.ids(duplicates(self.engine, self.jobs))
         unless_rolled_back(pending)  # It isn't robust, so the caller learns of a failure.
         return list(map(str, ids))
-
-    def store_later(
-        self, jobs: Sequence[NewJob], store: Callable[[Insertion], object] = run
-    ) -> None:
-        """Store some of the jobs, now that their caller has committed."""
-        some = self.only([job._replace(receipt="") for job in jobs])
-        failing_duplicates([some], partial(store, some))
 
     def only(self, jobs: Sequence[NewJob]) -> Insertion:
         """Return an insertion of some of the jobs."""
@@ -144,12 +133,15 @@ class Insertion:
         self.jobs, self.ids = jobs, [duplicates.get(job) or next(ids) for job in jobs]
         return self.announce()
 
+    def _run_for(self, jobs: Sequence[NewJob]) -> None:
+        self.only([job._replace(receipt="") for job in jobs]).run()
+
     def as_stored(self, jobs: Sequence[NewJob]) -> Sequence[NewJob]:
         return list(map(with_delay, jobs)) if self.is_delayed else jobs
 
     def release_later(self, jobs: Sequence[NewJob]) -> None:
         """End the delays that :meth:`as_stored` has added, once the caller has committed."""
-        delayed = DelayedJobs(self.queue, jobs, self.store_later)
+        delayed = DelayedJobs(self.queue, jobs, self._run_for)
         after_every_commit(self.engine.transaction_alias or DEFAULT_DB_ALIAS, delayed.release)
 
     def write(self, *, has_requests: bool = False) -> None:
@@ -191,7 +183,7 @@ class Insertion:
         if (requests := self._lock_requests) is not None:
             queue.locks.after_commit(requests.submit)
         if self._has_msg_ids:
-            repeat_after_commit(self.engine, jobs, ids, self.store_later)
+            repeat_after_commit(self.engine, jobs, ids, self._run_for)
         ids = list(map(str, ids))
         if not self.without_signals:
             events.enqueued(queue, jobs, ids, alias)
@@ -205,15 +197,3 @@ class Insertion:
             not_held = jobs if requests is None else requests.not_held
             dispatch_on_commit(self._dispatcher, not_held, self.triggers_after)
         return ids
-
-
-def failing_duplicates(insertions: Sequence[Insertion], store: Callable[[], object]) -> None:
-    """Call ``store`` after a commit. A job whose key another one has taken since then fails."""
-    try:
-        store()
-    except DuplicateJobError:
-        from vtrr_django.queues.enqueuing.unsent.failing import fail_duplicates  # noqa: PLC0415
-
-        for one in insertions:
-            one.jobs = fail_duplicates(one.queue, one.jobs)
-        store()
