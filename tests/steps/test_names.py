@@ -12,6 +12,7 @@ from tests.steps.helpers import enqueue, fails, run
 from vtrr_django import Discard
 from vtrr_django.execution.leases import LeaseTracker
 from vtrr_django.models import JobStep
+from vtrr_django.steps.records import FURTHEST
 from vtrr_django.testing import run_jobs
 
 pytestmark = [pytest.mark.stores("sqlite"), pytest.mark.all_versions]
@@ -147,6 +148,7 @@ def test_a_step_that_the_last_release_saved_inside_another_does_not_run_again(st
     job_id = run(queue, lambda self: self.step("pay", pay, self)).id
     old = {"value": "null", "finished": True, "done": None, "total": None}
     state = json.dumps(old | {"end": "", "item": "", "inner": {}})
+    JobStep.objects.filter(name=FURTHEST).delete()
     assert JobStep.objects.update(name="card", state=state) == 1
     queue.requeue(job_id)
     assert (run_jobs(queue).succeeded, paid) == (1, [1])

@@ -86,6 +86,7 @@ def test_a_loop_that_an_earlier_release_has_begun_keeps_its_order(queue, tables,
     model._meta.ordering = []  # That release has ignored it.
     job_id = enqueue(queue, task)
     run_jobs(queue)
+    JobStep.objects.exclude(name="entries").delete()
     state = json.loads(JobStep.objects.get().state)
     state["details"].pop("uses_meta", None)
     JobStep.objects.update(state=json.dumps(state))

@@ -14,6 +14,7 @@ from vtrr_django.execution.hooks import NoHooks
 from vtrr_django.execution.leases import LeaseTracker, RunnerSetup
 from vtrr_django.execution.run import Runner
 from vtrr_django.models import JobStep
+from vtrr_django.steps import records
 from vtrr_django.testing import run_jobs
 
 pytestmark = pytest.mark.stores("sqlite", "redis", slow=["postgres", "mariadb"])
@@ -141,7 +142,8 @@ def test_a_worker_that_has_lost_its_lease_saves_nothing_and_ends(store, queue):
     for attempt in attempts:
         attempt.end()
     assert queue.finish([old.lease.outcome]) == [False]
-    assert '\\"new\\"' in JobStep.objects.using(store.history_alias).get(id=job_id).state
+    rows = JobStep.objects.using(store.history_alias).exclude(name=records.FURTHEST)
+    assert '\\"new\\"' in rows.get(id=job_id).state
 
 
 @pytest.mark.extended

@@ -83,7 +83,7 @@ class Scope:
         self.variables: dict[str, StateVariable] = {}
         self._on_change = on_change
         self.may_differ: bool = self._furthest == "" if parent is None else parent.may_differ
-        self.is_behind = bool(saved) and not self.may_differ
+        self.is_behind = bool(self._furthest) and not self.may_differ
 
     @property
     def chain(self) -> tuple[Scope, ...]:
@@ -109,7 +109,8 @@ class Scope:
 
     def set_furthest(self, name: str) -> None:
         """Record the last step or loop that has begun. With "", the next run may take any path."""
-        if name != self._furthest and self.saved:
+        self._last_name = name
+        if name != self._furthest and self.saved:  # Otherwise, the first put() saves it.
             self.put(FURTHEST, Saved(details={"name": name}))
 
     def claim(self, name: str, *, is_loop: bool, is_adopted: bool) -> Saved | None:
@@ -134,10 +135,8 @@ class Scope:
         has_work = saved is None or not saved.finished
         if self.is_behind and (name == self._furthest or (has_work and not self.unreached())):
             self.is_behind = False
-        if has_work and not self.is_behind:
-            # A retry need not get back to an except block.
-            self._last_name = (sys.exception() and self._last_name) or name
-            self.set_furthest(self._last_name)
+        if has_work and not self.is_behind:  # A retry need not get back to an except block.
+            self.set_furthest((sys.exception() and self._last_name) or name)
         return saved
 
     def _take_legacy(self, name: str, is_adopted: bool) -> Saved | None:
@@ -162,6 +161,8 @@ class Scope:
         before = self.saved.get(name)
         self._size += saved.size - before.size if before else saved.size + len(name)
         self.saved[name], self._last_put = saved, object()
+        if self._last_name and FURTHEST not in self.saved:
+            self.set_furthest(self._last_name)
         self._report_change(name)
 
     def set_final(self, name: str, is_final: bool) -> None:

@@ -33,7 +33,7 @@ end
 
 -- Return "moved" if the owner's database is gone, "copy" if it is in use, or else "?".
 local function compare_with_owner()
-  local arrived, read = tonumber(owner['?' .. ARGV[5]]), tonumber(owner.read or owner.seen or 0)
+  local arrived, read = tonumber(owner['?' .. ARGV[5]]), tonumber(owner.read or 0)
   local has_answered = arrived and read - arrived - MARGIN > 0
   if now >= read + silence then return 'moved' end
   if arrived and not has_answered and now >= arrived + patience then return 'moved' end
