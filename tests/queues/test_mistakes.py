@@ -193,6 +193,8 @@ def test_a_tenant_passed_to_queue_after_using(task):
     for call in (urgent.queue, async_to_sync(urgent.aqueue)):
         with pytest.raises(TypeError, match=r"using\(partition_key="):
             call("acme", items)
+        with pytest.raises(TypeError, match=r"using\(partition_key="):
+            call(partition_key="acme", tasks=items)
     assert len(urgent.using(partition_key="acme").queue(items)) == 1
 
 

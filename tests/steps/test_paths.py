@@ -166,7 +166,7 @@ def test_a_job_that_has_missed_that_place_fails_once(queue, busy):
         self.step(name, done.append, name)
 
     job = run(queue, task, interrupt=False)
-    assert "If the work is no longer needed, requeue or discard it." in job.reason
+    assert "A requeue completes it" in job.reason
     queue.requeue(job.id)
     assert (run_jobs(queue).succeeded, done) == (1, ["first", "new"])
 

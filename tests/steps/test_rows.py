@@ -216,4 +216,4 @@ def test_a_step_that_gets_another_row_in_a_later_run_fails(queue, users, is_pend
 
     job = run(queue, task)
     assert job.status == ("failed" if is_pending else "completed")
-    assert ("step 'pay 0': An earlier run has finished it for" in job.reason) == is_pending
+    assert ("step 'pay 0': An earlier run has finished it for another" in job.reason) == is_pending

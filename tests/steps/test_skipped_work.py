@@ -44,6 +44,44 @@ def test_steps_for_the_rows_that_are_still_due(queue, within, name, status):
     )
 
 
+_due, _declines = [], []
+
+
+def charge_row(account, key):
+    if key in _declines:
+        raise OSError(_declines.pop())
+    _due.remove(key)
+
+
+@pytest.mark.parametrize("is_filtered", [True, False])
+def test_numbered_steps_that_get_the_keys_of_their_rows(queue, within, is_filtered):
+    _due[:], _declines[:] = range(6), [2]
+
+    def work(job):
+        for number, key in enumerate(_due.copy() if is_filtered else range(6)):
+            job.step(f"charge {number}", charge_row, "acme", key)
+
+    job = run(queue, within(work), interrupt=False)
+    expected = (True, [2, 3, 4, 5]) if is_filtered else (False, [])
+    assert ("finished it for another row" in job.reason, _due) == expected
+
+
+def send(token, message):
+    if message in _declines:
+        raise OSError(_declines.pop())
+
+
+def test_an_argument_that_changes_for_every_step(queue):
+    tokens, _declines[:] = ["new", "new", "old"], [{"n": 2}] * 2
+
+    def task(self):
+        token = tokens.pop()
+        for number in range(3):
+            self.step(f"send {number}", send, token, {"n": number})
+
+    assert (run(queue, task, interrupt=False).status, tokens) == ("completed", [])
+
+
 @pytest.mark.parametrize("error", [OSError, SystemExit])
 def test_a_claim_outside_a_step(store, queue, error):
     pending, fail = ["order"], fails(error=error)
@@ -89,12 +127,17 @@ def test_a_condition_around_work_that_has_finished(store, queue, error):
     assert run_through_crashes(store, queue, task).status == "completed"
 
 
-def test_a_step_that_only_reports_an_error(queue, within):
+@pytest.mark.parametrize("is_step", [True, False])
+def test_a_step_that_only_reports_an_error(queue, within, is_step):
     done, decline = [], fails()
+
+    def pay():
+        decline()
+        done.append("pay")
 
     def work(job):
         try:
-            job.step("pay", lambda: decline() or done.append("pay"))
+            job.step("pay", pay) if is_step else pay()
         except OSError:
             job.step("warn", done.append, "warn")
             raise
@@ -131,6 +174,6 @@ def test_a_deployment_that_removes_a_step(queue, within, removed, failures):
     for _ in range(failures):
         queue.requeue(job_id)
         run_jobs(queue)
-        assert "requeue or discard it" in queue.find(job_id).reason
+        assert "A requeue completes it" in queue.find(job_id).reason
     queue.requeue(job_id)
     assert (run_jobs(queue).succeeded, done) == (1, list("abc"))

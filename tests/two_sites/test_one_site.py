@@ -85,7 +85,7 @@ def test_a_backup_that_is_restored_at_another_address(production, tmp_path, redi
         for name in (arrival, "read"):
             redis.hincrby(OWNER, name, -ANSWER_SECONDS * 1_000_000)
         ended = worker.end()
-    assert (ended.status, re.findall(r"parsed (\w)", ended.out)[:2]) == (0, ["a", "b"])
+    assert (ended.status, re.findall(r"parsed (\w)", ended.out)) == (0, ["a", "b", "c"])
 
 
 def test_a_failover_while_the_old_processes_still_run(production, tmp_path, redis):

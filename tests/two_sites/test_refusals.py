@@ -9,7 +9,7 @@ from vtrr_django.engines.redis.ownership import SILENCE_SECONDS
 
 REFUSAL = "belongs to another site's database"
 SILENCE = SILENCE_SECONDS * 1_000_000
-UNDECIDED = "unless this one is a copy"
+UNDECIDED = "database is a copy"
 WITHOUT_RECORDS = {"RELIABLE_ENQUEUE": False}
 OWNER = "vtrr:default:owner"
 

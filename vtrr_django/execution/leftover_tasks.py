@@ -15,6 +15,8 @@ from vtrr_django.domain.context.current_job import CURRENT_JOB
 PROTECTED_SECONDS: Final = 30.0
 """How long a job waits for the tasks that it must not cancel. They may never end."""
 
+_REASON: Final = "A job failed while it used this task. To share one, await it with shield()."
+
 
 class JobTask(asyncio.Task[Any]):
     """A task on the shared loop.
@@ -55,7 +57,7 @@ async def end_leftovers(error: BaseException, failed: object) -> None:
     own = [one for one in asyncio.all_tasks() if isinstance(one, JobTask) and one.job is job]
     left = [one for one in own if one in named or one.is_part_of(failed)]
     left = [one for one in left if one is not asyncio.current_task()]
-    if cancelled := [one for one in left if not one.is_protected and one.cancel()]:
+    if cancelled := [one for one in left if not one.is_protected and one.cancel(_REASON)]:
         await asyncio.wait(cancelled)
     for task in cancelled:
         try:

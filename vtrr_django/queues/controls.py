@@ -160,7 +160,7 @@ class ControlMixin(BatchMixin):
         cancelled = unsent.cancel(self, wanted)
         with count_progress(lambda: len(cancelled)):
             cancelled.update(self.engine.cancel([one for one in wanted if one not in cancelled]))
-        if merged := self._merged_into([one for one in wanted if one not in cancelled]):
+        if merged := self.merged_into([one for one in wanted if one not in cancelled]):
             deleted = cancelled.union(self.engine.cancel(list(set(merged.values()))))
             cancelled.update(one for one in merged if merged[one] in deleted)
         self._finish_changed_batches()
@@ -230,7 +230,7 @@ class ControlMixin(BatchMixin):
             self._finish_changed_batches()
             return "cancelled"
         if not self.engine.live_ids([job_id]):
-            other = self._merged_into([job_id]).get(job_id, job_id)
+            other = self.merged_into([job_id]).get(job_id, job_id)
             is_live = other != job_id and self.engine.live_ids([other])
             return self._stop(other, force) if is_live else None
         if self.holds_for:

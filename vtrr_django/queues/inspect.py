@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -95,14 +95,9 @@ class InspectMixin(BaseQueue):
         """
         job_id = checks.check_lookup_id(job_id, "job_id")
         job = unsent.find(self, job_id) or self.engine.find(job_id)
-        if job is None and (other := self._merged_into([job_id]).get(job_id)):
+        if job is None and (other := self.merged_into([job_id]).get(job_id)):
             job = self.engine.find(other)
         return job and with_progress(self, job)
-
-    def _merged_into(self, ids: Sequence[str]) -> dict[str, str]:
-        from vtrr_django.engines.shared.running_jobs import RunningJobs  # noqa: PLC0415 - it imports models
-
-        return RunningJobs(self.engine, self._database()).merged_into(ids)
 
     async def afind(self, job_id: Key) -> JobStatus | None:
         """Asynchronous version of :meth:`find`. It also reads the job's ``progress``."""

@@ -93,13 +93,13 @@ class Steps:
     def scopes_in(self, parent: Scope) -> list[Scope]:
         return [one for one in self.open_scopes.copy() if one.outer[0] is parent]
 
-    def claim(self, name: str, *, is_loop: bool) -> tuple[Scope, bool, Saved | None]:
+    def claim(self, name: str, call: int = 0, *, is_loop: bool) -> tuple[Scope, bool, Saved | None]:
         """Reserve a step's or loop's name within the job, loop item or step that the caller is in.
 
         Return the result of :meth:`current_scope`, and what an earlier run saved under the name.
         """
         scope, is_adopted = self.current_scope(name)
-        saved = scope.claim(name, is_loop=is_loop, is_adopted=is_adopted)
+        saved = scope.claim(name, call, is_loop=is_loop, is_adopted=is_adopted)
         return scope, is_adopted, saved
 
     def watch(self, point: Checkpoint) -> Watch:
@@ -244,17 +244,17 @@ class Steps:
         """Fail if an item or the job ends before the place where an earlier run has stopped."""
         if name := scope.yielded_at:
             scope.forget_yield()
-            event = "yielded"
+            event = "The job yielded here"
         elif scope.is_behind and (names := scope.unreached()):
-            name, event = names[-1], "has already got"
+            name, event = names[-1], "The job has been here before"
         else:
             return
         self.state.set_furthest("")
         refuse(
             name,
-            f"The job {event} here, but its next run took another path, and may have skipped "
-            "work. Claim a row or decide a condition in a step, loop with iterate(), and "
-            "restart the job. If the work is no longer needed, requeue or discard it.",
+            f"{event}, but this run took another path, and may have skipped work. Claim a row or "
+            "decide a condition in a step, loop with iterate(), and restart the job. If no work is "
+            "missing, discard the job. A requeue completes it, but repeats the code outside steps.",
         )
 
     def close(self, *, has_returned: bool, failure: BaseException | None, is_request: bool) -> None:

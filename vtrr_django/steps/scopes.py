@@ -61,7 +61,8 @@ class Scope:
     """
 
     entered_from: Scope | None = None
-    step_name = obstacle = loss = _last_name = ""
+    step_name = obstacle = loss = ""
+    _place_to_save: Mapping[str, object] = {}
     place: object = None
     callers: Sequence[Caller] = ()
     older_threads: Collection[object] = ()
@@ -82,8 +83,8 @@ class Scope:
         self.failures: dict[str, list[Any]] = {}
         self.variables: dict[str, StateVariable] = {}
         self._on_change = on_change
-        self.may_differ: bool = self._furthest == "" if parent is None else parent.may_differ
-        self.is_behind = bool(self._furthest) and not self.may_differ
+        self.may_differ: bool = parent.may_differ if parent else self.furthest.get("name") == ""
+        self.is_behind = bool(self.furthest) and not self.may_differ
 
     @property
     def chain(self) -> tuple[Scope, ...]:
@@ -104,16 +105,16 @@ class Scope:
         self.put(YIELDED_AT, Saved())
 
     @property
-    def _furthest(self) -> str | None:
-        return self.saved[FURTHEST].details["name"] if FURTHEST in self.saved else None
+    def furthest(self) -> Mapping[str, object]:
+        return self.saved[FURTHEST].details if FURTHEST in self.saved else {}
 
-    def set_furthest(self, name: str) -> None:
+    def set_furthest(self, name: str, call: int = 0) -> None:
         """Record the last step or loop that has begun. With "", the next run may take any path."""
-        self._last_name = name
-        if name != self._furthest and self.saved:  # Otherwise, the first put() saves it.
-            self.put(FURTHEST, Saved(details={"name": name}))
+        self._place_to_save = place = {"name": name, "call": call}
+        if self.saved and place != self.furthest:  # Otherwise, the first put() saves it.
+            self.put(FURTHEST, Saved(details=place))
 
-    def claim(self, name: str, *, is_loop: bool, is_adopted: bool) -> Saved | None:
+    def claim(self, name: str, call: int, *, is_loop: bool, is_adopted: bool) -> Saved | None:
         """Reserve a step's or loop's name, and return the record that an earlier run saved.
 
         ``is_adopted`` means that the calling thread lacks the job's context variables.
@@ -133,10 +134,12 @@ class Scope:
         if self.yielded_at == name:
             self.forget_yield()
         has_work = saved is None or not saved.finished
-        if self.is_behind and (name == self._furthest or (has_work and not self.unreached())):
+        if self.is_behind and (
+            name == self.furthest["name"] or (has_work and not self.unreached())
+        ):
             self.is_behind = False
-        if has_work and not self.is_behind:  # A retry need not get back to an except block.
-            self.set_furthest((sys.exception() and self._last_name) or name)
+        if has_work and not (self.is_behind or sys.exception()):  # A retry may not raise again.
+            self.set_furthest(name, call)
         return saved
 
     def _take_legacy(self, name: str, is_adopted: bool) -> Saved | None:
@@ -161,8 +164,8 @@ class Scope:
         before = self.saved.get(name)
         self._size += saved.size - before.size if before else saved.size + len(name)
         self.saved[name], self._last_put = saved, object()
-        if self._last_name and FURTHEST not in self.saved:
-            self.set_furthest(self._last_name)
+        if self._place_to_save and FURTHEST not in self.saved:
+            self.put(FURTHEST, Saved(details=self._place_to_save))
         self._report_change(name)
 
     def set_final(self, name: str, is_final: bool) -> None:

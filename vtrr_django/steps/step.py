@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
+from uuid import UUID
 
 from vtrr_django.domain.values import describe_kind
 from vtrr_django.exceptions import JobStopped, ValidationError, is_yield
@@ -17,6 +18,7 @@ from vtrr_django.steps.errors import Raised
 from vtrr_django.steps.hooks import Checkpoint
 from vtrr_django.steps.identity import contents, digest, identity
 from vtrr_django.steps.instances import dump_instances, load_instances
+from vtrr_django.steps.loaded import is_instance
 from vtrr_django.steps.records import (
     CALL_PREFIX,
     Saved,
@@ -46,11 +48,13 @@ class Step:
         callers: list[Caller],
     ) -> None:
         self._steps, self._name = steps, name
+        self._inputs = [*_inputs_of(function), *arguments]
+        self._digest = _digest_of_keys(self._inputs)
         with steps.refusing():
             if not callable(function):
                 refuse(name, f"Pass a function and its arguments, not {describe_kind(function)}.")
-            self._scope, self._is_adopted, self._saved = steps.claim(name, is_loop=False)
-        self._inputs = [*_inputs_of(function), *arguments]
+            claimed = steps.claim(name, self._digest, is_loop=False)
+        self._scope, self._is_adopted, self._saved = claimed
         self._point = Checkpoint(self._scope, name, callers, is_loop=False)
         self._call = [
             [one.frame.f_lineno for one in callers],
@@ -107,11 +111,13 @@ class Step:
         details, keys = self._saved.details, self._arguments.keys
         if self._owner and details.get("owner", self._owner) != self._owner:
             refuse(self._name, f"Another item or step has used this name. {THREAD_HINT}")
-        if keys and set(keys).isdisjoint(earlier := details.get("rows", keys)):
+        has_changed = self._digest not in (0, details.get("call", self._digest))
+        is_next_call = has_changed and self._digest == self._scope.furthest.get("call")
+        if is_next_call or (keys and set(keys).isdisjoint(details.get("rows", keys))):
             refuse(
                 self._name,
-                f"An earlier run has finished it for {earlier[0]}, so it would be skipped for "
-                f"{keys[0]}. Loop with iterate() or choose the row in a step, and restart the job.",
+                "An earlier run has finished it for another row, so this one would be skipped. "
+                "Loop with iterate() or choose the row in a step, and restart the job.",
             )
         self._scope.restore_states(self._saved.states)
         self._arguments.apply(details.get("changes", {}))
@@ -195,7 +201,8 @@ class Step:
             value.close()
             refuse(self._name, "The function is async. Use await astep() instead.")
         arguments = self._arguments
-        parts = {"owner": self._owner, "rows": arguments.keys, "changes": arguments.changes()}
+        parts: dict[str, Any] = {"call": self._digest, "owner": self._owner}
+        parts |= {"rows": arguments.keys, "changes": arguments.changes()}
         details: dict[str, Any] = {name: part for name, part in parts.items() if part}
         try:
             return self._steps.state.dump_value(self._name, value), details
@@ -236,6 +243,14 @@ def _inputs_of(function: Any) -> list[object]:
         with suppress(ValueError):  # The variable has no value yet.
             inputs.append(cell.cell_contents)
     return inputs
+
+
+def _digest_of_keys(inputs: Sequence[Any]) -> int:
+    """Hash a call whose function only gets rows or their keys. Return 0 for any other call."""
+    code, *values = inputs
+    has_keys = all(type(one) in (int, str, UUID) or is_instance(one) for one in values)
+    is_known = has_keys and inspect.iscode(code)
+    return digest(identity([code.co_name, code.co_firstlineno, *values])) if is_known else 0
 
 
 def _is_same_call(first: Sequence[object], second: Sequence[object]) -> bool:

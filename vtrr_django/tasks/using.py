@@ -58,17 +58,21 @@ class TaskWithOptions(Generic[P]):
         """Asynchronous version of :meth:`enqueue`."""
         return (await self._aput([{"args": args, "kwargs": kwargs}], ""))[0]
 
-    def queue(self, tasks: Iterable[Mapping[str, Any]], *more: Never) -> list[str]:
+    def queue(
+        self, tasks: Iterable[Mapping[str, Any]], *more: Never, **options: Never
+    ) -> list[str]:
         """Enqueue many jobs as :meth:`Task.queue` does. An item's own options take precedence."""
-        if more:
+        if more or options:
             raise TypeError(_ONLY_TASKS)
         items = checked_items(tasks, self.task.owner.config.max_payload_bytes)
         self.task.parameters.refuse_bare_items(items)
         return self._put(items, "tasks")
 
-    async def aqueue(self, tasks: Iterable[Mapping[str, Any]], *more: Never) -> list[str]:
+    async def aqueue(
+        self, tasks: Iterable[Mapping[str, Any]], *more: Never, **options: Never
+    ) -> list[str]:
         """Asynchronous version of :meth:`queue`."""
-        if more:
+        if more or options:
             raise TypeError(_ONLY_TASKS)
         items = await achecked_items(tasks, self.task.owner.config.max_payload_bytes)
         self.task.parameters.refuse_bare_items(items)

@@ -128,6 +128,8 @@ class Executor(threading.Thread):
         self.busy_since = time.monotonic()
         try:
             tracker, stale = turn.queue.tracker, turn.stale or self._stale
+            if self._fetcher.burst and turn.queue.outage.failures and not finished:
+                tracker.source.send_unsent(math.inf)  # The burst may end before maintenance does.
             if turn.quiet and self._is_idle(turn):
                 leases = []
             elif shared := self._shared_stores.get(tracker):

@@ -84,8 +84,8 @@ class Ownership:
             self.forget()
             site.set_refused(_digest(site.address()), True)
             raise StoreUnavailable(
-                f"Queue {self._queue!r} was last used with another address of this site's "
-                f"database. It opens within {ANSWER_SECONDS} seconds, unless this one is a copy."
+                f"Queue {self._queue!r} was last used with another database address. Checking "
+                f"whether this site's database is a copy takes up to {ANSWER_SECONDS} seconds."
             )
         if known and mode != "read":
             site.set_refused(self._name, not token)

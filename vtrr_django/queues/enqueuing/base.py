@@ -142,6 +142,12 @@ class BaseQueue(TaskRegistry):
     def _database(self) -> Store:
         return Store(self.config.database)
 
+    def merged_into(self, ids: Sequence[str]) -> dict[str, str]:
+        """Map those ids whose unique jobs were merged to the jobs that have replaced them."""
+        from vtrr_django.engines.shared.running_jobs import RunningJobs  # noqa: PLC0415 - it imports models
+
+        return RunningJobs(self.engine, self._database()).merged_into(ids)
+
     def _new_engine(self, config: QueueConfig) -> Engine:
         engine = engine_class(config.engine)(self.name, config)
         engine.on_reclaimed = self._on_reclaimed

@@ -14,7 +14,6 @@ from typing import Final
 
 from django.db import Error
 
-from vtrr_django.db.store import Store
 from vtrr_django.domain.job import NewJob
 from vtrr_django.domain.job.locks import Place, stored_lock
 from vtrr_django.domain.job.states import State
@@ -67,15 +66,9 @@ class DelayedJobs:
             changed = _reschedule(engine, [job.id for job in due], delay)
         if (dispatcher := queue.dispatcher) is not None:
             dispatch_on_commit(dispatcher, [job for job in due if job.id in changed], None)
-        if unique := [job for job in jobs if is_unique(job.msg_id) and job.id not in changed]:
-            self._repeat_merged(unique)
-
-    def _repeat_merged(self, jobs: Sequence[NewJob]) -> None:
-        """Repeat the requests that have joined another job, which may have started too early."""
-        from vtrr_django.engines.shared.running_jobs import RunningJobs  # noqa: PLC0415 - models
-
-        running = RunningJobs(self._queue.engine, Store(self._queue.config.database))
-        if merged := running.merged_into([job.id for job in jobs]):
+        # A request may have joined another job, which may have started too early.
+        unique = [job.id for job in jobs if is_unique(job.msg_id) and job.id not in changed]
+        if unique and (merged := queue.merged_into(unique)):
             self._repeat([job for job in jobs if job.id in merged])
 
 

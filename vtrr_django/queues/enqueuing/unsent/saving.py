@@ -244,7 +244,7 @@ class SavedCall:
     def leave(self, cause: Exception | None = None) -> None:
         """Let maintenance send the jobs."""
         insertion = self._insertion
-        if cause is not None:
+        if cause is not None and not isinstance(cause, DuplicateJobError):  # That job will fail.
             log_unsent(insertion.engine, cause)
         if insertion.is_delayed and (ids := {one.id for one in self._requests}):
             insertion.release_later([job for job in insertion.jobs if job.id in ids])
