@@ -76,7 +76,7 @@ def test_one_handler_per_message_type(queue):
         ({"default_retry_delay": 3600}, 3),
         ({"retry_backoff": True, "retry_kwargs": {"max_retries": 0}}, 3),
         ({"autoretry_for": (KeyError,), "max_retries": 0}, 1),
-        ({"autoretry_for": (KeyError,), "retry_kwargs": {"max_retries": 0}}, 3),
+        ({"autoretry_for": (KeyError,), "retry_kwargs": {"max_retries": 5}}, 1),
         ({"autoretry_for": (LookupError,), "default_retry_delay": 0, "max_retries": 1}, 2),
         ({"autoretry_for": (LookupError,), "retry_kwargs": {"max_retries": 1, "countdown": 0}}, 2),
     ],
