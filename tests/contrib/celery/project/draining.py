@@ -27,7 +27,7 @@ def _amid(self, label, flag, step, *more):
             Path(flag).touch(exist_ok=False)
         except FileExistsError:
             return
-        say("amid", self.request.vtrr_job.id, self.request.id, os.getpid(), own[0].waiting)
+        say("amid", self.request.id, self.request.correlation_id, os.getpid(), own[0].waiting)
         _STEPS[step](self, label, *more)
 
 

@@ -111,7 +111,7 @@ class Requested(Task):
 def act(self: Any, label: str, *steps: Any) -> None:
     """Do a step: the one of this run, or the last one."""
     request = self.request
-    say("start", label, request.retries, request.vtrr_timeouts, request.id)
+    say("start", label, request.retries, request.vtrr_timeouts, request.correlation_id)
     number = request.retries + request.vtrr_timeouts
     step, *more = steps[min(number, len(steps) - 1)] if steps else ["end"]
     _STEPS[step](self, label, *more)
@@ -501,7 +501,7 @@ async def act_async(self: Any, label: str, *steps: Any) -> None:
     """Do a step as :func:`act` does, in a coroutine."""
     await asyncio.sleep(0)
     request = self.request
-    say("start", label, request.retries, request.vtrr_timeouts, request.id)
+    say("start", label, request.retries, request.vtrr_timeouts, request.correlation_id)
     number = request.retries + request.vtrr_timeouts
     step, *more = steps[min(number, len(steps) - 1)] if steps else ["end"]
     if step in _ASYNC_STEPS:
