@@ -116,6 +116,8 @@ class Site:
 
     def rename_database(self, name):
         shutil.move(self.folder / "site.db", self.folder / name)
+        with self.server.client() as client:  # Otherwise, the queue waits for the old address.
+            client.delete("vtrr:default:owner")
         return f"DATABASES['default']['NAME'] = {name!r}"
 
     def jobs(self):

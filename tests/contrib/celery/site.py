@@ -50,6 +50,7 @@ class Site:
     def close(self) -> None:
         for process in self._processes:
             process.kill()
+            print(process.err[-5000:])  # noqa: T201 - pytest shows this if the test has failed
         self._clear_servers()
         for queue in self.plan.queues:  # The system checks would report them.
             self.queue(queue).schedules.clear()

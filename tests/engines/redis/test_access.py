@@ -97,7 +97,6 @@ def test_every_script_declares_the_keys_it_touches(own_redis, cost):
     server = own_redis()
     admin = server.client()
     client: Any = user(server, "vtrr:*")
-    engine = RedisEngine("q", QueueConfig(cost=cost, max_timeouts=2), client)
     everything = key_names("q", hash_tag=False).values()
     declared: set[str] = set()
 
@@ -133,6 +132,6 @@ def test_every_script_declares_the_keys_it_touches(own_redis, cost):
         return made
 
     client.execute_command, client.pipeline = limited, limited_pipeline
-    live(engine)
+    live(RedisEngine("q", QueueConfig(cost=cost, max_timeouts=2), client))
     # The others need a loss.
     assert declared == {key for key in everything if ":old_" not in key or "old_task" in key}
