@@ -71,13 +71,14 @@ def send(token, message):
         raise OSError(_declines.pop())
 
 
-def test_an_argument_that_changes_for_every_step(queue):
-    tokens, _declines[:] = ["new", "new", "old"], [{"n": 2}] * 2
+@pytest.mark.parametrize("message", [str, lambda number: {"n": number}], ids=["key", "dict"])
+def test_an_argument_that_changes_for_every_step(queue, message):
+    tokens, _declines[:] = ["new", "new", "old"], [message(2)] * 2
 
     def task(self):
         token = tokens.pop()
         for number in range(3):
-            self.step(f"send {number}", send, token, {"n": number})
+            self.step(f"send {number}", send, token, message(number))
 
     assert (run(queue, task, interrupt=False).status, tokens) == ("completed", [])
 

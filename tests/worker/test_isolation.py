@@ -78,6 +78,21 @@ def test_context_of_one_job_is_not_that_of_the_next(kind, limits):
 
 
 @pytest.mark.stores("sqlite")
+def test_a_job_does_not_reset_the_time_zone_of_another_thread(make_queue):
+    queue = make_queue()
+
+    @queue.task
+    def report(self):
+        timezone.activate("Europe/Paris")
+        timezone.deactivate()  # As at the end of override(). asgiref 3.9.0 affects all threads.
+
+    report.enqueue(partition_key="acme")
+    with timezone.override("Asia/Tokyo"):
+        assert queue.worker().run_burst().succeeded == 1
+        assert timezone.get_current_timezone_name() == "Asia/Tokyo"
+
+
+@pytest.mark.stores("sqlite")
 def test_a_job_does_not_change_the_next_ones_decimal_context(make_queue):
     queue, seen = make_queue(), []
 
